@@ -1,4 +1,4 @@
-"""What those are told who are behind."""
+"""The chunk cache for unsynced watchers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from tests.api.fakes import FakeStore
 
 
 def test_what_many_lack_is_made_once_and_kept_while_any_of_them_is_there() -> None:
-    """Up to a certain revision, if one is asked for."""
     store = FakeStore()
     parts = ChunkCache(store.watches)
     place = WatchScope(KEY_PREFIX, is_prefix=True), ChangeFormat(chunked=False), 1

@@ -1,4 +1,4 @@
-"""A node's keys, listed from its disk a little at a time."""
+"""Listing keys from a consistent view, in pages and chunks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ VALUE = b"\x01" + bytes(24) + b"value"
 
 
 def test_a_page_is_as_of_one_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Others have their turns meanwhile, and what they write is not seen."""
     monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
     with opened(tmp_path / "d") as directory:
         state = directory.state
@@ -42,7 +41,6 @@ def test_a_page_is_as_of_one_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 def test_a_node_that_stops_ends_its_listings(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At their next turn: its files are about to be closed."""
     monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
 
     def stopping() -> None:
@@ -55,7 +53,6 @@ def test_a_node_that_stops_ends_its_listings(
 
 
 def test_entries_are_as_of_one_moment_until_they_are_closed(tmp_path: Path) -> None:
-    """Or until the node ends them, which their reader is told."""
     with opened(tmp_path / "d") as directory:
         backups = Downloads(directory, "0")
         directory.state.write({b"k%d" % i: VALUE for i in range(1, 4)})
@@ -69,13 +66,12 @@ def test_entries_are_as_of_one_moment_until_they_are_closed(tmp_path: Path) -> N
         streams[0].close()
         backups.begin_entries(b"", ReadPosition(8))
         backups.abort_all(timeout_seconds=1.0)
-        with pytest.raises(StorageError, match="the node stops"):
+        with pytest.raises(StorageError, match="the node is stopping"):
             next(streams[1])
         streams[1].close()
 
 
 def test_large_values_make_a_page_short() -> None:
-    """It goes on behind its last key, as any other."""
     keys = [ListedKey(b"%d" % i, 1, 1, PAGE_BYTES // 2, 1, 1) for i in range(9)]
     page = page_of(iter(keys), 9, ReadPosition(1))
     assert (len(page.keys), page.next_after) == (3, b"2")

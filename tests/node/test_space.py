@@ -1,4 +1,4 @@
-"""A disk that fills up, and a quota: what is refused, when, and that it ends by itself."""
+"""The disk space monitor: which writes a full disk or quota rejects, and automatic recovery."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PUT, DELETE = encode_put(b"k", b"v"), encode_delete(b"k")
 
 
 class Disk:
-    """A disk, a ballast and a state whose sizes are whatever the test says."""
+    """A disk, ballast and state whose sizes the test sets."""
 
     def __init__(self) -> None:
         self.free = 100 * MIB
@@ -44,15 +44,14 @@ class Disk:
         self.warnings = deque[str]()
 
     def free_bytes(self) -> int:
-        """What is free."""
         return self.free
 
     def reserve_bytes(self) -> int:
-        """What has to stay free of a disk without tables."""
+        """Return the reserve for a disk without tables."""
         return 24 * MIB
 
     def hold(self) -> None:
-        """Take the ballast on, unless the file system does not let it."""
+        """Fill the ballast, unless a file system quota prevents it."""
         self.holds += 1
         if self.quota_exceeded:
             return
@@ -60,11 +59,11 @@ class Disk:
         self.ballast_left = self.ballast_bytes
 
     def compact(self) -> None:
-        """What was deleted is gone; it takes a second."""
+        """Drop the deleted data, which takes a second."""
         self.used, self.now = self.after_compaction, self.now + 1
 
     def space(self, quota_bytes: int = 0) -> DiskSpaceMonitor:
-        """Watch it."""
+        """Return a monitor for this disk."""
         state = SimpleNamespace(
             live_bytes=lambda: self.used,
             packing=lambda: 1.0,
@@ -73,7 +72,7 @@ class Disk:
             compact=self.compact,
         )
         directory = SimpleNamespace(
-            level=self,
+            disk=self,
             state=state,
             reserve_bytes=lambda: 32 * MIB,
             unfinished_bytes=lambda: self.unfinished,
@@ -85,7 +84,7 @@ class Disk:
         )
 
     def look(self, space: DiskSpaceMonitor) -> None:
-        """Let time pass, and look."""
+        """Advance time and poll."""
         self.now += MEASURE_SECONDS
         space.poll()
         if space._refill_greenlet is not None:
@@ -94,7 +93,6 @@ class Disk:
 
 
 def test_a_disk_is_full_before_it_is_and_has_room_only_with_some_to_spare() -> None:
-    """Below the reserve no value is written. A deletion is a few bytes, and makes room."""
     disk = Disk()
     space = disk.space()
     disk.look(space)
@@ -104,7 +102,7 @@ def test_a_disk_is_full_before_it_is_and_has_room_only_with_some_to_spare() -> N
     refusal = space.rejection_for(PUT)
     assert isinstance(refusal, DiskFull)
     assert (refusal.status, refusal.code, refusal.retryable) == (507, "disk_full", True)
-    assert "delete something" in str(refusal)
+    assert "delete keys" in str(refusal)
     assert space.rejection_for(DELETE) is None
     disk.free = 33 * MIB  # it would be full again at once
     disk.look(space)
@@ -115,11 +113,10 @@ def test_a_disk_is_full_before_it_is_and_has_room_only_with_some_to_spare() -> N
     assert space.rejection_for(PUT) is None
     full, room = disk.events.after(0)
     assert (full.kind, full.message.partition(":")[0]) == ("disk", "the disk is full")
-    assert room.message.startswith("there is room on the disk again")
+    assert room.message.startswith("the disk has enough free space again")
 
 
 def test_a_compaction_may_take_the_reserve_which_is_for_it() -> None:
-    """It gives it back: nothing is refused meanwhile, unless the rest is short too."""
     disk = Disk()
     space = disk.space()
     disk.free, disk.unfinished = 20 * MIB, 12 * MIB
@@ -131,7 +128,7 @@ def test_a_compaction_may_take_the_reserve_which_is_for_it() -> None:
 
 
 def test_who_writes_waits_while_the_node_tidies_up() -> None:
-    """It is not full then, to him or to the others; and deletions do not wait."""
+    """The disk does not count as full meanwhile."""
     disk = Disk()
     space = disk.space()
     disk.free, disk.untidied = 25 * MIB, 7 * MIB
@@ -150,7 +147,6 @@ def test_who_writes_waits_while_the_node_tidies_up() -> None:
 
 
 def test_a_disk_that_tidying_up_does_not_help_is_full() -> None:
-    """After a while in which nothing became free; at once where too little would, or is."""
     disk = Disk()
     space = disk.space()
     disk.free, disk.untidied = 25 * MIB, 7 * MIB
@@ -160,7 +156,7 @@ def test_a_disk_that_tidying_up_does_not_help_is_full() -> None:
     disk.now += CLEANUP_TIMEOUT_SECONDS
     disk.look(space)
     assert (space.needs_cleanup, space.is_full) == (False, True)
-    space.wait_for_cleanup([PUT], 60)  # whoever still waits is told by ``check``
+    space.wait_for_cleanup([PUT], 60)  # ``check`` then rejects the write
     for free, untidied in ((25 * MIB, 7 * MIB - 1), (24 * MIB - 1, 50 * MIB)):
         disk = Disk()
         space = disk.space()
@@ -170,7 +166,6 @@ def test_a_disk_that_tidying_up_does_not_help_is_full() -> None:
 
 
 def test_deletions_go_through_as_long_as_there_is_real_room() -> None:
-    """What they need at most is a flush; with less than that, RocksDB would fail."""
     disk = Disk()
     space = disk.space()
     seen = []
@@ -187,12 +182,11 @@ def test_deletions_go_through_as_long_as_there_is_real_room() -> None:
         FreeSpace.VOTES_ONLY,
     ]
     said = [event.message.partition(":")[0] for event in disk.events.after(0)]
-    nothing = "next to nothing is left on the disk"
+    nothing = "the disk is critically full"
     assert said == ["the disk is full", nothing, "the disk is full", nothing]
 
 
 def test_what_the_directory_warns_of_is_said_once() -> None:
-    """Whenever it comes up: a link is refused long after the start."""
     disk = Disk()
     space = disk.space()
     for warning in ("others can look into it", "has no hard links"):
@@ -204,14 +198,13 @@ def test_what_the_directory_warns_of_is_said_once() -> None:
 
 
 def test_the_ballast_keeps_a_full_disk_from_being_exhausted() -> None:
-    """Somebody else took all there was: votes still fit into what it gives back."""
     disk = Disk()
     space = disk.space()
     disk.look(space)
     disk.free = 0
     disk.look(space)
     seen = [(space.is_full, space.is_exhausted)]
-    disk.ballast_left = 0  # it went into writes, or somebody took that too
+    disk.ballast_left = 0  # used up by writes, or taken by another process
     disk.look(space)
     seen.append((space.is_full, space.is_exhausted))
     disk.free = 3 * MIB
@@ -221,7 +214,6 @@ def test_the_ballast_keeps_a_full_disk_from_being_exhausted() -> None:
 
 
 def test_the_ballast_is_taken_on_again_when_there_is_plenty() -> None:
-    """Not before: it would fill the disk."""
     disk = Disk()
     disk.ballast_left = 0
     space = disk.space()
@@ -235,7 +227,6 @@ def test_the_ballast_is_taken_on_again_when_there_is_plenty() -> None:
 
 
 def test_the_hub_does_not_wait_for_the_ballast() -> None:
-    """A look returns at once; one ballast is taken on at a time."""
     disk = Disk()
     disk.ballast_left = 0
     space = disk.space()
@@ -250,7 +241,7 @@ def test_the_hub_does_not_wait_for_the_ballast() -> None:
 
 
 def test_a_ballast_that_is_not_to_be_had_is_tried_for_again_after_a_pause() -> None:
-    """A user's quota on the file system, say: there seems to be room, and there is none."""
+    """Under a user quota, the file system reports free space that cannot be used."""
     disk = Disk()
     disk.ballast_left = 0
     disk.quota_exceeded = True
@@ -264,7 +255,6 @@ def test_a_ballast_that_is_not_to_be_had_is_tried_for_again_after_a_pause() -> N
 
 
 def test_over_quota_deletions_go_through_and_writes_do_not() -> None:
-    """Before the disk is full, and with its own code."""
     disk = Disk()
     space = disk.space(10 * MIB)
     disk.used = 10 * MIB
@@ -273,11 +263,10 @@ def test_over_quota_deletions_go_through_and_writes_do_not() -> None:
     assert isinstance(refusal, QuotaExceeded)
     assert (refusal.status, refusal.code, refusal.retryable) == (507, "quota_exceeded", False)
     assert space.rejection_for(DELETE) is None
-    assert "delete something" in str(refusal)
+    assert "delete some keys" in str(refusal)
 
 
 def test_a_quota_of_zero_is_none() -> None:
-    """However much there is."""
     disk = Disk()
     space = disk.space()
     disk.used = 1 << 50
@@ -286,7 +275,6 @@ def test_a_quota_of_zero_is_none() -> None:
 
 
 def test_just_below_the_quota_it_stays_imposed() -> None:
-    """Else it would be lifted and imposed with each write."""
     disk = Disk()
     space = disk.space(10 * MIB)
     disk.used = 10 * MIB
@@ -297,7 +285,6 @@ def test_just_below_the_quota_it_stays_imposed() -> None:
 
 
 def test_the_status_says_what_is_free_used_and_allowed() -> None:
-    """For the operator, and whoever watches for him."""
     disk = Disk()
     space = disk.space(10 * MIB)
     disk.used = 3 * MIB

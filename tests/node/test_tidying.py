@@ -1,4 +1,4 @@
-"""Deletions that make room, though nothing else is let through: when, and what it may take."""
+"""Compactions that free the space of deleted data while writes are rejected."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class Disk:
-    """A disk on which things are as the test says; compacting a slice takes a second."""
+    """A disk that the test controls. Compacting a slice takes a second."""
 
     def __init__(self) -> None:
         self.slices_with_room = 9
@@ -40,7 +40,7 @@ class Disk:
         )
         snapshots = SimpleNamespace(alone=lambda call: call(), reopen_state=self.reopen)
         machine = SimpleNamespace(
-            flush=lambda: self.log.append("writes out"),
+            flush=lambda: self.log.append("flush"),
             forgotten=lambda: (self.forgotten_bytes, (b"h", b"h5")),
         )
         self.tidying = StateCompactor(
@@ -52,31 +52,28 @@ class Disk:
         )
 
     def is_within(self, size_bytes: int) -> bool:
-        """It reads all that is left."""
-        self.log.append("looks")
+        self.log.append("measure")
         return self.left_bytes <= size_bytes
 
     def reopen(self) -> bool:
-        """Have the state be as new."""
-        self.log.append("reopens")
+        self.log.append("reopen")
         self.has_given_up = False
         return True
 
     def compact(self) -> None:
-        """It takes a second, and room."""
-        assert not self.tidying.is_due(9), "it is not begun twice, however long it takes"
+        """Use one second and the space for one slice."""
+        assert not self.tidying.is_due(9), "compactions must not overlap"
         self.now += 1
         self.slices_with_room -= 1
-        self.log.append("compacts")
+        self.log.append("compact")
 
 
 def test_it_is_due_when_something_was_applied_and_not_all_the_time() -> None:
-    """Half of the time at most, for somebody waits for room; but after hours not only in hours."""
     disk = Disk()
     assert disk.tidying.is_due(5)
     disk.tidying.free_space(5)
-    # The last deletions may be all there will ever be: they have to be in the state by then.
-    assert disk.log == ["writes out", "compacts", "compacts"]
+    # No further write may follow the last deletions, so they must be flushed first.
+    assert disk.log == ["flush", "compact", "compact"]
     assert not disk.tidying.is_due(6)
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(5)
@@ -86,11 +83,11 @@ def test_it_is_due_when_something_was_applied_and_not_all_the_time() -> None:
 
 
 def test_without_room_for_more_it_goes_on_once_there_is() -> None:
-    """A compaction that ran out of room would end the node, and be due again after its start."""
+    """A compaction that ran out of space would stop the node, again after every restart."""
     disk = Disk()
     disk.slices_with_room = 1
     disk.tidying.free_space(5)
-    assert disk.log.count("compacts") == 1
+    assert disk.log.count("compact") == 1
     disk.now += MAX_REST_SECONDS
     assert not disk.tidying.is_due(5)
     disk.slices_with_room = 9
@@ -98,12 +95,11 @@ def test_without_room_for_more_it_goes_on_once_there_is() -> None:
 
 
 def test_without_room_for_a_slice_all_is_compacted_once_next_to_nothing_is_left() -> None:
-    """Or deletions would make no room where others have taken nearly all. It looks in time."""
     disk = Disk()
     disk.slices_with_room, disk.spare_bytes = 0, 50
     assert disk.tidying.is_due(5)
     disk.tidying.free_space(5)
-    assert disk.log == ["writes out", "looks"]
+    assert disk.log == ["flush", "measure"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(5)
     disk.spare_bytes = 101
@@ -111,38 +107,36 @@ def test_without_room_for_a_slice_all_is_compacted_once_next_to_nothing_is_left(
     disk.spare_bytes, disk.left_bytes = 50, 10
     assert disk.tidying.is_due(6)
     disk.tidying.free_space(6)
-    assert disk.log == ["writes out", "looks"] * 2 + ["compacts"]
+    assert disk.log == ["flush", "measure"] * 2 + ["compact"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(6)
 
 
 def test_a_state_in_which_a_compaction_has_run_out_of_room_is_opened_anew() -> None:
-    """RocksDB makes no other until then. It would run out of room again while more is left."""
+    """That happens only once the live data fits, or the next compaction would fail too."""
     disk = Disk()
     disk.has_given_up, disk.spare_bytes = True, 50
     disk.tidying.free_space(5)
-    assert disk.log == ["writes out", "compacts", "compacts", "looks"]
+    assert disk.log == ["flush", "compact", "compact", "measure"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(5)
     disk.left_bytes = 10
     assert disk.tidying.is_due(6)
     disk.tidying.free_space(6)
-    assert disk.log[-3:] == ["looks", "reopens", "compacts"]
+    assert disk.log[-3:] == ["measure", "reopen", "compact"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(6)
 
 
 def test_a_state_that_is_replaced_meanwhile_is_left_alone() -> None:
-    """It is about to be closed."""
     disk = Disk()
     another = SimpleNamespace(has_given_up=lambda: False)
     disk.directory.state.flush = lambda: setattr(disk.directory, "state", another)
     disk.tidying.free_space(5)
-    assert disk.log == ["writes out"]
+    assert disk.log == ["flush"]
 
 
 def test_the_space_of_the_past_is_given_back_now_and_then() -> None:
-    """Also where nobody writes any more, or values are all that is refused."""
     disk = Disk()
     assert not disk.tidying.is_history_due()
     disk.forgotten_bytes += HISTORY_THRESHOLD_BYTES
@@ -150,6 +144,6 @@ def test_the_space_of_the_past_is_given_back_now_and_then() -> None:
     disk.now += PAUSE_SECONDS
     assert disk.tidying.is_history_due()
     disk.tidying.compact_history_range()
-    assert disk.log == ["writes out", "compacts"]
+    assert disk.log == ["flush", "compact"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_history_due()

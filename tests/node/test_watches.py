@@ -1,4 +1,4 @@
-"""Who follows changes, and how far back it may begin."""
+"""The watch hub: catching up from memory, and callbacks that wait for a revision."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ALL = WatchScope(b"k", is_prefix=True)
 
 
 def test_who_is_a_little_behind_goes_on_though_no_past_is_kept() -> None:
-    """With the disk of any member full; what has just happened is in memory."""
+    """No history is kept while a member's disk is full."""
     store = DictStore()
     machine = StateMachine(store)
     for index in range(1, 5):
@@ -34,7 +34,6 @@ def test_who_is_a_little_behind_goes_on_though_no_past_is_kept() -> None:
 
 
 def test_who_waits_for_a_revision_is_called_once_it_is_there() -> None:
-    """Who cares no more is not called, however many have hung up; nor is anybody kept in mind."""
     machine = StateMachine(DictStore())
     watches, called = WatchHub(machine), list[int]()
     waiting = [partial(called.append, number) for number in range(9)]
@@ -42,7 +41,7 @@ def test_who_waits_for_a_revision_is_called_once_it_is_there() -> None:
         watches.call_at(2 + number % 2, call)
     for call in waiting[3:]:
         watches.cancel_call(call)
-    watches.call_at(3, waiting[3])  # comes back
+    watches.call_at(3, waiting[3])  # registered again
     assert watches.has_subscribers
     for index in range(1, 4):
         machine.apply([entry_of(index, Write(b"a", b"v"), has_revisions=True)])
@@ -52,7 +51,6 @@ def test_who_waits_for_a_revision_is_called_once_it_is_there() -> None:
 
 
 def test_who_waits_for_a_revision_is_called_when_the_node_ends_it() -> None:
-    """To find out, and to go on elsewhere."""
     watches, called = WatchHub(StateMachine(DictStore())), list[int]()
     watches.call_at(100, partial(called.append, 1))
     watches.cancel_all(Stopping("the node stops"))

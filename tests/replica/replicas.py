@@ -1,4 +1,4 @@
-"""Replicas without greenlets: three members in one thread, every step taken by the test."""
+"""Three replicas in one thread, without greenlets. The test drives every step."""
 
 from __future__ import annotations
 
@@ -38,21 +38,18 @@ WALL_CLOCK_SECONDS = 1_800_000_000.0
 
 
 class DictStore:
-    """A state store that is a dict."""
+    """A state store backed by a dict."""
 
     def __init__(self) -> None:
         self.records: dict[bytes, bytes] = {}
 
     def get(self, key: bytes) -> bytes | None:
-        """Give the record at ``key``."""
         return self.records.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Give the records at all these keys."""
         return [self.get(key) for key in keys]
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """Make all changes."""
         for key, record in changes.items():
             if record is None:
                 self.records.pop(key, None)
@@ -60,7 +57,6 @@ class DictStore:
                 self.records[key] = record
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all records whose key starts so, from ``start`` on."""
         found = sorted(self.records.items())
         return ((k, v) for k, v in found if k.startswith(prefix) and k >= start)
 
@@ -73,16 +69,14 @@ class Load:
         self.sizes: dict[bytes, int] = {}
 
     def backlog(self) -> float:
-        """Return the level."""
         return self.level
 
     def replaced_bytes(self, key: bytes) -> int:
-        """Return the size that was set for the key."""
         return self.sizes.get(key, 0)
 
 
 class Outside:
-    """Carries everything over a network that a test can cut."""
+    """A replica's host, on a network that the test can partition."""
 
     def __init__(self, world: World, member_id: str) -> None:
         self._world = world
@@ -90,39 +84,35 @@ class Outside:
         self.roles = 0
 
     def catch_up_with_time(self) -> None:
-        """Time passes when the world says so."""
+        """Do nothing, because only ``World.tick`` advances time."""
 
     def written(self, _entries: Sequence[Entry]) -> None:
-        """The world syncs when it likes; a prompt disk begins now, and the test ends it."""
+        """Start a sync at once for ``prompt_disks``, which the test then ends."""
         if self._id in self._world.prompt_disks:
             self._world.replicas[self._id].begin_sync()
 
     def send(self, messages: Sequence[Message]) -> None:
-        """To members."""
         self._world.wire.extend(messages)
 
     def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
-        """To the leader."""
         self._world.forwarded.append((self._id, leader_id, list(batches)))
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
-        """To the leader."""
         self._world.questions.append((self._id, leader_id, number, lease))
 
     def configuration_changed(self, configuration: Configuration) -> None:
-        """Nobody to tell."""
+        """Do nothing."""
 
     def role_changed(self) -> None:
-        """Count it."""
         self.roles += 1
 
     def install(self, ready: Ready) -> None:
-        """No log is compacted here."""
+        """Fail; tests that compact the log replace this method."""
         raise AssertionError(ready)
 
 
 class World:
-    """Three replicas and what is between them."""
+    """Three replicas and the network between them."""
 
     def __init__(self, protocol_version: int = NEWEST_PROTOCOL) -> None:
         configuration = Configuration(
@@ -160,7 +150,7 @@ class World:
             )
 
     def run(self) -> None:
-        """Let everything happen that can, without time passing."""
+        """Run until nothing more can happen, without advancing time."""
         busy = True
         while busy:
             for replica in self.replicas.values():
@@ -169,7 +159,7 @@ class World:
             busy = self._sync() | self._deliver() | self._forward() | self._question()
 
     def tick(self, ticks: int = 1) -> None:
-        """Let time pass for all who are there."""
+        """Advance time for all members that are not cut off."""
         for _ in range(ticks):
             for member_id, replica in self.replicas.items():
                 if member_id not in self.cut:
@@ -177,7 +167,7 @@ class World:
             self.run()
 
     def compact(self, member_id: str) -> None:
-        """Let a member drop all of its log that it has applied."""
+        """Drop all applied entries from a member's log."""
         replica, log = self.replicas[member_id], self.logs[member_id]
         machine, raft = replica.machine, replica.raft
         log.record_snapshot(
@@ -191,8 +181,8 @@ class World:
         log.drop_prefix(machine.applied_index)
 
     def elect(self, member_id: str) -> Replica:
-        """Make this one the leader."""
-        self.tick(2 * Options().election_timeout_ticks)  # whoever it is: somebody leads
+        """Make this member the leader."""
+        self.tick(2 * Options().election_timeout_ticks)  # some member becomes the leader
         leader = self.leader()
         if leader.raft.id != member_id:
             leader.raft.transfer_leadership(member_id)
@@ -201,7 +191,7 @@ class World:
         return self.replicas[member_id]
 
     def leader(self) -> Replica:
-        """The leader of the newest term among those not cut off."""
+        """Return the leader with the highest term among the members that are not cut off."""
         leading = [
             replica
             for member_id, replica in self.replicas.items()
@@ -264,14 +254,14 @@ class World:
 
 
 def delete(replica: Replica, key: bytes) -> Client:
-    """A client deletes through this replica."""
+    """Submit a deletion to this replica."""
     client = Client(deadline=1e9)
     replica.write(encode_delete(key), key, client)
     return client
 
 
 def put(replica: Replica, key: bytes, value: bytes = b"v") -> Client:
-    """A client writes through this replica."""
+    """Submit a put to this replica."""
     client = Client(deadline=1e9)
     replica.write(encode_put(key, value), key, client)
     return client

@@ -1,4 +1,4 @@
-"""Slow disks and large values: who waits, who does not, and how much work one turn does."""
+"""Back-pressure with slow disks and large values, and the work limit of one ``work`` call."""
 
 from __future__ import annotations
 
@@ -229,7 +229,7 @@ def test_a_small_write_passes_a_full_queue_and_a_round_of_bulk_writes() -> None:
 
 
 def test_a_large_deletion_finishes_without_further_input() -> None:
-    """A member that pauses in an entry asks for another turn."""
+    """A member that pauses within an entry asks to be called again."""
     world = led_by_n1()
     leader = world.replicas["n1"]
     keys = [b"k%d" % number for number in range(LARGE_DELETION_KEYS)]

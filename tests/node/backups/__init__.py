@@ -1,1 +1,1 @@
-"""Backups that a node makes by itself."""
+"""Tests of anchor.node.backups."""

@@ -1,4 +1,4 @@
-"""What a node does about its folder of backups, with real files and the real program."""
+"""The backup scheduler, with real files and the real worker process."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class FakeNode:
-    """A cluster of one, as far as its backups are concerned; it is the parts of itself, too."""
+    """A single-node cluster, which also stands in for its own dependencies."""
 
     cluster_id, member_id, version = "c0ffee00", "node1", "1.2.3"
 
@@ -38,12 +38,12 @@ class FakeNode:
         self.reserve_bytes = 0
 
     def health(self) -> list[Any]:
-        """It has nobody to lag behind."""
+        """No check fails."""
         return []
 
 
 class Kept:
-    """An archivist of a node that has applied 30 entries, and what it has said."""
+    """A scheduler for a node that has applied 30 entries."""
 
     def __init__(self, member: Member, options: BackupOptions) -> None:
         self.node = FakeNode(member, options)
@@ -51,23 +51,23 @@ class Kept:
         self.begin_anew()
 
     def begin_anew(self) -> None:
-        """As after a restart."""
+        """Create a new scheduler, as after a restart."""
         self.archivist = BackupScheduler(
             cast("Node", self.node), cast("NodeDependencies", self.node)
         )
 
     @property
     def said(self) -> list[str]:
-        """All events."""
+        """The messages of all events."""
         return [event.message for event in self.node.events.after(0)]
 
     @property
     def names(self) -> list[str]:
-        """What is in the folder."""
+        """The file names in the backup directory."""
         return sorted(path.name for path in self.folder.iterdir())
 
     def run_until(self, condition: Callable[[], bool]) -> None:
-        """Let it run until something holds."""
+        """Run the scheduler until the condition holds."""
         runner = gevent.spawn(self.archivist.run)
         try:
             with gevent.Timeout(60):
@@ -80,11 +80,12 @@ class Kept:
 
 @pytest.fixture
 def keeping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Kept]]:
-    """Give what makes one, with a folder that is there and these options."""
+    """Yield a factory that takes backup options and uses an existing directory."""
     monkeypatch.setattr(scheduler, "CHECK_SECONDS", 0.01)
     monkeypatch.setattr(scheduler, "LIST_INTERVAL_SECONDS", 0.01)
     monkeypatch.setattr(scheduler, "RETRY_SECONDS", 0.01)
-    monkeypatch.setattr(subprocess_io, "PRIORITY", 0)  # other tests would go first
+    # the lowest priority would starve it during a test run
+    monkeypatch.setattr(subprocess_io, "PRIORITY", 0)
     with opened(tmp_path / "d") as directory:
         member = Member(directory)
         member.grow(30)
@@ -96,7 +97,6 @@ def keeping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callabl
 def test_one_is_made_at_once_where_there_is_none_and_a_restart_makes_no_more(
     keeping: Callable[..., Kept],
 ) -> None:
-    """What is due is known from the files; and they are their owner's alone."""
     kept = keeping()
     kept.run_until(lambda: kept.archivist.newest is not None)
     (name,) = kept.names
@@ -111,7 +111,6 @@ def test_one_is_made_at_once_where_there_is_none_and_a_restart_makes_no_more(
 
 
 def test_no_more_are_kept_than_was_asked_for(keeping: Callable[..., Kept]) -> None:
-    """The oldest go."""
     kept = keeping(keep=2)
     old = [f"anchor-c0ffee00-200{year}0101T000000Z-node1.backup" for year in range(3)]
     for name in old:
@@ -121,28 +120,26 @@ def test_no_more_are_kept_than_was_asked_for(keeping: Callable[..., Kept]) -> No
 
 
 def test_a_folder_that_is_gone_is_said_once_and_used_again(keeping: Callable[..., Kept]) -> None:
-    """Nobody has to start anything anew."""
     kept = keeping()
     kept.folder.rmdir()
     troubles = kept.archivist.failures
     kept.run_until(lambda: troubles.failed_at["folder"] > 0)
     first = troubles.failed_at["folder"]
     kept.run_until(lambda: troubles.failed_at["folder"] > first)
-    complaint = f"cannot keep backups in {kept.folder}: No such file or directory"
-    assert kept.said == [f"{complaint}; make it, or mount it"] == [str(troubles)]
+    complaint = f"cannot use the backup directory {kept.folder}: No such file or directory"
+    assert kept.said == [f"{complaint}; create or mount it"] == [str(troubles)]
     kept.folder.mkdir()
     kept.run_until(lambda: bool(kept.names) and kept.archivist.newest is not None)
-    assert kept.said[1] == f"can keep backups in {kept.folder} again"
+    assert kept.said[1] == f"the backup directory {kept.folder} is usable again"
     assert not troubles.current
 
 
 def test_a_folder_that_does_not_answer_holds_nobody_up(
     keeping: Callable[..., Kept], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is asked once, however long that takes, and used as soon as it has answered."""
     kept, answers, asked = keeping(), threading.Event(), []
 
-    def look_into(*arguments: Any) -> BackupListing:  # noqa: ANN401 - passed on
+    def look_into(*arguments: Any) -> BackupListing:  # noqa: ANN401
         asked.append(arguments)
         answers.wait()
         return folder.list_backups(*arguments)
@@ -153,7 +150,7 @@ def test_a_folder_that_does_not_answer_holds_nobody_up(
     kept.run_until(lambda: troubles.failed_at["folder"] > 0)
     first = troubles.failed_at["folder"]
     kept.run_until(lambda: troubles.failed_at["folder"] > first)
-    assert kept.said == [f"cannot keep backups in {kept.folder}: it does not answer"]
+    assert kept.said == [f"cannot use the backup directory {kept.folder}: it does not respond"]
     assert len(asked) == 1
     monkeypatch.setattr(scheduler, "LIST_TIMEOUT_SECONDS", 30.0)
     answers.set()
@@ -163,11 +160,10 @@ def test_a_folder_that_does_not_answer_holds_nobody_up(
 def test_a_command_that_failed_is_run_again_until_it_succeeds(
     keeping: Callable[..., Kept], tmp_path: Path
 ) -> None:
-    """Also by the next process; the backup itself is made once."""
     taken_to = tmp_path / "elsewhere"
     kept = keeping(command=("cp", "-t", str(taken_to)))
     kept.run_until(lambda: "command" in kept.archivist.failures.current)
-    assert "made a backup, but the command after it failed: cp exited with 1: cp:" in kept.said[-1]
+    assert "the post-backup command failed: cp exited with 1: cp:" in kept.said[-1]
     mark, name = kept.names
     kept.begin_anew()
     taken_to.mkdir()
@@ -179,14 +175,14 @@ def test_a_command_that_failed_is_run_again_until_it_succeeds(
 def test_a_program_that_gets_nowhere_is_ended_and_holds_nobody_up(
     keeping: Callable[..., Kept], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """As on a network folder that hangs; here it never says a word."""
-    silent = tmp_path / "making.py"
+    """The silent worker stands for one that is blocked on a network file system."""
+    silent = tmp_path / "worker.py"
     silent.write_text("import signal; signal.signal(15, signal.SIG_IGN); signal.pause()")
     monkeypatch.setattr(launcher, "__file__", str(silent))
     monkeypatch.setattr(launcher, "PROGRESS_TIMEOUT_SECONDS", 0.5)
     kept = keeping()
     kept.run_until(lambda: "backup" in kept.archivist.failures.current)
-    assert kept.said == ["a backup went wrong: gets no further: the folder does not answer"]
+    assert kept.said == ["backup failed: no progress: the directory does not respond"]
     last = kept.archivist._launcher._previous
     assert last is not None
     assert last.wait_for_exit(10)
@@ -196,12 +192,11 @@ def test_a_program_that_gets_nowhere_is_ended_and_holds_nobody_up(
 def test_what_a_program_complains_of_is_passed_on(
     keeping: Callable[..., Kept], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """One that cannot even begin says so in words of Python's."""
-    (tmp_path / "making.py").write_text("import nothing_of_that_name")
-    monkeypatch.setattr(launcher, "__file__", str(tmp_path / "making.py"))
+    (tmp_path / "worker.py").write_text("import nothing_of_that_name")
+    monkeypatch.setattr(launcher, "__file__", str(tmp_path / "worker.py"))
     kept = keeping()
     kept.run_until(lambda: "backup" in kept.archivist.failures.current)
-    assert kept.said[0].startswith("a backup went wrong: its process ended by itself: Module")
+    assert kept.said[0].startswith("backup failed: the backup process exited unexpectedly: Module")
 
 
 def test_backups_from_the_future_do_not_push_out_good_ones(keeping: Callable[..., Kept]) -> None:

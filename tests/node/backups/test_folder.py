@@ -1,4 +1,4 @@
-"""The folder of backups: what is ours there, what is the newest, and what may go."""
+"""File names, listing and retention in the backup directory."""
 
 from __future__ import annotations
 
@@ -19,19 +19,18 @@ NOW = (NOON + timedelta(hours=5)).timestamp()
 
 
 def put(folder: Path, node_id: str = "node1", hours: float = 0, cluster_id: str = OURS) -> str:
-    """Make a backup of so many hours after noon."""
+    """Create a backup dated this many hours after noon."""
     name = backup_name(cluster_id, node_id, NOON + timedelta(hours=hours))
     (folder / name).write_bytes(b"12345")
     return name
 
 
 def seen(folder: Path, node_id: str = "node1") -> BackupListing:
-    """Look as this node."""
+    """List the directory as this node."""
     return list_backups(folder, OURS, node_id, NOW)
 
 
 def test_names_sort_by_time_and_say_whose_they_are(tmp_path: Path) -> None:
-    """Also for whoever looks with ``ls``."""
     names = [put(tmp_path, node, hours) for node, hours in (("node9", 0), ("node1", 1), ("a-b", 3))]
     assert names == sorted(names)
     files = seen(tmp_path).files
@@ -43,7 +42,7 @@ def test_names_sort_by_time_and_say_whose_they_are(tmp_path: Path) -> None:
 
 
 def test_only_our_own_oldest_are_superfluous(tmp_path: Path) -> None:
-    """Neither another cluster's, nor those that a person has put there or renamed."""
+    """Files of other clusters, and files that an operator added or renamed, stay."""
     first, second = put(tmp_path), put(tmp_path, "node2", 1)
     put(tmp_path, hours=-9, cluster_id="0" * 32)
     no_time = "anchor-c0ffee00-20261399T999999Z-node1.backup"
@@ -58,7 +57,7 @@ def test_only_our_own_oldest_are_superfluous(tmp_path: Path) -> None:
 
 
 def test_one_from_the_future_is_not_the_newest(tmp_path: Path) -> None:
-    """A clock that was wrong once would have none made until then."""
+    """Otherwise one wrong clock would suspend backups until that date."""
     put(tmp_path, hours=24 * 365)
     assert seen(tmp_path).newest(NOW) is None
     name = put(tmp_path)
@@ -68,7 +67,6 @@ def test_one_from_the_future_is_not_the_newest(tmp_path: Path) -> None:
 
 
 def test_what_a_crash_has_left_goes_and_what_others_write_stays(tmp_path: Path) -> None:
-    """Unless they have not written to it for a day."""
     own, others, abandoned = (
         f".{backup_name(OURS, node, NOON)}.77.part" for node in ("node1", "node2", "node3")
     )
@@ -83,7 +81,7 @@ def test_what_a_crash_has_left_goes_and_what_others_write_stays(tmp_path: Path) 
 
 
 def test_a_folder_that_cannot_be_used_says_why(tmp_path: Path) -> None:
-    """It is not made: where it should be, nothing may be mounted."""
+    """It is not created, because a volume may be missing from that mount point."""
     with pytest.raises(FileNotFoundError):
         seen(tmp_path / "gone")
     (tmp_path / "file").touch()
@@ -94,7 +92,7 @@ def test_a_folder_that_cannot_be_used_says_why(tmp_path: Path) -> None:
 def test_backups_from_the_future_are_deleted_first_and_never_become_the_newest(
     tmp_path: Path,
 ) -> None:
-    """Their dates come one after the other, which must not postpone the next backup."""
+    """Their dates arrive one after the other, which must not postpone the next backup."""
     good = [put(tmp_path, hours=hours) for hours in (0, 1)]
     future = [put(tmp_path, hours=hours) for hours in (10, 11)]
     contents = seen(tmp_path).with_misdated(BackupListing(), NOW)

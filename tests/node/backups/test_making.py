@@ -1,4 +1,4 @@
-"""What makes a backup: a file that is whole or not there, and the command after it."""
+"""The backup worker: a file that is complete or absent, and the post-backup command."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def state(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def task(tmp_path: Path, state: Path) -> Task:
-    """A task for it, in a folder that has something in it."""
+    """A task for that snapshot, in a directory that already has files."""
     for name in ("part", "old", "other"):
         (tmp_path / name).touch()
     return Task(
@@ -45,8 +45,8 @@ def task(tmp_path: Path, state: Path) -> Task:
     )  # fmt: skip
 
 
-def told(task: Task, **changes: Any) -> list[dict[str, Any]]:  # noqa: ANN401 - as a Task has them
-    """Do it, and give what it tells but for signs of life."""
+def told(task: Task, **changes: Any) -> list[dict[str, Any]]:  # noqa: ANN401
+    """Run the task with these changes; return its reports, except for the heartbeats."""
     facts: list[dict[str, Any]] = []
     run_task(
         dataclasses.replace(task, **changes), lambda **said: facts.append(said) if said else None
@@ -55,17 +55,17 @@ def told(task: Task, **changes: Any) -> list[dict[str, Any]]:  # noqa: ANN401 - 
 
 
 def names(task: Task) -> set[str]:
-    """What is in the folder."""
+    """Return the file names in the task's directory."""
     return {path.name for path in task.path.parent.iterdir()}
 
 
 def python(program: str) -> tuple[str, ...]:
-    """A command."""
+    """Return a command that runs this Python program."""
     return (sys.executable, "-c", program)
 
 
 def test_a_backup_is_whole_and_older_ones_go_after_it(task: Task) -> None:
-    """It is what ``snapshot save`` writes; and the snapshot is left as it was."""
+    """It has the format of ``snapshot save``, and the snapshot is left unchanged."""
     read, made, done = told(task)
     assert (read, done) == ({"read": True}, {"done": True})
     assert made == {"made": {"size_bytes": task.path.stat().st_size, "index": 30}}
@@ -80,7 +80,6 @@ def test_a_backup_is_whole_and_older_ones_go_after_it(task: Task) -> None:
 def test_what_is_damaged_on_its_way_to_the_disk_is_no_backup(
     task: Task, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is read again as it lies there; then nothing older goes."""
     write = worker.write_backup
 
     def damage(
@@ -95,12 +94,12 @@ def test_what_is_damaged_on_its_way_to_the_disk_is_no_backup(
     monkeypatch.setattr(worker, "write_backup", damage)
     failed = told(task)[-1]
     assert failed["failed"] == "backup"
-    assert "damaged" in failed["why"]
+    assert "verification failed" in failed["reason"]
     assert names(task) == {"old", "other"}
 
 
 def test_one_that_is_being_checked_does_not_look_abandoned(tmp_path: Path) -> None:
-    """Nothing is written to it meanwhile, which takes minutes if it is large."""
+    """Otherwise a large backup would look abandoned for minutes."""
     path = tmp_path / "part"
     path.write_bytes(b"all of it")
     os.utime(path, (0, 0))
@@ -109,30 +108,27 @@ def test_one_that_is_being_checked_does_not_look_abandoned(tmp_path: Path) -> No
 
 
 def test_the_node_keeps_the_room_that_it_needs(task: Task) -> None:
-    """Backups on the disk of its data must not be what fills it."""
     failed = told(task, reserve_bytes=1 << 60)[-1]
-    assert (failed["failed"], "no room" in failed["why"]) == ("backup", True)
+    assert (failed["failed"], "not enough free space" in failed["reason"]) == ("backup", True)
     assert names(task) == {"old", "other"}
 
 
 def test_a_folder_that_is_gone_is_named(task: Task) -> None:
-    """With what the system says of it."""
-    (failed,) = told(task, folder="/gone", leftovers=())
-    assert (failed["failed"], failed["why"]) == ("backup", "No such file or directory")
-    assert failed["said"].startswith("/gone/")
+    (failed,) = told(task, directory="/gone", leftovers=())
+    assert (failed["failed"], failed["reason"]) == ("backup", "No such file or directory")
+    assert failed["output"].startswith("/gone/")
 
 
 def test_older_ones_that_cannot_go_keep_nobody_from_the_new_one(task: Task) -> None:
-    """Somebody else's, for instance; it is said, or the folder would fill up in silence."""
+    """Without the report, the directory would fill up unnoticed."""
     (task.path.parent / "folder").mkdir()
     _, made, failed = told(task, expired=("folder",), command=python(""))
     assert "made" in made
-    assert (failed["failed"], failed["why"]) == ("backup", "older backups cannot be removed")
+    assert (failed["failed"], failed["reason"]) == ("backup", "older backups cannot be removed")
     assert names(task) == {NAME, "folder", "old", "other"}
 
 
 def test_the_command_gets_the_path_and_no_shell(task: Task) -> None:
-    """Words stay words, whatever is in them."""
     copy = "import shutil, sys; assert sys.argv[1] == '$HOME *'; shutil.copy(sys.argv[2], 'copy')"
     program = f"import os; os.chdir({task.directory!r}); {copy}"
     assert told(task, command=(*python(program), "$HOME *"))[-1] == {"done": True}
@@ -150,18 +146,18 @@ def test_the_command_gets_the_path_and_no_shell(task: Task) -> None:
 def test_a_command_that_fails_leaves_a_mark_until_it_succeeds(
     task: Task, command: tuple[str, ...], why: str, said: str
 ) -> None:
-    """The backup is there all the same; what the command says stays on one line."""
+    """The backup exists anyway, and the command's output is reported on one line."""
     failed = told(task, command=command)[-1]
-    assert failed == {"failed": "command", "why": f"{command[0]} {why}", "said": said}
+    assert failed == {"failed": "command", "reason": f"{command[0]} {why}", "output": said}
     assert names(task) == {NAME, MARK, "other"}
     assert told(task, state="", command=python("")) == [{"done": True}]
     assert names(task) == {NAME, "other"}
 
 
 def test_a_command_that_takes_too_long_is_ended_with_all_it_started(task: Task) -> None:
-    """What it said until then is there: nobody holds the other end of its output any more."""
+    """Its output is complete only because no child still holds the pipe."""
     child = "import time; print('waits', flush=True); time.sleep(1000)"
     command = python(f"import subprocess, sys; subprocess.run([sys.executable, '-c', {child!r}])")
     (failed,) = told(task, state="", command=command, command_timeout_seconds=2)
-    assert failed["why"] == f"{sys.executable} took longer than 2 s"
-    assert failed["said"] == "waits"
+    assert failed["reason"] == f"{sys.executable} took longer than 2 s"
+    assert failed["output"] == "waits"

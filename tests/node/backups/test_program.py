@@ -1,4 +1,4 @@
-"""Programs beside a node: what they are told, and that they never hold it up."""
+"""Child processes: their input, their descriptors, and that they never block the node."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 @pytest.fixture(autouse=True)
 def _ordinary_priority(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Other tests would go first."""
+    """The lowest priority would starve the child during a test run."""
     monkeypatch.setattr(program_module, "PRIORITY", 0)
 
 
 def test_who_is_slow_to_read_holds_nobody_up(tmp_path: Path) -> None:
-    """A line may be longer than a pipe takes; here nobody reads it before another greenlet ran."""
+    """The line exceeds the pipe buffer, and is read only after another greenlet has run."""
     path, begins = tmp_path / "program.py", tmp_path / "begins"
     path.write_text(
         "import pathlib, sys, time\n"
@@ -37,7 +37,7 @@ def test_who_is_slow_to_read_holds_nobody_up(tmp_path: Path) -> None:
 
 
 def test_it_has_none_of_our_files(tmp_path: Path) -> None:
-    """A listening socket that lived on with it would keep the next node from its port."""
+    """An inherited listening socket would keep the next node from binding its port."""
     path = tmp_path / "program.py"
     path.write_text("import os; print(sorted(map(int, os.listdir('/dev/fd')))[:-1])")
     inherited = os.dup(0)

@@ -1,4 +1,4 @@
-"""One node makes the backups, and there is always one that does."""
+"""Exactly one node takes the backups, whichever nodes are up."""
 
 from __future__ import annotations
 
@@ -19,28 +19,28 @@ EVERY, NOW = 21_600.0, 1e9
 
 
 def by(node_id: str, hours: float, written_at: float = 0.0) -> BackupFile:
-    """One that was begun so many hours ago."""
+    """Return a backup that the node started this many hours ago."""
     return BackupFile(Path(f"{node_id}-{hours}"), NOW - hours * 3600, written_at, node_id, 1, False)
 
 
 class World:
-    """Three voters; the quiet ones have not been heard of for so long."""
+    """Three voters. ``silent`` holds the seconds since each one's last message."""
 
     def __init__(self) -> None:
         self.quiet: dict[str, float | None] = {}
-        self.unfit: set[str] = set()  # node and check
+        self.unfit: set[str] = set()  # "<node> <check>"
         self.now = 0.0
         self._turns: dict[str, BackupAssignment] = {}
 
     def due(self, node_id: str, *made: BackupFile, begun: BackupFile | None = None) -> bool:
-        """Whether the node shall make one that sees these."""
+        """Return whether the node should take a backup, given these files."""
         contents = BackupListing(made, (begun,) if begun else ())
         if node_id not in self._turns:
             self._turns[node_id] = self._make(node_id)
         return self._turns[node_id].is_due(contents, NOW)
 
     def due_at_last(self, node_id: str, *made: BackupFile) -> bool:
-        """The same, once nothing has changed for long."""
+        """Like ``due``, but after a long time without changes."""
         self.due(node_id, *made)
         self.now += 2 * TAKEOVER_SECONDS
         return self.due(node_id, *made)
@@ -61,17 +61,16 @@ class World:
 
 
 def test_one_node_makes_them_when_they_are_due() -> None:
-    """By the files, whoever has made them and whenever anybody was started."""
     world = World()
     assert world.due("n1")
     assert not world.due("n1", by("n1", 5.9))
     assert not world.due("n1", by("n2", 5.9))
     assert world.due("n1", by("n1", 12), by("n1", 6.1))
-    assert not any(world.due(node) for node in ("n2", "n3"))  # with folders of their own
+    assert not any(world.due(node) for node in ("n2", "n3"))  # with local directories
 
 
 def test_the_next_one_takes_over_from_who_is_away_for_long() -> None:
-    """Not while it restarts; and it has its turn back as soon as it is there."""
+    """A restart is too short for that, and the first voter resumes as soon as it is back."""
     world = World()
     world.quiet["n1"] = TAKEOVER_SECONDS - 1
     assert not world.due("n2")
@@ -85,7 +84,6 @@ def test_the_next_one_takes_over_from_who_is_away_for_long() -> None:
 
 
 def test_who_was_never_heard_of_is_given_time_to_come() -> None:
-    """All nodes may have been started just now."""
     world = World()
     world.quiet["n1"] = None
     assert not world.due("n2")
@@ -96,7 +94,6 @@ def test_who_was_never_heard_of_is_given_time_to_come() -> None:
 
 
 def test_in_a_shared_folder_the_others_see_that_none_comes() -> None:
-    """Whatever it is that keeps the first one from it; not all of them begin at once."""
     world = World()
     assert not world.due_at_last("n2", by("n1", 11.9))
     assert world.due_at_last("n2", by("n1", 12.1))
@@ -105,7 +102,7 @@ def test_in_a_shared_folder_the_others_see_that_none_comes() -> None:
 
 
 def test_nobody_joins_in_because_backups_take_longer_than_the_interval() -> None:
-    """The first goes on at once; the others wait for it, whatever the file server's clock says."""
+    """The file server's clock does not matter."""
     world, slow = World(), by("n1", 30)
     assert [world.due(node, slow) for node in ("n1", "n2", "n3")] == [True, False, False]
     for written_at in (0, 2 * NOW, 1, 2, 3):
@@ -116,7 +113,6 @@ def test_nobody_joins_in_because_backups_take_longer_than_the_interval() -> None
 
 
 def test_one_that_has_stopped_to_grow_is_waited_for_no_longer() -> None:
-    """The second goes first, and the third waits for that one."""
     world, last, stuck = World(), by("n1", 30), by("n1", 24)
     assert not any(world.due(node, last, begun=stuck) for node in ("n2", "n3"))
     world.now += TAKEOVER_SECONDS
@@ -126,7 +122,7 @@ def test_one_that_has_stopped_to_grow_is_waited_for_no_longer() -> None:
 
 
 def test_one_attempt_after_the_other_is_not_waited_for() -> None:
-    """Each of them grows, and none comes to its end."""
+    """Each attempt grows, but none finishes."""
     world, last = World(), by("n1", 30)
     assert not world.due("n2", last, begun=by("n1", 2))
     world.now += TAKEOVER_SECONDS
@@ -134,7 +130,7 @@ def test_one_attempt_after_the_other_is_not_waited_for() -> None:
 
 
 def test_who_has_come_to_an_end_is_waited_for_again() -> None:
-    """Also if one that was begun later was done sooner, and stays the newest."""
+    """This holds even if a backup that started later finished sooner and stays the newest."""
     world, quick = World(), by("n2", 20)
     assert not world.due("n2", by("n1", 40), quick, begun=by("n1", 21))
     for written_at in range(3):
@@ -143,7 +139,6 @@ def test_who_has_come_to_an_end_is_waited_for_again() -> None:
 
 
 def test_in_a_shared_folder_that_was_emptied_the_first_goes_first() -> None:
-    """And the second if none comes."""
     world = World()
     assert not world.due_at_last("n2", by("n1", 1))
     assert [world.due(node) for node in ("n1", "n2")] == [True, False]
@@ -151,7 +146,7 @@ def test_in_a_shared_folder_that_was_emptied_the_first_goes_first() -> None:
 
 
 def test_who_has_stepped_in_goes_on_when_only_its_own_are_left() -> None:
-    """The folder looks like one of its own then."""
+    """The directory then looks like a local one."""
     world = World()
     assert world.due_at_last("n2", by("n1", 12.1))
     assert world.due_at_last("n2", by("n2", 12.1))
@@ -159,7 +154,7 @@ def test_who_has_stepped_in_goes_on_when_only_its_own_are_left() -> None:
 
 
 def test_who_lacks_what_others_have_makes_none() -> None:
-    """Cut off from the leader, behind it, or no voter; a full disk is no reason."""
+    """A full disk does not disqualify it."""
     world = World()
     for check in ("membership", "leader", "caught_up"):
         world.unfit = {f"n1 {check}"}

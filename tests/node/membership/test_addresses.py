@@ -1,4 +1,4 @@
-"""Members that are not where the configuration says: who tells whom, and what comes of it."""
+"""Address changes: who announces them, and how they reach the configuration."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ INCARNATIONS = {"n1": 11, "n2": 22, "n3": 33}
 
 
 class Neighbourhood:
-    """Three members, each at an address that the configuration has of it, or at another."""
+    """Three members, each at its configured address or at another one."""
 
     def __init__(self) -> None:
         self.world = World()
@@ -48,13 +48,13 @@ class Neighbourhood:
         }
         leader.propose_configuration(replace(leader.configuration, members=members))
         self.world.run()
-        self.at: dict[str, Membership] = {}  # who really answers there
+        self.at: dict[str, Membership] = {}  # the member that really responds at each address
         self.copies: dict[str, Identification] = {}
         self.older: set[str] = set()
         self.dead: list[str] = []
 
     def place(self, member_id: str, address: str, *peers: str, http: str = "") -> Membership:
-        """Start a member there."""
+        """Start a member at this address."""
         itself = Member(member_id, address, http or f"{member_id}:80", INCARNATIONS[member_id])
         replica = self.world.replicas[member_id]
         identity = SimpleNamespace(
@@ -81,7 +81,7 @@ class Neighbourhood:
         return membership
 
     def turn_until(self, is_so: Callable[[], object], *, ticks: int = 1) -> None:
-        """Let everything happen until something is so; without time nobody is elected."""
+        """Run the cluster until the condition holds. With ``ticks=0`` no election happens."""
         with gevent.Timeout(20):
             while not is_so():
                 self.world.run()
@@ -90,16 +90,16 @@ class Neighbourhood:
 
     @property
     def configuration(self) -> Configuration:
-        """What is committed."""
+        """The leader's committed configuration."""
         return self.world.leader().raft.committed_configuration
 
     def addresses(self) -> list[str]:
-        """Where it says that they are."""
+        """Return the members' addresses in that configuration."""
         return [self.configuration.members[i].address for i in IDS]
 
 
 class Street:
-    """The way from one of them to the others."""
+    """One member's transport."""
 
     claim = None
 
@@ -108,15 +108,13 @@ class Street:
         self.dialled: dict[str, str] = {}
 
     def set_members(self, members: Iterable[Member]) -> None:
-        """Take note of where they are dialled."""
+        """Record the address at which each member is dialed."""
         self.dialled = {member.id: member.address for member in members}
 
     def connected(self, _member_id: str) -> bool:
-        """They are."""
         return True
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """Say who is at home."""
         assert timeout_seconds > 0
         gevent.sleep(0)
         if address in self._neighbourhood.copies:
@@ -132,18 +130,17 @@ class Street:
     def admin_request(
         self, address: str, request: AdminRequest, timeout_seconds: float
     ) -> AdminResponse:
-        """Ask whoever is there."""
         gevent.sleep(0)
         if address not in self._neighbourhood.at:
             raise Unreachable(f"{address}: connection refused")
         if address in self._neighbourhood.older:
-            return AdminResponse("bad_request", "an order that is not known here: 'Move'")
+            return AdminResponse("bad_request", "unknown operation: 'Move'")
         return self._neighbourhood.at[address].on_admin_request(request, timeout_seconds)
 
 
 @pytest.fixture
 def here(monkeypatch: pytest.MonkeyPatch) -> Neighbourhood:
-    """All that is told is told soon."""
+    """A cluster with short announcement intervals."""
     monkeypatch.setattr(addresses, "PAUSE_SECONDS", (0.002, 0.01))
     monkeypatch.setattr(addresses, "WARN_AFTER_SECONDS", 0.01)
     monkeypatch.setattr(addresses, "resolve_peer", lambda peer: [[peer]])
@@ -151,12 +148,11 @@ def here(monkeypatch: pytest.MonkeyPatch) -> Neighbourhood:
 
 
 def run(*members: Membership) -> list[gevent.Greenlet[..., None]]:
-    """Have them tell the others where they are."""
+    """Start the members' address announcements."""
     return [gevent.spawn(member.addresses.run) for member in members]
 
 
 def test_a_member_that_has_moved_is_written_down_where_it_is(here: Neighbourhood) -> None:
-    """With the address for its clients; then there is no more to tell."""
     moved = here.place("n2", "n2:9", http="n2:99")
     others = [here.place(i, f"{i}:1") for i in ("n1", "n3")]
     (running,) = run(moved)
@@ -169,16 +165,15 @@ def test_a_member_that_has_moved_is_written_down_where_it_is(here: Neighbourhood
 
 
 def test_all_have_moved_the_leader_too(here: Neighbourhood) -> None:
-    """Each is told by its peers; what the leader says of itself comes back to it from another."""
+    """Another member forwards the leader's own announcement back to it."""
     members = [here.place(i, f"{i}:9", "n1:9", "n2:9", "n3:9", "alias") for i in IDS]
-    here.at["alias"] = members[0]  # which is how it meets itself
+    here.at["alias"] = members[0]  # an alias through which n1 reaches itself
     running = run(*members)
     here.turn_until(lambda: all(greenlet.ready() for greenlet in running))
     assert here.addresses() == ["n1:9", "n2:9", "n3:9"]
 
 
 def test_another_address_for_clients_alone_is_learnt_as_well(here: Neighbourhood) -> None:
-    """Of the leader, and of one that follows."""
     members = [here.place(i, f"{i}:1", http=f"{i}:8080") for i in IDS]
     running = run(*members)
     here.turn_until(lambda: all(greenlet.ready() for greenlet in running))
@@ -187,7 +182,7 @@ def test_another_address_for_clients_alone_is_learnt_as_well(here: Neighbourhood
 
 
 def test_who_has_the_only_vote_writes_down_itself_where_it_is(here: Neighbourhood) -> None:
-    """There may be nobody else to find it, and a learner that is gone must not matter."""
+    """Unreachable learners must not matter."""
     leader = here.world.replicas["n1"].raft
     alone = replace(leader.configuration, voters=frozenset({"n1"}), learners=frozenset(IDS[1:]))
     leader.propose_configuration(alone)
@@ -198,7 +193,6 @@ def test_who_has_the_only_vote_writes_down_itself_where_it_is(here: Neighbourhoo
 
 
 def test_who_is_where_it_was_worries_nobody_while_there_is_no_leader(here: Neighbourhood) -> None:
-    """It tells those that are there, who may know it somewhere else; and it may lead."""
     here.place("n1", "n1:1")
     waiting = here.place("n2", "n2:1")
     waiting.addresses._raft.become_follower(9, None)
@@ -213,7 +207,7 @@ def test_who_is_where_it_was_worries_nobody_while_there_is_no_leader(here: Neigh
 def test_without_a_leader_members_are_spoken_to_where_they_say_they_are(
     here: Neighbourhood,
 ) -> None:
-    """That is how they can elect one. Nobody leads before it was reached."""
+    """That lets them elect one. No member campaigns before a peer has reached it."""
     first, second = here.place("n2", "n2:9"), here.place("n3", "n3:9", "n2:9")
     for each in (first, second):
         each.addresses._raft.become_follower(9, None)
@@ -231,20 +225,19 @@ def test_without_a_leader_members_are_spoken_to_where_they_say_they_are(
 @pytest.mark.parametrize(
     ("peers", "why"),
     [
-        ((), "nobody answers at n1:1, n3:1: start this node with --peers"),
-        (("n1:9",), "n1:9 says: nobody answers at 127.0.0.1:1"),
-        (("n3:9",), "a version that cannot change that answers at n3:9: bring the others up"),
+        ((), "no node responds at n1:1, n3:1: start this node with --peers"),
+        (("n1:9",), "n1:9 reports: no node responds at 127.0.0.1:1"),
+        (("n3:9",), "the version running at n3:9 cannot change addresses: upgrade"),
     ],
 )
 def test_who_cannot_be_found_says_what_is_missing_and_does_not_lead(
     here: Neighbourhood, peers: tuple[str, ...], why: str
 ) -> None:
-    """Once, however long it goes on."""
     here.place("n1", "n1:9")
     here.place("n3", "n3:9")
     here.older.add("n3:9")
     lost = here.place("n2", "127.0.0.1:1", *peers)
-    del here.at["127.0.0.1:1"]  # to the others that is somewhere else
+    del here.at["127.0.0.1:1"]  # for the peers, that address is their own host
     lost.addresses._raft.become_follower(9, None)
     (running,) = run(lost)
     here.turn_until(lambda: lost.addresses.reason, ticks=0)
@@ -257,21 +250,20 @@ def test_who_cannot_be_found_says_what_is_missing_and_does_not_lead(
 
 
 def test_who_runs_on_a_copy_of_a_members_disk_is_told_to_stop(here: Neighbourhood) -> None:
-    """The member itself is where it was."""
     here.place("n1", "n1:1")
     here.place("n2", "n2:1")
     copy = here.place("n2", "n2:9")
     (running,) = run(copy)
     here.turn_until(lambda: here.dead)
     running.kill()
-    assert "n2 runs at n2:1 already" in here.dead[0]
+    assert "n2 is already running at n2:1" in here.dead[0]
     assert here.addresses()[1] == "n2:1"
 
 
 def test_who_asks_to_be_let_in_again_from_elsewhere_is_still_the_member(
     here: Neighbourhood,
 ) -> None:
-    """It was let in, and moved before it got its log."""
+    """The member was added, and moved before it received its log."""
     leader = here.place("n1", "n1:1")
     here.place("n2", "n2:9")
     asking = gevent.spawn(leader.on_join, JoinRequest("n2", "n2:9", "n2:80", 22), 5.0)
@@ -284,15 +276,14 @@ def test_who_asks_to_be_let_in_again_from_elsewhere_is_still_the_member(
 def test_who_is_no_member_does_not_get_in_by_moving(
     here: Neighbourhood, member_id: str, incarnation: int
 ) -> None:
-    """It was removed, or lost its disk, while it was away."""
+    """The node was removed, or lost its disk, while it was down."""
     leader = here.place("n1", "n1:1")
     move = admin_requests.Move(member_id, incarnation, "n2:9", "")
-    with pytest.raises(MembershipError, match="no member here, or not on that disk"):
+    with pytest.raises(MembershipError, match="not a member, or has another data directory"):
         leader.addresses.on_announcement(move, time.monotonic() + 1, forwarded=False)
 
 
 def test_what_the_configuration_says_later_is_newer() -> None:
-    """Also if it is where the member was before."""
     whereabouts, known = AddressOverrides(), Member("n2", "n2:1", incarnation=22)
     whereabouts.record(known, "n2:9")
     assert whereabouts.apply(known).address == "n2:9"

@@ -1,4 +1,4 @@
-"""A node that is alone: when it founds a cluster, and when it leaves clients to another one."""
+"""A node without peers: when it bootstraps, and when it defers to another cluster."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 OTHERS = "c0ffee"
-LOST = 99  # the incarnation of the disk that was here
+LOST = 99  # the incarnation of the previous disk
 
 
 class World:
-    """A node n1 on an empty disk, its core, and a clock that moves with every look at it."""
+    """Node n1 on an empty disk, with a clock that advances whenever it is read."""
 
     def __init__(self, directory: DataDirectory, *peers: str) -> None:
         self.now = 0.0
@@ -53,16 +53,15 @@ class World:
         self.alone = SingleNodeGuard(parts, self.clock)
 
     def clock(self) -> float:
-        """Tell the time; some has passed."""
         self.now += 0.5
         return self.now
 
     def claim(self, incarnation: int = LOST, cluster_id: str = OTHERS) -> None:
-        """Have a member of another cluster speak to n1."""
+        """Simulate a message to n1 from a member of another cluster."""
         self.transport.claim = Claim(cluster_id, "n2", incarnation, self.now)
 
     def found(self) -> None:
-        """Let it found its cluster, with a core that is carried out."""
+        """Bootstrap the cluster, while another greenlet processes the core's output."""
         beside = gevent.spawn(self.keep_durable)
         try:
             with gevent.Timeout(10):
@@ -71,7 +70,7 @@ class World:
             beside.kill()
 
     def keep_durable(self) -> None:
-        """What a node does all the time."""
+        """Report each Ready as persisted, as a node does."""
         while True:
             while self.raft.has_ready():
                 self.raft.persisted(self.raft.ready().number)
@@ -79,25 +78,24 @@ class World:
 
     @property
     def reason(self) -> str:
-        """Why it serves no clients now."""
+        """Why the node does not serve clients now."""
         self.alone.poll()
         return self.alone.reason
 
     def said(self) -> list[str]:
-        """All events, one after the other."""
+        """Return the messages of all events."""
         self.alone.poll()
         return [event.message for event in self.events.after(0)]
 
 
 @pytest.fixture
 def world(tmp_path: Path) -> Iterator[World]:
-    """A node that knows nobody."""
+    """A node without peers."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         yield World(directory)
 
 
 def test_who_is_missed_nowhere_founds_a_cluster_after_a_while(world: World) -> None:
-    """Of which it is the only member; the same disk never does that again."""
     could_found = world.alone.may_bootstrap
     world.found()
     assert could_found
@@ -110,10 +108,9 @@ def test_who_is_missed_nowhere_founds_a_cluster_after_a_while(world: World) -> N
 
 
 def test_who_is_missed_founds_none_and_waits_to_be_let_in(world: World) -> None:
-    """It says whose member it was. Once they know the disk that is here, it is one of them."""
     world.claim()
     running = gevent.spawn(world.alone.run)
-    gevent.sleep(0)  # it has looked once
+    gevent.sleep(0)  # it has polled once
     (why,) = world.said()
     assert f"n2 of cluster {OTHERS} expects n1 here with another disk" in why
     assert "--replace --peers" in why
@@ -125,16 +122,16 @@ def test_who_is_missed_founds_none_and_waits_to_be_let_in(world: World) -> None:
     running.get(timeout=10)
     assert world.directory.identity.cluster_id == OTHERS
     assert world.reason == ""
-    assert world.said()[1:] == [f"let into cluster {OTHERS} by n2"]
+    assert world.said()[1:] == [f"joined cluster {OTHERS} through n2"]
 
 
 def test_who_is_missed_no_more_says_so_and_leaves_it_to_a_person(world: World) -> None:
-    """They removed it, or cannot reach it: then a cluster of its own would be a second one."""
+    """It may only be unreachable, and bootstrapping would then create a second cluster."""
     world.claim()
     assert "expects n1 here" in world.reason
     world.now += CLAIM_TTL_SECONDS
-    assert "nobody there speaks to it any more" in world.reason
-    assert "If n1 was removed there, start this node again" in world.reason
+    assert "has stopped contacting it" in world.reason
+    assert "If n1 was removed from that cluster, restart this node" in world.reason
     assert world.said()[1:] == [world.reason]
     assert next_step(world.transport.claim, world.itself.incarnation, has_listened=True) is (
         Step.LISTEN
@@ -145,7 +142,6 @@ def test_who_is_missed_no_more_says_so_and_leaves_it_to_a_person(world: World) -
 
 
 def test_who_founded_before_it_was_missed_leaves_clients_to_the_others(world: World) -> None:
-    """As long as they speak to it, and it is alone; it says so, and when it is over."""
     world.found()
     world.claim()
     assert "move that directory away and start this node once with --replace" in world.reason
@@ -154,7 +150,7 @@ def test_who_founded_before_it_was_missed_leaves_clients_to_the_others(world: Wo
     world.now += CLAIM_TTL_SECONDS
     assert world.reason == ""
     assert world.said()[2:] == [
-        f"serves clients: nothing speaks for cluster {OTHERS} any more",
+        f"serving clients: the conflict with cluster {OTHERS} has ended",
     ]
     world.claim()
     assert world.reason
@@ -165,7 +161,7 @@ def test_who_founded_before_it_was_missed_leaves_clients_to_the_others(world: Wo
 
 
 def test_members_of_the_cluster_it_was_made_of_do_not_matter(tmp_path: Path) -> None:
-    """A person gave that one up, and restored or recovered this one."""
+    """This cluster was restored or recovered from that one."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         directory.set_cluster_id(OTHERS)
         itself = Member("n1", incarnation=directory.identity.incarnation)
@@ -182,7 +178,7 @@ def test_members_of_the_cluster_it_was_made_of_do_not_matter(tmp_path: Path) -> 
 
 
 def peer(cluster_id: str, *members: str) -> Identification:
-    """What n2 says, which is in that cluster with these."""
+    """Return the ``Identify`` response of n2, in that cluster with these members."""
     configuration = Configuration({i: Member(i) for i in members}, frozenset(members))
     return Identification(
         "n2", 22, cluster_id, "n2:1", "", "", configuration=configuration.encode()
@@ -190,7 +186,7 @@ def peer(cluster_id: str, *members: str) -> Identification:
 
 
 def put(world: World) -> None:
-    """Have it hold a key."""
+    """Store one key."""
     entry = Entry(1, 1, EntryKind.COMMAND, encode_batch(5, 1, [encode_put(b"k", b"v")]))
     world.machine.apply([entry])
 
@@ -199,14 +195,14 @@ def put(world: World) -> None:
     ("members", "holds_keys", "serves"),
     [
         (("n2",), False, False),
-        (("n2",), True, True),  # which of the two is the mistake?
+        (("n2",), True, True),  # either cluster may be the mistake
         (("n2", "n3"), True, False),
     ],
 )
 def test_who_founded_a_cluster_and_has_peers_in_another_says_so(
     tmp_path: Path, members: tuple[str, ...], *, holds_keys: bool, serves: bool
 ) -> None:
-    """It serves no clients either, unless it is as likely that the others are wrong."""
+    """It also stops serving, unless the other cluster is as likely to be the mistake."""
     with ExitStack() as stack:
         directory = stack.enter_context(closing(DataDirectory.open(tmp_path / "n1", "n1")))
         directory.set_cluster_id("ours")
@@ -217,17 +213,16 @@ def test_who_founded_a_cluster_and_has_peers_in_another_says_so(
         assert world.said() == []
         world.alone.check_peers([peer(OTHERS, *members)])
         (why,) = world.said()
-        world.alone.check_peers([])  # it may be away for a moment
+        world.alone.check_peers([])  # the peer may be down for a moment
         assert world.said() == [why]
-        assert f"n2 at n2:1, one of its --peers, is in cluster {OTHERS}" in why
+        assert f"n2 at n2:1, listed in --peers, is in cluster {OTHERS}" in why
         assert (world.reason == "") == serves
-        assert ("serves only stale reads" in why) == (not serves)
+        assert ("serving only stale reads" in why) == (not serves)
         world.alone.check_peers([peer("")])
         assert world.reason == ""
 
 
 def test_who_is_not_alone_serves_whatever_a_peer_has_come_to(tmp_path: Path) -> None:
-    """It is one of them that is in the wrong cluster, perhaps because its disk was lost."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         directory.set_cluster_id("ours")
         world = World(directory, "n2:1")
@@ -237,11 +232,11 @@ def test_who_is_not_alone_serves_whatever_a_peer_has_come_to(tmp_path: Path) -> 
         world.alone.check_peers([peer(OTHERS, "n2")])
         assert world.reason == ""
         (why,) = world.said()
-        assert why.endswith("is of cluster ours: one of the two is in the wrong one")
+        assert why.endswith("belongs to cluster ours: one is in the wrong cluster")
 
 
 def test_who_joins_is_not_said_to_be_in_the_wrong_cluster(tmp_path: Path) -> None:
-    """Its peers have one, and it has none yet; they speak to it before it knows that it is in."""
+    """Its peers contact it before it has stored the cluster id."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         world = World(directory, "n2:1")
         world.alone.check_peers([peer(OTHERS, "n2", "n3")])

@@ -1,4 +1,4 @@
-"""``--remove-dead-after``: who is dead, and when it is taken out. The clock is a number."""
+"""``--remove-dead-after``: when a member counts as dead and is removed. The clock is simulated."""
 
 from __future__ import annotations
 
@@ -32,15 +32,15 @@ LOOK_SECONDS = 10.0
 
 
 class Watch:
-    """n1 leads n2, n3 and some learners, and looks every ten seconds."""
+    """n1 leads n2, n3 and some learners, and polls every ten seconds."""
 
     def __init__(self, *learners: str) -> None:
         self.now = 1000.0
         self.world = World()
         self.leader = self.world.elect("n1")
         self.away: set[str] = set()
-        self.heard: dict[str, float] = {}  # by n2 alone, and when
-        self.is_old = False  # then nobody says whom it hears
+        self.heard: dict[str, float] = {}  # times of contacts that only n2 had
+        self.is_old = False  # old versions do not report contacts
         self.events = Events()
         whole = self.leader.raft.configuration
         members = {**whole.members, **{i: Member(i, f"{i}:1") for i in learners}}
@@ -76,7 +76,7 @@ class Watch:
         return Identification(member_id, 0, "c", address, "", "", last_contacts=heard)
 
     def go_on(self, seconds: float) -> set[str]:
-        """Let time pass; give who is a member then."""
+        """Advance time; return the members afterwards."""
         until = self.now + seconds
         while self.now < until:
             self.now += LOOK_SECONDS
@@ -88,44 +88,42 @@ class Watch:
 
 
 def test_who_was_silent_for_so_long_is_taken_out() -> None:
-    """Not a look sooner, and it is said."""
     watch = Watch()
     watch.away = {"n3"}
     assert watch.go_on(DEAD_SECONDS) == set(IDS)
     assert watch.go_on(LOOK_SECONDS) == {"n1", "n2"}
     assert watch.dead.removed_count == 1
     (event,) = watch.events.after(0)
-    assert event.message == "took n3 out: nobody has heard of it for 10 min"
+    assert event.message == "removed dead member n3: no contact for 10 min"
 
 
 def test_who_is_heard_by_anybody_is_not_dead() -> None:
-    """The leader may be the only one that is cut off from it."""
+    """Only the leader may be cut off from it."""
     watch = Watch()
     watch.away = {"n3"}
     watch.go_on(DEAD_SECONDS / 2)
     watch.heard["n3"] = watch.now
     assert watch.go_on(DEAD_SECONDS - LOOK_SECONDS) == set(IDS)
-    watch.is_old = True  # nobody knows whom such a one hears
+    watch.is_old = True  # its contacts are unknown
     assert watch.go_on(DEAD_SECONDS) == set(IDS)
     watch.is_old = False
     assert watch.go_on(DEAD_SECONDS + LOOK_SECONDS) == {"n1", "n2"}
 
 
 def test_nobody_is_taken_out_while_another_is_away(caplog: pytest.LogCaptureFixture) -> None:
-    """A learner may be: a majority of the voters would answer, but the next failure is near."""
+    """Not even a learner, although a majority of the voters responds."""
     watch = Watch("n4")
     watch.away = {"n4"}
     watch.go_on(DEAD_SECONDS)
-    watch.away = {"n4", "n3"}  # which restarts
+    watch.away = {"n4", "n3"}  # n3 restarts
     assert watch.go_on(DEAD_SECONDS / 2) == {*IDS, "n4"}
-    waits = "n4 is gone, and stays a member for now: n3 would have to be there"
+    waits = "n4 is dead, but is not removed yet: n3 must be reachable"
     assert caplog.text.count(waits) == 1
     watch.away = {"n4"}
     assert watch.go_on(LOOK_SECONDS) == set(IDS)
 
 
 def test_one_an_hour_is_taken_out_at_most() -> None:
-    """The one that was silent for longest first."""
     watch = Watch("n4", "n5")
     watch.away = {"n5"}
     watch.go_on(2 * LOOK_SECONDS)
@@ -139,7 +137,6 @@ A, B = Member("a", "a:1"), Member("b", "b:1")
 
 
 def test_each_leader_counts_anew_and_a_pause_counts_as_little() -> None:
-    """It cannot know what the one before it heard, nor what it slept through itself."""
     silence = SilenceTracker(30.0)
     silence.update(5, 0.0, [A, B], {})
     silence.update(5, 10.0, [A, B], {"b": 4.0})
@@ -147,7 +144,7 @@ def test_each_leader_counts_anew_and_a_pause_counts_as_little() -> None:
     assert silence.dead(40.0) == ["a"]
     assert silence.dead(34.0) == ["a", "b"]
     assert silence.dead(40.1) == []
-    moved = replace(A, address="c:1")  # it has said so itself
+    moved = replace(A, address="c:1")  # it announced the new address itself
     silence.update(5, 10_020.0, [moved, B], {})
     assert silence.dead(1.0) == ["b"]
     silence.update(6, 10_030.0, [A, B], {})
@@ -156,7 +153,6 @@ def test_each_leader_counts_anew_and_a_pause_counts_as_little() -> None:
 
 @pytest.mark.parametrize(("told", "expected"), [("a ab ab", True), ("a ab b", False)])
 def test_a_log_from_the_beginning_tells_whether_anybody_left(told: str, *, expected: bool) -> None:
-    """One that was cut short does not: somebody may have left a minute ago."""
     log = MemoryLog()
     directory = cast("DataDirectory", SimpleNamespace(log=log))
     assert no_member_ever_left(directory)
@@ -170,5 +166,4 @@ def test_a_log_from_the_beginning_tells_whether_anybody_left(told: str, *, expec
 
 
 def test_a_period_is_said_in_its_unit() -> None:
-    """As people write it."""
     assert [format_duration(s) for s in (1, 90, 86_400)] == ["1 s", "1.5 min", "24 h"]

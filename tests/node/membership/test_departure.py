@@ -1,4 +1,4 @@
-"""A node that was away while it was removed finds out, and no other node ever believes it."""
+"""A node that was removed while down detects that, and no member wrongly concludes it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ N3 = Member("n3", "n3:1", incarnation=3)
 def of(
     *voters: str, outgoing: tuple[str, ...] = (), learners: tuple[str, ...] = ()
 ) -> Configuration:
-    """A configuration; a member's incarnation is the number in its name."""
+    """Return a configuration in which each member's incarnation is the number in its id."""
     ids = {*voters, *outgoing, *learners}
     return Configuration(
         {i: Member(i, f"{i}:1", incarnation=int(i[1:])) for i in ids},
@@ -37,7 +37,7 @@ def of(
 def says(
     member_id: str, configuration: Configuration, index: int, *, committed: bool
 ) -> ConfigurationReport:
-    """What one node goes by."""
+    """Return one node's report of its current configuration."""
     return ConfigurationReport(member_id, int(member_id[1:]), configuration, index, committed)
 
 
@@ -45,7 +45,7 @@ WITHOUT = of("n1", "n2", "n4")
 
 
 def test_a_majority_of_a_committed_configuration_without_it_is_proof() -> None:
-    """All of them now, one of them knowing that it is committed."""
+    """One of them must report it as committed."""
     reports = [says("n1", WITHOUT, 9, committed=True), says("n4", WITHOUT, 9, committed=False)]
     assert proves_removal(N3, reports)
     assert not proves_removal(Member("n4", incarnation=4), reports)
@@ -72,24 +72,22 @@ def test_a_majority_of_a_committed_configuration_without_it_is_proof() -> None:
         ],
     ],
     ids=[
-        "nobody", "one lags", "not committed", "another is past it", "at two indexes",
-        "no member says so", "a wiped one says so", "it is a voter", "it is a learner",
-        "half of a joint one",
+        "no reports", "no quorum", "not committed", "one is newer", "different indexes",
+        "from a non-member", "from a wiped member", "it is a voter", "it is a learner",
+        "one side of a joint configuration",
     ],
 )  # fmt: skip
 def test_anything_less_proves_nothing(reports: list[ConfigurationReport]) -> None:
-    """A lagging peer must not make a member believe that it is out."""
     assert not proves_removal(N3, reports)
 
 
 def test_its_id_with_another_incarnation_is_somebody_else() -> None:
-    """Its place was taken by a node with another data directory."""
     reports = [says(i, of("n1", "n2", "n3"), 9, committed=True) for i in ("n1", "n2")]
     assert proves_removal(replace(N3, incarnation=33), reports)
 
 
 def random_step(now: Configuration, chance: random.Random) -> list[Configuration]:
-    """What the next change appends: one configuration, or a joint one and its end."""
+    """Return the entries of a random change: one configuration, or a joint one and its exit."""
     ids = [f"n{i}" for i in range(1, 7)]
     voters = set(chance.sample(ids, chance.choice([1, 2, 3, 4])))
     learners = set(chance.sample(ids, 2)) - voters
@@ -99,7 +97,7 @@ def random_step(now: Configuration, chance: random.Random) -> list[Configuration
 
 
 def a_quorum(configuration: Configuration, chance: random.Random) -> set[str]:
-    """Some quorum of it."""
+    """Return a random quorum."""
     ids = sorted(configuration.voters | configuration.voters_outgoing)
     chance.shuffle(ids)
     quorum: set[str] = set()
@@ -112,14 +110,14 @@ def a_quorum(configuration: Configuration, chance: random.Random) -> set[str]:
 def test_no_member_of_the_newest_committed_configuration_is_ever_told_that_it_is_out(
     seed: int,
 ) -> None:
-    """Whatever changes went before, and however far each node lags, as far as Raft lets it."""
+    """This holds for any history of changes, and any lag that Raft allows."""
     chance = random.Random(seed)
     history = [of("n1", "n2", "n3")]
     while len(history) < 8:
         history += random_step(history[-1], chance)
-    newest = chance.randrange(len(history))  # the last that is committed; later ones may be seen
+    newest = chance.randrange(len(history))  # the last committed one; later ones may be reported
     goes_by = {f"n{i}": chance.randrange(len(history)) for i in range(1, 7)}
-    for index in range(newest + 1):  # each committed entry is in the logs of a quorum of its own
+    for index in range(newest + 1):  # each committed entry is in the logs of one of its own quorums
         for member_id in a_quorum(history[index], chance):
             goes_by[member_id] = max(goes_by[member_id], index)
     reports = [
@@ -132,7 +130,6 @@ def test_no_member_of_the_newest_committed_configuration_is_ever_told_that_it_is
 
 
 def test_what_another_cluster_or_an_empty_node_says_is_no_report() -> None:
-    """And neither is what cannot be read."""
     found = Identification("n1", 1, "c", "a", "h", "", 1, 2, WITHOUT.encode(), 9, True)
     assert parse_report(found, "c") == says("n1", WITHOUT, 9, committed=True)
     assert parse_report(found, "d") is None
@@ -141,7 +138,6 @@ def test_what_another_cluster_or_an_empty_node_says_is_no_report() -> None:
 
 
 def test_what_a_node_goes_by_travels_whole() -> None:
-    """And so does the view of one that would found a cluster."""
     found = Identification(
         "n1", 1, "c", "a", "h", "", 1, 2, WITHOUT.encode(), 9, True, ("n1", "n2"),
         last_contacts=(("n2", 0), ("n4", 86_400_000)),
@@ -156,13 +152,12 @@ def test_what_a_node_goes_by_travels_whole() -> None:
 
 
 class Network:
-    """Nodes by address, and what each would say."""
+    """The ``Identify`` responses by address."""
 
     def __init__(self, nodes: dict[str, Identification]) -> None:
         self._nodes = nodes
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """Ask one."""
         assert timeout_seconds > 0
         if address not in self._nodes:
             raise Unreachable(address)
@@ -170,7 +165,7 @@ class Network:
 
 
 class Core:
-    """As much of a core as is looked at."""
+    """The parts of the Raft core that the check uses."""
 
     def __init__(self, configuration: Configuration) -> None:
         self.configuration = self.committed_configuration = configuration
@@ -180,17 +175,16 @@ class Core:
         self.configuration_index = 3
 
     def mark_removed(self) -> None:
-        """It is out."""
         self.is_removed = True
 
 
 def departure_of(core: Core, nodes: dict[str, Identification]) -> RemovalCheck:
-    """Of n3, impatient."""
+    """Return the check of n3, with a very short election timeout."""
     return RemovalCheck(core, Network(nodes), N3, lambda: "c", 0.001, Events())  # type: ignore[arg-type]
 
 
 def identification(member_id: str, configuration: Configuration) -> Identification:
-    """What a member of it says."""
+    """Return the response of a member of this configuration."""
     number = int(member_id[1:])
     return Identification(
         member_id, number, "c", f"{member_id}:1", "", "", 1, 2, configuration.encode(), 9, True
@@ -198,21 +192,20 @@ def identification(member_id: str, configuration: Configuration) -> Identificati
 
 
 def test_it_asks_on_until_it_knows_and_then_says_so(caplog: pytest.LogCaptureFixture) -> None:
-    """n3 knows n1 alone, which names n4 and n5; the majority is there."""
+    """Of the new configuration, n3 knows only n1, which names n4 and n5."""
     newest = of("n1", "n4", "n5")
     core = Core(of("n1", "n2", "n3"))
     nodes = {f"{i}:1": identification(i, newest) for i in ("n1", "n4", "n5")}
     running = gevent.spawn(departure_of(core, nodes).run)
     with gevent.Timeout(5), caplog.at_level("WARNING"):
-        while "takes part no more" not in caplog.text:
+        while "now responds with 410" not in caplog.text:
             gevent.sleep(0.01)
     running.kill()
     assert core.is_removed
-    assert caplog.text.count("takes part no more") == 1
+    assert caplog.text.count("now responds with 410") == 1
 
 
 def test_it_asks_nobody_while_somebody_leads() -> None:
-    """Whoever leads would tell."""
     core = Core(of("n1", "n2", "n3"))
     core.leader_id = "n1"
     nodes = {f"{i}:1": identification(i, WITHOUT) for i in ("n1", "n2", "n4")}
@@ -225,7 +218,7 @@ def test_it_asks_nobody_while_somebody_leads() -> None:
 
 
 def test_what_it_heard_before_a_new_term_is_no_proof() -> None:
-    """Asking takes its time, and it may have been let in again meanwhile."""
+    """The node may have been added again during the requests."""
     core = Core(of("n1", "n2", "n3"))
     nodes = {f"{i}:1": identification(i, WITHOUT) for i in ("n1", "n2", "n4")}
     departure = departure_of(core, nodes)

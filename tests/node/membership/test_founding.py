@@ -1,4 +1,4 @@
-"""Nodes that are started alike found one cluster, in whatever order, whatever crashes."""
+"""Identically started nodes bootstrap exactly one cluster, in any order and despite crashes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 def node(name: str, *founders: str, cluster: str = "", incarnation: int = 1) -> Identification:
-    """What a node says."""
+    """Return a node's ``Identify`` response."""
     return Identification(
         name, incarnation, cluster, f"{name}:1", "", "", bootstrap_members=founders
     )
@@ -44,7 +44,6 @@ ALL = ("n1", "n2", "n3")
 
 
 def test_the_first_name_founds_once_all_see_the_same() -> None:
-    """And nobody else does."""
     answers = {f"{i}:1": node(i, *ALL) for i in ALL}
     assert evaluate_round(N1, 3, answers) == DiscoveryResult(
         ALL, ("n2:1", "n3:1"), is_initiator=True
@@ -58,20 +57,20 @@ def test_the_first_name_founds_once_all_see_the_same() -> None:
 @pytest.mark.parametrize(
     ("answers", "why"),
     [
-        ({"n2:1": node("n2", *ALL)}, "2 nodes of 3 are there"),
-        ({"n2:1": node("n2", *ALL), "n3:1": None}, "no answer from n3:1"),
+        ({"n2:1": node("n2", *ALL)}, "only 2 of 3 nodes are up"),
+        ({"n2:1": node("n2", *ALL), "n3:1": None}, "no response from n3:1"),
         ({"n2:1": node("n2"), "n3:1": node("n3", cluster="c")}, "n3:1 is in a cluster"),
         ({"n2:1": None, "n3:1": node("n3", cluster="c")}, "n3:1 is in a cluster"),
         ({"n2:1": node("n2"), "n3:1": node("n1", incarnation=2)}, "two nodes are named n1"),
         ({"a": node("n2"), "b": node("n2", incarnation=2), "c": node("n3")}, "are named n2"),
         # One node under two addresses counts once.
-        ({"n2:1": node("n2", *ALL), "also-n2:1": node("n2", *ALL)}, "2 nodes of 3 are there"),
+        ({"n2:1": node("n2", *ALL), "also-n2:1": node("n2", *ALL)}, "only 2 of 3 nodes are up"),
     ],
 )
 def test_without_a_full_view_nobody_founds(
     answers: dict[str, Identification | None], why: str
 ) -> None:
-    """Every address has to answer, none of them from a cluster, by different names."""
+    """Every address must respond with a distinct id, and none may be in a cluster."""
     outlook = evaluate_round(N1, 3, {"n1:1": node("n1", *ALL), **answers})
     assert why in outlook.obstacle
     assert not outlook.view
@@ -79,7 +78,6 @@ def test_without_a_full_view_nobody_founds(
 
 
 def test_one_that_sees_others_keeps_all_from_founding() -> None:
-    """Its list differs: perhaps it is right."""
     answers = {"n2:1": node("n2", *ALL), "n3:1": node("n3", "n2", "n3", "n4")}
     outlook = evaluate_round(N1, 3, answers)
     assert outlook.view == ALL
@@ -87,14 +85,12 @@ def test_one_that_sees_others_keeps_all_from_founding() -> None:
 
 
 def test_a_name_means_all_its_addresses() -> None:
-    """And what cannot be looked up is an address at which nobody answers."""
     assert resolve_peer("localhost:7001")[0] in (["127.0.0.1:7001"], ["[::1]:7001"])
     assert resolve_peer("[::1]:7001") == [["[::1]:7001"]]
     assert resolve_peer("no-such-host.invalid:7001") == [["no-such-host.invalid:7001"]]
 
 
 def test_a_name_of_two_families_counts_where_its_nodes_listen() -> None:
-    """Where all answer; where none does, both are missing."""
     both = [["127.0.0.1:1", "127.0.0.2:1"], ["[::1]:1"]]
     n2 = node("n2")
     everywhere = {"127.0.0.1:1": n2, "127.0.0.2:1": n2, "[::1]:1": n2}
@@ -105,7 +101,7 @@ def test_a_name_of_two_families_counts_where_its_nodes_listen() -> None:
 
 
 def test_a_founding_that_was_cut_short_goes_on_at_the_next_start(tmp_path: Path) -> None:
-    """Its first entry is durable, its cluster has no id yet: nobody was let in meanwhile."""
+    """Entry 1 is durable, but the cluster id is not."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         itself = Member("n1", "n1:1", incarnation=directory.identity.incarnation)
         only = Configuration({"n1": itself}, frozenset({"n1"}))
@@ -125,7 +121,7 @@ def test_a_founding_that_was_cut_short_goes_on_at_the_next_start(tmp_path: Path)
 
 @dataclass
 class Machine:
-    """A node: its disk, and what its process knows while there is one."""
+    """A simulated node: its disk, and its process's memory while it is up."""
 
     name: str
     incarnation: int
@@ -133,11 +129,11 @@ class Machine:
     up: bool = False
     view: tuple[str, ...] = ()
     asking: dict[str, Identification | None] = field(default_factory=dict)
-    left: list[str] = field(default_factory=list)  # addresses not asked yet in this round
+    left: list[str] = field(default_factory=list)  # addresses not yet queried in this round
 
 
 class FoundingSimulation:
-    """N nodes and spare ones, every question and answer a step of its own, in random order."""
+    """N nodes plus spares. Each request is a separate step, in random order."""
 
     def __init__(self, seed: int, *, spare: int, wipes: bool) -> None:
         self.chance = random.Random(seed)
@@ -145,17 +141,17 @@ class FoundingSimulation:
         names = [f"n{i}" for i in range(1, self.expect + spare + 1)]
         self.machines = {name: Machine(name, 1) for name in names}
         self.wipes = wipes
-        self.founded: list[tuple[str, str]] = []  # cluster, founder
+        self.founded: list[tuple[str, str]] = []  # cluster, initiator
 
     def says(self, machine: Machine) -> Identification | None:
-        """What it answers now."""
+        """Return the node's current response, or None if it is down."""
         if not machine.up:
             return None
         view = () if machine.cluster else machine.view
         return node(machine.name, *view, cluster=machine.cluster, incarnation=machine.incarnation)
 
     def step(self, *, calm: bool) -> None:
-        """Something happens to somebody."""
+        """Start, crash or advance a random node."""
         machine = self.chance.choice(list(self.machines.values()))
         if not machine.up:
             if calm or self.chance.random() < 0.3:
@@ -163,7 +159,7 @@ class FoundingSimulation:
             return
         if not calm and self.chance.random() < 0.02:
             machine.up = False
-            # Only who belongs to no cluster may lose its disk: the cluster would be lost with it.
+            # Only a node without a cluster may lose its disk; otherwise the cluster could be lost.
             if self.wipes and not machine.cluster and self.chance.random() < 0.5:
                 machine.incarnation += 1
             return
@@ -182,7 +178,7 @@ class FoundingSimulation:
         outlook = evaluate_round(itself, self.expect, machine.asking)
         machine.view = outlook.view
         if outlook.in_cluster:
-            # What a join comes to: the cluster of somebody who still is there.
+            # Joining adopts the cluster of a peer that is still up.
             there = self.machines[self.chance.choice(outlook.in_cluster)]
             machine.cluster = there.cluster if there.up else ""
         elif outlook.is_initiator:
@@ -195,7 +191,7 @@ class FoundingSimulation:
 def test_there_is_never_more_than_one_cluster_and_always_one_in_the_end(
     spare: int, *, wipes: bool
 ) -> None:
-    """500 orders of starts, crashes and lost disks each."""
+    """Each case runs 500 orders of starts, crashes and lost disks."""
     for seed in range(500):
         simulation = FoundingSimulation(seed, spare=spare, wipes=wipes)
         for step in range(3000):
@@ -211,33 +207,31 @@ def test_there_is_never_more_than_one_cluster_and_always_one_in_the_end(
 
 
 class Network:
-    """Nodes by address, and the id that the transport was told."""
+    """The responses by address, and the cluster id that the transport was given."""
 
     def __init__(self, answers: dict[str, Identification]) -> None:
         self.answers = answers
         self.cluster_id = ""
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """Ask one."""
         assert timeout_seconds > 0
         if address not in self.answers:
             raise Unreachable(address)
         return self.answers[address]
 
     def set_cluster_id(self, cluster_id: str) -> None:
-        """Take note."""
         self.cluster_id = cluster_id
 
 
 class Disk:
-    """Remembers the cluster's id, and whether the log began before."""
+    """A data directory that records the cluster id."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
         self.cluster_id = ""
 
     def set_cluster_id(self, cluster_id: str) -> None:
-        """Only once the first entry is durable: else a crash left a cluster without a member."""
+        """Check that entry 1 is durable, or a crash could leave a cluster without members."""
         assert self._raft.log.persisted_index >= 1
         self.cluster_id = cluster_id
 
@@ -246,7 +240,7 @@ NAME = [[f"10.0.0.{number}:7001" for number in (1, 2, 3)]]
 
 
 def founding_of(network: Network) -> tuple[ExpectBootstrap, Raft, Disk]:
-    """Of n1, for whom one name stands for all, itself among them."""
+    """Return the bootstrap of n1, whose one peer name resolves to all nodes."""
     raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
     disk = Disk(raft)
     parts = SimpleNamespace(
@@ -264,7 +258,7 @@ def founding_of(network: Network) -> tuple[ExpectBootstrap, Raft, Disk]:
 
 
 def keep_durable(raft: Raft) -> None:
-    """What a node does all the time."""
+    """Report each Ready as persisted, as a node does."""
     while True:
         while raft.has_ready():
             raft.persisted(raft.ready().number)
@@ -272,16 +266,15 @@ def keep_durable(raft: Raft) -> None:
 
 
 def test_one_name_that_means_all_nodes_is_enough(caplog: pytest.LogCaptureFixture) -> None:
-    """It finds itself there, waits for the others, then founds with all of them as voters."""
     addresses = NAME[0]
     network = Network({addresses[0]: node("n1"), addresses[1]: node("n2")})
     founding, raft, disk = founding_of(network)
     with caplog.at_level("INFO"):
         for _ in range(2):
             assert not founding.discover()
-    assert caplog.text.count("no answer from 10.0.0.3:7001") == 1
+    assert caplog.text.count("no response from 10.0.0.3:7001") == 1
     network.answers[addresses[2]] = node("n3")
-    assert not founding.discover()  # the others have not said yet that they see the same
+    assert not founding.discover()  # the others have not reported the same view yet
     assert founding.view == ALL
     assert raft.last_log_index == 0
     network.answers |= {
@@ -289,7 +282,7 @@ def test_one_name_that_means_all_nodes_is_enough(caplog: pytest.LogCaptureFixtur
         for address, i, newest in zip(addresses, ALL, (NEWEST_PROTOCOL, 2, 3), strict=True)
     }
     assert not founding.discover()
-    assert "n2 does not answer at its advertised address n2:1" in founding.reason
+    assert "n2 is unreachable at its advertised address n2:1" in founding.reason
     assert raft.last_log_index == 0
     network.answers |= {f"{i}:1": node(i) for i in ALL}
     running = gevent.spawn(keep_durable, raft)
@@ -298,12 +291,11 @@ def test_one_name_that_means_all_nodes_is_enough(caplog: pytest.LogCaptureFixtur
     assert disk.cluster_id == network.cluster_id != ""
     assert raft.configuration.voters == set(ALL)
     assert (raft.role, raft.commit_index) == (Role.PRE_CANDIDATE, 0)  # it needs another vote
-    assert raft.configuration.protocol_version == 2  # or n2 could not take part
+    assert raft.configuration.protocol_version == 2  # the newest that n2 supports
     assert founding.others == tuple(addresses[1:])
 
 
 def test_names_that_lead_nowhere_yet_are_said_once(caplog: pytest.LogCaptureFixture) -> None:
-    """Not each time that one of them comes or goes, unless that lasts."""
     found = iter([[["anchor:7001"]], NAME] * 5 + [NAME])  # that name has no address at first
     founding, _, _ = founding_of(Network({}))
     now = 0.0
@@ -313,16 +305,15 @@ def test_names_that_lead_nowhere_yet_are_said_once(caplog: pytest.LogCaptureFixt
             assert not founding.discover()
             now += 0.2
         assert [record.message for record in caplog.records] == [
-            "waits for 3 nodes to found a cluster: no address is known yet of anchor"
+            "waiting for 3 nodes to bootstrap a cluster: cannot resolve anchor yet"
         ]
-        assert "no answer from 10.0.0.1:7001" in founding.reason
+        assert "no response from 10.0.0.1:7001" in founding.reason
         now += LOG_DELAY_SECONDS
         assert not founding.discover()
     assert len(caplog.records) == 2
 
 
 def test_where_there_is_a_cluster_none_is_founded() -> None:
-    """Also if all is ready for it but for one node that is in a cluster."""
     answers = {address: node(i, *ALL) for address, i in zip(NAME[0], ALL, strict=True)}
     answers[NAME[0][1]] = node("n2", cluster="c")
     founding, raft, disk = founding_of(Network(answers))
@@ -336,7 +327,7 @@ def test_where_there_is_a_cluster_none_is_founded() -> None:
 def test_a_node_copies_only_an_initial_configuration_that_names_its_disk(
     incarnation: int, *, is_initial: bool, copies: bool
 ) -> None:
-    """Any member can supply the entry, also when the founder is gone."""
+    """Any member can supply the entry, even if the initiator is gone."""
     members = {i: Member(i, f"{i}:1", incarnation=incarnation) for i in ALL}
     configuration = Configuration(members, frozenset(ALL))
     cluster_id = cluster_id_of(configuration) if is_initial else "c"

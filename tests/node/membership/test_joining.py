@@ -1,4 +1,4 @@
-"""What keeps a new node out is said once, however many pass it on."""
+"""A joining node logs each obstacle once, however many peers report it."""
 
 from __future__ import annotations
 
@@ -22,17 +22,16 @@ WAITS = "the disk of n3 is lost, and n1 cannot be reached"
 
 
 class Peers:
-    """n1 does not answer, and the others pass on what the leader says, until it lets n3 in."""
+    """n1 is unreachable. The others relay the leader's rejection until it accepts n3."""
 
     def __init__(self) -> None:
         self.refusals = 6  # three rounds
 
     def join(self, address: str, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
-        """Answer."""
         assert request.replace_lost
         assert timeout_seconds > 0
         if address == "n1:1":
-            raise Unreachable("n1:1: nobody is there")
+            raise Unreachable("n1:1: connection refused")
         self.refusals -= 1
         if self.refusals >= 0:
             return JoinResponse("unreachable", WAITS)
@@ -42,7 +41,6 @@ class Peers:
 def test_what_a_newcomer_waits_for_is_said_once(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And is there to be asked for as long as it waits."""
     peers = Peers()
     raft = SimpleNamespace(
         committed_configuration=None,
@@ -63,5 +61,5 @@ def test_what_a_newcomer_waits_for_is_said_once(
     monkeypatch.setattr(joining, "WARN_AFTER_SECONDS", -1.0)
     monkeypatch.setattr(gevent, "sleep", lambda _seconds: told.append(joiner.reason))
     joiner.run()
-    assert caplog.text.count(WAITS) == caplog.text.count("nobody is there") == 1
-    assert told == [f"n2:1 does not let this node in: {WAITS}"] * 3 + [""]
+    assert caplog.text.count(WAITS) == caplog.text.count("connection refused") == 1
+    assert told == [f"n2:1 rejected the join request: {WAITS}"] * 3 + [""]

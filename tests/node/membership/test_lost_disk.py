@@ -1,4 +1,4 @@
-"""``--replace-lost``: a lost disk's place is taken without a person where nothing is lost by it."""
+"""``--replace-lost``: a lost disk is replaced automatically only when no data can be lost."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NEW_DISK = 34
 
 
 class Lost:
-    """n1 leads, n3 is gone with its disk, and an empty one asks for its place."""
+    """n1 leads, n3 has lost its disk, and a new n3 with an empty disk wants to join."""
 
     def __init__(self, *, behind: str = "") -> None:
         self.world = World()
@@ -33,12 +33,12 @@ class Lost:
         self.world.run()
         self.membership: Membership = membership_of(self.world, "n1")
         self.silent: set[str] = set()
-        self.heard: dict[str, int] = {}  # by n2, and how many ms ago
+        self.heard: dict[str, int] = {}  # ms since n2's last contact with each member
         transport = self.membership._transport
         transport.identify = self._identify  # type: ignore[method-assign]
         if behind:
             self.world.slow_disks = {behind}
-        put(self.leader, b"k")  # the last that n3 helps to commit
+        put(self.leader, b"k")  # the last entry that n3 helps to commit
         self.world.run()
         self.world.cut = {"n3"}
 
@@ -55,7 +55,7 @@ class Lost:
         )
 
     def ask(self, timeout_seconds: float = 0.3) -> JoinResponse:
-        """What the newcomer is answered."""
+        """Send the new node's join request, and return the response."""
         request = JoinRequest("n3", "n3:1", "", NEW_DISK, forwarded=True, replace_lost=True)
         answer = while_the_world_turns(
             self.world, lambda: self.membership.on_join(request, timeout_seconds)
@@ -65,34 +65,32 @@ class Lost:
 
     @property
     def is_in(self) -> bool:
-        """Whether the newcomer has the place; without a vote, until it has caught up."""
+        """Whether the new node has replaced the old one, as a learner to be promoted."""
         done = self.leader.raft.committed_configuration
         assert done.voters == ({"n1", "n2"} if done.learners else set(IDS))
         return done.members["n3"] == Member("n3", "n3:1", incarnation=NEW_DISK, promote=True)
 
 
 def test_an_empty_disk_takes_the_place_of_the_lost_one() -> None:
-    """All others are there, and have all there is."""
     lost = Lost()
     assert lost.ask(5).error_code == ""
     assert lost.is_in
 
 
 def test_it_waits_for_every_other_voter() -> None:
-    """A majority is there, and the lost disk may still be the only one that has what n2 has."""
+    """A majority responds, but the lost disk may hold the only other copy of n2's entries."""
     lost = Lost()
     lost.silent = {"n2"}
     answer = lost.ask()
     assert answer.error_code == "unreachable"
     assert "Missing: n2." in answer.error_detail
-    assert answer == lost.ask()  # the same words: they are said once
+    assert answer == lost.ask()  # an identical message is logged only once
     assert not lost.is_in
     lost.silent = set()
     assert lost.ask(5).error_code == ""
 
 
 def test_it_waits_until_the_others_have_what_the_lost_disk_helped_to_commit() -> None:
-    """There is one copy of it left."""
     lost = Lost(behind="n2")
     assert lost.leader.raft.commit_index == lost.leader.raft.last_log_index
     assert "have caught up" in lost.ask().error_detail
@@ -104,16 +102,16 @@ def test_it_waits_until_the_others_have_what_the_lost_disk_helped_to_commit() ->
 
 @pytest.mark.parametrize("seconds_ago", [0, 100])
 def test_nobody_takes_the_place_of_a_member_that_others_hear(seconds_ago: int) -> None:
-    """The leader does not: it is cut off from it alone."""
+    """Only the leader is cut off from it."""
     lost = Lost()
     lost.heard = {"n3": 1000 * seconds_ago}
     answer = lost.ask(5)
     assert lost.is_in == (seconds_ago > 0)
-    assert ("was heard of a moment ago" in answer.error_detail) == (seconds_ago == 0)
+    assert ("was active a moment ago" in answer.error_detail) == (seconds_ago == 0)
 
 
 def test_what_the_lost_disk_may_still_count_for_is_needed_too() -> None:
-    """The leader commits an entry by two acknowledgements, the lost one's among them."""
+    """The leader could still commit them by counting the lost disk."""
     world = World()
     leader = world.elect("n1").raft
     world.slow_disks = {"n1", "n2"}

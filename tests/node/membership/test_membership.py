@@ -1,4 +1,4 @@
-"""Only what is committed counts: joins and removals that another leader overrules."""
+"""Adding and removing members, including changes that a new leader overwrites."""
 
 from __future__ import annotations
 
@@ -37,28 +37,24 @@ NEW = Identification("n4", 44, "", "host:4", "host:14", "", newest_protocol=NEWE
 
 
 class FakeTransport:
-    """Finds a new node at any port 4, and everybody connected but those who are cut off."""
+    """Finds a new node at port 4 of any host. All members are connected unless cut off."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self.members: list[str] = []
 
     def set_members(self, members: Iterable[Member]) -> None:
-        """Take note."""
         self.members = sorted(member.id for member in members)
 
     def connected(self, member_id: str) -> bool:
-        """Whether it is there."""
         return member_id not in self._world.cut
 
     def seconds_since_contact(self, member_id: str) -> float | None:
-        """For how long it said nothing."""
         return None if member_id in self._world.cut else 0.0
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """Say who is at home."""
         assert timeout_seconds > 0
-        gevent.sleep(0)  # it takes a moment, in which others go on
+        gevent.sleep(0)  # other greenlets run during a real call
         member_id = address.partition(":")[0]
         if member_id in IDS and member_id not in self._world.cut:
             return Identification(member_id, 0, "c", address, "", "")
@@ -67,18 +63,18 @@ class FakeTransport:
         return NEW
 
     def join(self, address: str, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
-        """Nobody passes anything on here."""
+        """Fail, because these tests forward nothing."""
         raise TransportError(f"{address}: no answer to {request.member_id} in {timeout_seconds}")
 
     def admin_request(
         self, address: str, request: AdminRequest, timeout_seconds: float
     ) -> AdminResponse:
-        """Nor here."""
+        """Fail, because these tests forward nothing."""
         raise TransportError(f"{address}: no answer to {request.operation} in {timeout_seconds}")
 
 
 def membership_of(world: World, member_id: str) -> Membership:
-    """The membership of one replica, with only as much of a node around it as it looks at."""
+    """Return the ``Membership`` of one replica, with minimal fakes around it."""
     replica = world.replicas[member_id]
     parts = SimpleNamespace(
         raft=replica.raft,
@@ -98,12 +94,12 @@ def membership_of(world: World, member_id: str) -> Membership:
 
 
 def join_request(address: str = NEW.address, incarnation: int = 0) -> JoinRequest:
-    """Let n4 in."""
+    """Return a join request for n4."""
     return JoinRequest("n4", address, "", incarnation, forwarded=True)
 
 
 def while_the_world_turns(world: World, act: object) -> object:
-    """Do something that waits, while everything else goes on."""
+    """Call a blocking function while the cluster keeps running; return its result."""
     assert callable(act)
     doing = gevent.spawn(act)
     doing_until = time.monotonic() + 10
@@ -116,12 +112,11 @@ def while_the_world_turns(world: World, act: object) -> object:
 
 
 def soon() -> float:
-    """A deadline."""
+    """Return a deadline five seconds from now."""
     return time.monotonic() + 5
 
 
 def test_a_node_that_is_let_in_is_a_learner_that_shall_vote() -> None:
-    """With what was found at its address."""
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
@@ -132,7 +127,6 @@ def test_a_node_that_is_let_in_is_a_learner_that_shall_vote() -> None:
 
 
 def test_a_change_that_another_leader_overrules_is_not_reported_as_done() -> None:
-    """Its place in the log is taken by something else; the next leader has to be asked."""
     world = World()
     old = world.elect("n1")
     membership = membership_of(world, "n1")
@@ -149,7 +143,6 @@ def test_a_change_that_another_leader_overrules_is_not_reported_as_done() -> Non
 
 
 def test_an_uncommitted_change_is_waited_for() -> None:
-    """To be a member in a configuration that may still be overruled is not enough."""
     world = World()
     world.elect("n1")
     membership = membership_of(world, "n1")
@@ -166,7 +159,6 @@ def test_an_uncommitted_change_is_waited_for() -> None:
 
 
 def test_two_nodes_cannot_get_in_under_one_id() -> None:
-    """Whoever comes second is refused, however close they are."""
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
@@ -179,7 +171,7 @@ def test_two_nodes_cannot_get_in_under_one_id() -> None:
 
 
 def test_a_removal_is_judged_by_what_it_changes() -> None:
-    """Fine when it was asked for, it would lose the quorum by the time its turn comes."""
+    """It was safe when requested, but would lose the quorum after waiting for another change."""
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
@@ -193,7 +185,7 @@ def test_a_removal_is_judged_by_what_it_changes() -> None:
         )
     )
     removal = gevent.spawn(membership._remover.remove, "n2", soon(), forwarded=True)
-    gevent.sleep(0.05)  # it waits for the change under way
+    gevent.sleep(0.05)  # it waits for the change in progress
     world.slow_disks = set()
     world.cut = {"n3"}
     with pytest.raises(MembershipError, match="quorum would be lost"):
@@ -202,7 +194,6 @@ def test_a_removal_is_judged_by_what_it_changes() -> None:
 
 
 def test_a_removed_newcomer_is_let_in_again_by_operators_alone() -> None:
-    """It has no log yet that tells it, and goes on asking; also where it asked just before."""
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
@@ -225,7 +216,7 @@ def test_a_removed_newcomer_is_let_in_again_by_operators_alone() -> None:
 
 
 def test_a_removed_member_is_told_for_a_while() -> None:
-    """It has to hear that it was removed; then its address is forgotten."""
+    """The member must learn of its removal."""
     world = World()
     world.elect("n1")
     membership = membership_of(world, "n1")
@@ -248,7 +239,7 @@ def test_a_removed_member_is_told_for_a_while() -> None:
 
 
 def test_a_newcomer_is_no_voter_before_it_has_the_configuration_that_says_so() -> None:
-    """It hears who leads before: whoever waits for three voters must not count it yet."""
+    """It learns of the leader earlier, and must not be counted as a voter then."""
     raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
     assert (raft.role, role_of(raft, "n1")) == (Role.FOLLOWER, "joining")
     raft.bootstrap(Configuration({"n1": Member("n1"), "n2": Member("n2")}, frozenset({"n1", "n2"})))

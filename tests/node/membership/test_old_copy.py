@@ -1,4 +1,4 @@
-"""An older copy of a data directory is put back: who finds out, and what becomes of it."""
+"""Detecting a data directory that was rolled back, and rejoining with it."""
 
 from __future__ import annotations
 
@@ -33,19 +33,18 @@ TERM, LAST_INDEX = 3, 10
 
 
 def says(member_id: str, remembered: AckedState) -> Identification:
-    """What a member answers."""
+    """Return a member's response with what it has recorded about the caller."""
     return Identification(member_id, 1, "c", f"{member_id}:1", "", "", remembered=remembered)
 
 
 class Others:
-    """The other members, by address, and what each remembers; who asked is noted."""
+    """The other members' responses by address. Records which addresses were queried."""
 
     def __init__(self, **remembered: AckedState) -> None:
         self.remembered = {f"{i}:1": says(i, what) for i, what in remembered.items()}
         self.asked: list[str] = []
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """Answer, if there is anybody."""
         assert timeout_seconds > 0
         self.asked.append(address)
         if address not in self.remembered:
@@ -54,7 +53,7 @@ class Others:
 
 
 def members(incarnation: int) -> Configuration:
-    """n1, whose disk has this incarnation, n2 and n3."""
+    """Return a configuration of n1 with this incarnation, n2 and n3."""
     known = {i: Member(i, f"{i}:1", incarnation=1) for i in ("n2", "n3")}
     known["n1"] = Member("n1", "n1:1", incarnation=incarnation)
     return Configuration(known, frozenset(known))
@@ -62,7 +61,7 @@ def members(incarnation: int) -> Configuration:
 
 @contextmanager
 def directory_of_a_member(path: Path) -> Iterator[DataDirectory]:
-    """The directory of n1, a member with some log."""
+    """Open the directory of n1, a member with a short log."""
     with closing(DataDirectory.open(path, "n1")) as directory:
         if not directory.log.last_index():
             first = members(directory.identity.incarnation)
@@ -73,7 +72,7 @@ def directory_of_a_member(path: Path) -> Iterator[DataDirectory]:
 
 
 def settings(path: Path, *, replace: bool = False) -> Settings:
-    """Those n1 is started with."""
+    """Return the settings of n1."""
     return Settings("n1", 1, path, advertise="n1:1", peers=("n2:1",), replace=replace)
 
 
@@ -81,7 +80,6 @@ HAD_MORE = AckedState(TERM, LAST_INDEX + 2, LAST_INDEX + 1)
 
 
 def test_who_has_all_that_others_remember_starts(tmp_path: Path) -> None:
-    """All of them are asked, and those who are away are not waited for."""
     others = Others(n2=AckedState(TERM, LAST_INDEX, LAST_INDEX))
     with directory_of_a_member(tmp_path / "d") as directory:
         before = directory.identity
@@ -91,14 +89,14 @@ def test_who_has_all_that_others_remember_starts(tmp_path: Path) -> None:
 
 
 def test_an_older_copy_is_refused_now_and_at_each_later_start(tmp_path: Path) -> None:
-    """It says who remembers what, and what to do; later starts know that from the disk."""
+    """Later starts read the reason from the disk."""
     with directory_of_a_member(tmp_path / "d") as directory:
         before = directory.identity
         with pytest.raises(StorageError) as refused:
             check_directory(directory, settings(tmp_path), Others(n3=HAD_MORE).identify)
     line = str(refused.value)
-    assert "n3 remembers that n1 had entry 12, and its log ends at 10" in line
-    assert line.endswith("Start it once with --replace --peers n2:1")  # as it was given
+    assert "n3 recorded that n1 had entry 12, but its log ends at 10" in line
+    assert line.endswith("Start it once with --replace --peers n2:1")  # the configured peers
     assert "\n" not in line
     with directory_of_a_member(tmp_path / "d") as directory:
         assert directory.identity.incarnation != before.incarnation
@@ -111,7 +109,6 @@ def test_an_older_copy_is_refused_now_and_at_each_later_start(tmp_path: Path) ->
 
 
 def test_an_older_copy_may_take_its_members_place_if_told_to(tmp_path: Path) -> None:
-    """As another disk; once it was let in it is a member's directory like any other."""
     with directory_of_a_member(tmp_path / "d") as directory:
         before = directory.identity.incarnation
         check_directory(directory, settings(tmp_path, replace=True), Others(n2=HAD_MORE).identify)
@@ -130,7 +127,6 @@ def test_an_older_copy_may_take_its_members_place_if_told_to(tmp_path: Path) -> 
 
 
 def test_a_copy_from_before_it_belonged_to_a_cluster_is_found_out(tmp_path: Path) -> None:
-    """It knows no members, but it was told whom to join."""
     others = Others(n2=HAD_MORE)
     with (
         closing(DataDirectory.open(tmp_path / "d", "n1")) as directory,
@@ -142,7 +138,7 @@ def test_a_copy_from_before_it_belonged_to_a_cluster_is_found_out(tmp_path: Path
 def test_a_running_node_is_told_by_who_was_away(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It goes on asking. Its directory is nobody's before it stops."""
+    """The directory gets its new incarnation before the node stops."""
     monkeypatch.setattr(stale_directory, "FIRST_PAUSE_SECONDS", 0.001)
     others, told = Others(n2=AckedState(TERM, LAST_INDEX)), []
     with directory_of_a_member(tmp_path / "d") as directory:
@@ -166,34 +162,33 @@ def test_a_running_node_is_told_by_who_was_away(
             others.remembered["n3:1"] = says("n3", HAD_MORE)
             running.join()
     ((why, identity),) = told
-    assert "n3 remembers that n1 had entry 12" in why
-    assert why.endswith("--peers n2:1,n3:1")  # it was given none
+    assert "n3 recorded that n1 had entry 12" in why
+    assert why.endswith("--peers n2:1,n3:1")  # no peers were configured
     assert identity.incarnation != incarnation
 
 
 def test_a_leader_says_whose_disk_has_forgotten_something(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """For those who cannot be told, as they do not ask: older versions, and machines resumed."""
+    """This covers older versions and resumed VMs, which do not check at start-up."""
     denied = {"n2": 12}
     core, events = SimpleNamespace(take_lost_indexes=lambda: denied), Events()
-    warn_about_lost_entries(core, events)  # type: ignore[arg-type]  # all that is used of one
+    warn_about_lost_entries(core, events)  # type: ignore[arg-type]  # a sufficient fake
     (event,) = events.after(0)
-    assert "n2 has lost entry 12, which it had confirmed" in event.message
+    assert "n2 has lost entry 12, which it had acknowledged" in event.message
     assert event.message in caplog.text
 
 
 def test_a_forgotten_term_is_said_to_be_one() -> None:
-    """Nothing is missing from the log, but perhaps a vote."""
+    """The log is complete, but a vote may be lost."""
     answers = [says("n2", AckedState()), says("n3", AckedState(term=9))]
     assert describe_lost_state(answers, "n1", 7, 5) == (
-        "n3 remembers n1 in term 9, and its disk knows of none after 7"
+        "n3 recorded n1 in term 9, but the last term on its disk is 7"
     )
     assert describe_lost_state(answers, "n1", 9, 0) == ""
 
 
 def test_who_answers_too_late_is_not_waited_for() -> None:
-    """A start must not depend on a machine that is gone."""
 
     def identify(address: str, timeout_seconds: float) -> Identification:
         gevent.sleep(0 if address == "n2:1" else 100 * timeout_seconds)
@@ -203,6 +198,5 @@ def test_who_answers_too_late_is_not_waited_for() -> None:
 
 
 def test_all_others_are_asked_and_nobody_twice() -> None:
-    """Whom it was told to join as well, and not itself."""
     assert peer_addresses(members(1), "n1:1", ("n2:1", "n9:1", "n1:1")) == ["n2:1", "n3:1", "n9:1"]
     assert peer_addresses(Configuration(), "n1:1", ()) == []

@@ -1,4 +1,4 @@
-"""A whole target configuration at once; promotion; handing over; the wiped who come back."""
+"""Replacing the member list, promotion, leadership transfer, and wiped nodes that return."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ N4 = TargetMember("n4", "host:4")
 
 
 def led(member_id: str = "n1") -> tuple[World, Replica, Membership]:
-    """A world that this one leads."""
+    """Return a cluster led by this member, its replica and its ``Membership``."""
     world = World()
     leader = world.elect(member_id)
     return world, leader, membership_of(world, member_id)
@@ -51,12 +51,12 @@ def led(member_id: str = "n1") -> tuple[World, Replica, Membership]:
 def obey(
     world: World, membership: Membership, order: admin_requests.AdminOperation, deadline: float = 0
 ) -> None:
-    """Give an order to the leader."""
+    """Execute an admin request on the leader."""
     while_the_world_turns(world, lambda: membership._execute(order, deadline or soon()))
 
 
 def test_members_are_replaced_as_one() -> None:
-    """n2 without a vote and n3 gone: two voters less is more than a simple change may do."""
+    """Demoting n2 and removing n3 changes two voters, too many for a simple change."""
     world, leader, membership = led()
     seen: list[Configuration] = []
     whole = leader.raft.configuration
@@ -84,12 +84,12 @@ def test_members_are_replaced_as_one() -> None:
     assert done.voters == {"n1"}
     assert done.learners == {"n2"}
     assert done.members["n2"] == Member("n2", "n2:1", "h:1")
-    obey(world, membership, order)  # once more: there is nothing to do
+    obey(world, membership, order)  # repeating it changes nothing
     assert leader.raft.committed_configuration is done
 
 
 def test_who_is_new_is_a_learner_until_it_has_caught_up() -> None:
-    """n4 never answers here, so the voters stay what they were, however long one waits."""
+    """n4 never responds, so the voters stay unchanged."""
     world, leader, membership = led()
     order = admin_requests.Replace((*WHOLE[:2], N4))
     with pytest.raises(RequestTimeout, match="n4"):
@@ -102,7 +102,7 @@ def test_who_is_new_is_a_learner_until_it_has_caught_up() -> None:
 
 
 def test_another_change_has_to_wait_and_members_do_not() -> None:
-    """Only who is being let in has to hear that it is: it takes part only then."""
+    """The new member participates only after it gets that response."""
     world, _, membership = led()
     order = admin_requests.Replace((*WHOLE[:2], N4))
     replacing = gevent.spawn(membership._execute, order, time.monotonic() + 0.5)
@@ -138,7 +138,6 @@ def _passed_on(order: admin_requests.AdminOperation) -> AdminRequest:
 def test_a_target_that_makes_no_sense_changes_nothing(
     targets: tuple[TargetMember, ...], code: str
 ) -> None:
-    """Dialled before anything else happens."""
     world, leader, membership = led()
     index = leader.raft.last_log_index
     with pytest.raises(MembershipError) as refused:
@@ -148,7 +147,7 @@ def test_a_target_that_makes_no_sense_changes_nothing(
 
 
 def test_a_change_that_would_lose_the_quorum_has_to_be_forced() -> None:
-    """Of n1 and n3 alone n1 would be there, which is no majority."""
+    """Of n1 and n3, only n1 is reachable."""
     world, leader, membership = led()
     world.cut = {"n3"}
     targets = (WHOLE[0], WHOLE[2])
@@ -161,7 +160,7 @@ def test_a_change_that_would_lose_the_quorum_has_to_be_forced() -> None:
 
 
 def test_a_leader_without_a_place_hands_over_to_one_that_stays() -> None:
-    """And whoever leads then is asked for the rest."""
+    """The new leader completes the change."""
     world, _, membership = led("n1")
     order = admin_requests.Replace((WHOLE[1], WHOLE[2]))
     with pytest.raises(Exception, match="not the leader"):
@@ -173,7 +172,6 @@ def test_a_leader_without_a_place_hands_over_to_one_that_stays() -> None:
 
 
 def test_while_a_change_is_not_committed_no_other_begins() -> None:
-    """409, to be tried again."""
     world, leader, membership = led()
     world.slow_disks = set(IDS)
     whole = leader.raft.configuration
@@ -186,7 +184,6 @@ def test_while_a_change_is_not_committed_no_other_begins() -> None:
 
 
 def test_a_new_leader_finds_out_first_whether_the_last_change_is_over() -> None:
-    """It has the entry, and nobody told it yet that this is committed."""
     world, old, _ = led("n1")
     learner = {"n5": Member("n5")}
     whole = old.raft.configuration
@@ -216,7 +213,7 @@ def test_a_new_leader_finds_out_first_whether_the_last_change_is_over() -> None:
 
 
 def test_a_learner_stays_one_until_it_is_promoted() -> None:
-    """The mark is in the configuration, so the next leader promotes it as well."""
+    """The mark is in the configuration, so that a later leader promotes it too."""
     world, leader, membership = led()
     while_the_world_turns(
         world, lambda: membership._adder.add(replace(join_request(), voter=False), soon())
@@ -228,25 +225,23 @@ def test_a_learner_stays_one_until_it_is_promoted() -> None:
     obey(world, membership, admin_requests.Promote("n4"))
     marks.append(leader.raft.committed_configuration.members["n4"].promote)
     assert marks == [False, True]
-    obey(world, membership, admin_requests.Promote("n2"))  # votes already
+    obey(world, membership, admin_requests.Promote("n2"))  # already a voter
     with pytest.raises(MembershipError) as refused:
         obey(world, membership, admin_requests.Promote("n9"))
     assert (refused.value.code, refused.value.status) == ("not_a_member", 404)
 
 
 def test_a_voter_is_not_made_a_learner_by_joining_again() -> None:
-    """That is for ``POST /members``."""
     world, _, membership = led()
-    with pytest.raises(MembershipError, match="with a vote already"):
+    with pytest.raises(MembershipError, match="already a voter"):
         membership._adder.wait_for_role(JoinRequest("n2", "n2:1", "", voter=False), soon())
     assert world.leader() is not None
 
 
-# --------------------------------------------------------------------- handing over
+# --------------------------------------------------------------------- leadership transfer
 
 
 def test_leadership_goes_where_it_is_wanted() -> None:
-    """Done once the other leads; a second time there is nothing to do."""
     world, _, membership = led("n1")
     obey(world, membership, admin_requests.Transfer("n3"))
     assert world.leader().raft.id == "n3"
@@ -266,7 +261,6 @@ def test_leadership_goes_where_it_is_wanted() -> None:
 def test_who_cannot_lead_is_not_handed_over_to(
     target: str, cut: set[str], code: str, status: int
 ) -> None:
-    """And the leader leads on."""
     world, leader, membership = led("n1")
     world.cut = cut
     with pytest.raises(MembershipError) as refused:
@@ -276,10 +270,10 @@ def test_who_cannot_lead_is_not_handed_over_to(
 
 
 def test_a_handover_that_fails_is_said_to_have_failed() -> None:
-    """The core gives up after an election timeout; meanwhile no other begins."""
+    """The core aborts it after an election timeout."""
     world, leader, membership = led("n1")
     leader.raft.transfer_leadership("n2")
-    world.wire.clear()  # it never gets there
+    world.wire.clear()  # the message is lost
     with pytest.raises(MembershipError) as refused:
         membership._execute(admin_requests.Transfer("n3"), soon())
     assert (refused.value.code, refused.value.retryable) == ("transfer_in_progress", True)
@@ -293,14 +287,13 @@ def test_a_handover_that_fails_is_said_to_have_failed() -> None:
 
 
 def without_room(world: World, *member_ids: str) -> None:
-    """These disks are full, and the leader has heard of it."""
+    """Fill these members' disks, and let the leader learn of it."""
     for member_id in member_ids:
         world.replicas[member_id].raft.set_free_space(FreeSpace.VOTES_ONLY)
     world.tick(10)
 
 
 def test_nobody_without_room_is_handed_over_to() -> None:
-    """It would take no writes."""
     world, leader, membership = led("n1")
     without_room(world, "n3")
     with pytest.raises(MembershipError, match="the disk of n3 is full") as refused:
@@ -312,7 +305,6 @@ def test_nobody_without_room_is_handed_over_to() -> None:
 
 
 def test_the_last_voter_with_room_is_not_removed() -> None:
-    """Those that would be left could take no writes."""
     world, leader, membership = led("n1")
     without_room(world, "n2", "n3")
     before = leader.raft.configuration
@@ -324,13 +316,12 @@ def test_the_last_voter_with_room_is_not_removed() -> None:
 
 
 def test_a_full_leader_leads_on_while_the_one_with_room_lacks_entries() -> None:
-    """That one could not be elected."""
     world, leader, membership = led("n1")
     world.cut = {"n3"}
     leader.raft.propose([b""] * 3)
     world.run()
     without_room(world, "n1", "n2")
-    world.cut = set()  # it is there again, and has heard nothing yet
+    world.cut = set()  # n3 is back, but has received nothing yet
     membership.leader_transfer.transfer_for_disk_space(0.01)
     assert leader.raft.role is Role.LEADER
     world.tick(30)
@@ -339,7 +330,7 @@ def test_a_full_leader_leads_on_while_the_one_with_room_lacks_entries() -> None:
 
 
 def test_who_leaves_as_leader_stays_until_another_one_is_elected() -> None:
-    """n3 is out of touch, so n2 needs the vote of n1, whose disk takes its time."""
+    """n3 is cut off, so n2 needs the vote of n1, whose disk is slow."""
     world, leader, membership = led("n1")
     world.cut, world.slow_disks = {"n3"}, {"n1"}
     leaving = gevent.spawn(membership.leader_transfer.transfer_to_best, 60.0)
@@ -352,7 +343,7 @@ def test_who_leaves_as_leader_stays_until_another_one_is_elected() -> None:
 
 
 def test_who_leaves_last_waits_for_nobody() -> None:
-    """All are stopped at once, and the one that was to take over was faster."""
+    """This happens when all nodes are stopped at once."""
     world, leader, membership = led("n1")
     world.slow_disks = {"n1", "n2"}
     leaving = gevent.spawn(membership.leader_transfer.transfer_to_best, 60.0)
@@ -365,7 +356,6 @@ def test_who_leaves_last_waits_for_nobody() -> None:
 
 
 def test_a_target_that_goes_meanwhile_is_said_to_have_gone() -> None:
-    """Two operators at once: one of them is told."""
     world, leader, membership = led("n1")
     targets = tuple(TargetMember(i, f"{i}:1", "", voter=True) for i in IDS)
     change = membership._coordinator.commit_change
@@ -388,11 +378,11 @@ def test_a_target_that_goes_meanwhile_is_said_to_have_gone() -> None:
     assert refused.value.code == "change_in_progress"
 
 
-# --------------------------------------------------------------------- the wiped
+# --------------------------------------------------------------------- wiped nodes
 
 
 class Directories:
-    """Which data directory answers at an address."""
+    """Overrides which data directory responds at an address."""
 
     def __init__(self, membership: Membership, **found: Identification) -> None:
         self._found = {each.address: each for each in found.values()}
@@ -401,18 +391,17 @@ class Directories:
         transport.identify = self.identify  # type: ignore[method-assign]
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """The new ones first."""
         return self._found.get(address) or self._ask(address, timeout_seconds)
 
 
 def with_incarnations(world: World, membership: Membership) -> None:
-    """Let n4 in, as a voter at heart, with its incarnation 44."""
+    """Add n4, with incarnation 44 and marked for promotion."""
     while_the_world_turns(world, lambda: membership._adder.add(join_request(), soon()))
 
 
 @pytest.mark.parametrize("address", ["host:4", "other:4"])
 def test_a_wiped_node_is_refused_under_its_old_id(address: str) -> None:
-    """It could vote twice. The text says what to do."""
+    """It could vote twice."""
     world, leader, membership = led()
     with_incarnations(world, membership)
     answer = membership.on_join(JoinRequest("n4", address, "", 45, forwarded=True), 5)
@@ -422,7 +411,6 @@ def test_a_wiped_node_is_refused_under_its_old_id(address: str) -> None:
 
 
 def test_a_wiped_node_may_take_its_own_place_if_it_says_so() -> None:
-    """One change: the old incarnation is out, the new one a learner that shall vote."""
     world, leader, membership = led()
     with_incarnations(world, membership)
     Directories(membership, n4=replace(NEW, incarnation=45))
@@ -435,18 +423,17 @@ def test_a_wiped_node_may_take_its_own_place_if_it_says_so() -> None:
 
 
 def test_nobody_takes_the_place_of_a_member_that_still_runs() -> None:
-    """Elsewhere, with its own data: two of one name were started."""
+    """Two nodes were started with the same id."""
     world, _, membership = led()
     with_incarnations(world, membership)
     Directories(membership, new=replace(NEW, incarnation=45, address="other:4"))
     request = JoinRequest("n4", "other:4", "", 45, forwarded=True, replace=True)
     answer = while_the_world_turns(world, lambda: membership.on_join(request, 5))
     assert answer.error_code == "incarnation_conflict"  # type: ignore[attr-defined]
-    assert "still runs" in answer.error_detail  # type: ignore[attr-defined]
+    assert "still running" in answer.error_detail  # type: ignore[attr-defined]
 
 
 def test_an_operator_is_told_that_the_member_was_wiped() -> None:
-    """Joining it again by hand does not help; a member that is merely down stays one."""
     world, _, membership = led()
     with_incarnations(world, membership)
     world.cut = {"n4"}
@@ -457,14 +444,12 @@ def test_an_operator_is_told_that_the_member_was_wiped() -> None:
 
 
 def test_an_order_goes_one_hop() -> None:
-    """Who does not lead sends it back."""
     world, _, _ = led("n1")
-    with pytest.raises(NoLeader, match="n2 does not lead; n1 may"):
+    with pytest.raises(NoLeader, match=r"n2 is not the leader \(leader: n1\)"):
         membership_of(world, "n2")._submit(admin_requests.Transfer(), soon(), forwarded=True)
 
 
 def test_a_target_is_the_configuration_or_it_is_not() -> None:
-    """Members, addresses and parts."""
     configuration = World().replicas["n1"].raft.configuration
     assert matches_targets(configuration, WHOLE)
     assert not matches_targets(configuration, WHOLE[:2])

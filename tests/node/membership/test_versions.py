@@ -1,4 +1,4 @@
-"""A cluster speaks what all its members speak, once the log says that they do."""
+"""The cluster uses the newest protocol that all members support, once that is committed."""
 
 from __future__ import annotations
 
@@ -26,14 +26,13 @@ if TYPE_CHECKING:
 
 
 class Announced:
-    """What each address says it speaks; None does not answer."""
+    """The newest protocol that each address reports; None for no response."""
 
     def __init__(self) -> None:
         self.newest: dict[str, int | None] = {}
         self.asked = 0
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """Say it."""
         assert timeout_seconds > 0
         self.asked += 1
         newest = self.newest.get(address, NEWEST_PROTOCOL)
@@ -43,7 +42,7 @@ class Announced:
 
 
 class Room:
-    """A world in which n1 leads, members have addresses, and the clock is a number."""
+    """A cluster led by n1, with member addresses and a simulated clock."""
 
     def __init__(self, stays_at: int = NEWEST_PROTOCOL) -> None:
         self.world = World(protocol_version=1)
@@ -65,7 +64,7 @@ class Room:
         self.world.tick(10)
 
     def agree(self) -> bool:
-        """Ask again, later."""
+        """Advance the clock and attempt an upgrade; return whether one was proposed."""
         self.now += POLL_SECONDS
         proposed = self.protocols.try_upgrade()
         self.world.run()
@@ -74,7 +73,7 @@ class Room:
 
 
 def test_the_cluster_speaks_what_all_members_announce() -> None:
-    """On every member, from the commitment on; then nobody is asked any more."""
+    """Afterwards no member is queried any more."""
     room = Room()
     assert not room.leader.raft.cluster_supports(2)
     assert room.agree()
@@ -86,7 +85,6 @@ def test_the_cluster_speaks_what_all_members_announce() -> None:
 
 @pytest.mark.parametrize("newest", [1, None])
 def test_one_old_or_silent_member_holds_the_cluster_back(newest: int | None) -> None:
-    """Until it is brought up to date, or answers."""
     room = Room()
     room.announced.newest["n3:1"] = newest
     assert not room.agree()
@@ -98,7 +96,6 @@ def test_one_old_or_silent_member_holds_the_cluster_back(newest: int | None) -> 
 
 @pytest.mark.parametrize("of_leader", [False, True])
 def test_the_cluster_speaks_nothing_newer_than_any_member_stays_at(*, of_leader: bool) -> None:
-    """Whether that is the leader, which then has nothing to ask, or another."""
     room = Room(stays_at=2 if of_leader else NEWEST_PROTOCOL)
     if not of_leader:
         room.announced.newest["n3:1"] = 2
@@ -111,7 +108,6 @@ def test_the_cluster_speaks_nothing_newer_than_any_member_stays_at(*, of_leader:
 
 
 def test_who_comes_too_late_to_stay_says_so_once_and_goes_on() -> None:
-    """It speaks what all speak, and holds nobody back there."""
     room = Room(stays_at=1)
     spoken = Configuration(protocol_version=2)
     room.protocols.configuration_changed(Configuration())
@@ -124,11 +120,10 @@ def test_who_comes_too_late_to_stay_says_so_once_and_goes_on() -> None:
         room.protocols.configuration_changed(spoken)
     assert room.protocols.newest == 2
     (event,) = room.events.after(0)
-    assert "cannot stay at protocol 1: the cluster speaks protocol 2 already" in event.message
+    assert "cannot stay at protocol 1: the cluster already uses protocol 2" in event.message
 
 
 def test_members_are_not_asked_all_the_time() -> None:
-    """The leader has other things to do."""
     room = Room()
     room.announced.newest["n3:1"] = 1
     room.agree()
@@ -138,7 +133,6 @@ def test_members_are_not_asked_all_the_time() -> None:
 
 
 def test_the_gate_of_protocol_2_opens_with_it() -> None:
-    """A member without room says so only where the leader understands; else it is silent."""
     room = Room()
     full = room.world.replicas["n3"].raft
     room.announced.newest["n3:1"] = 1
@@ -158,17 +152,15 @@ def test_the_gate_of_protocol_2_opens_with_it() -> None:
 
 
 def test_who_is_too_old_for_the_cluster_is_not_let_in() -> None:
-    """It could not read what the others write."""
     found = Identification("n4", 4, "", "host:4", "", "", 1, 1)
     check_joiner_protocol(found, Configuration())
-    with pytest.raises(MembershipError, match="n4 speaks protocol 1 and the cluster protocol 2"):
+    with pytest.raises(MembershipError, match="n4 supports protocol 1, but the cluster uses"):
         check_joiner_protocol(found, Configuration(protocol_version=2))
 
 
 def test_who_finds_itself_too_old_says_what_it_needs() -> None:
-    """One line, for the operator."""
     assert unsupported_protocol_message(Configuration(protocol_version=NEWEST_PROTOCOL)) is None
     why = unsupported_protocol_message(Configuration(protocol_version=NEWEST_PROTOCOL + 1))
     assert why is not None
-    assert f"speaks protocol {NEWEST_PROTOCOL + 1}" in why
+    assert f"uses protocol {NEWEST_PROTOCOL + 1}" in why
     assert "\n" not in why

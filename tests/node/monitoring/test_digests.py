@@ -1,4 +1,4 @@
-"""Who differs from the majority stops, and nobody else."""
+"""A member whose digest differs from the majority's stops, and no other does."""
 
 from __future__ import annotations
 
@@ -18,38 +18,35 @@ A, B, C = b"a" * 16, b"b" * 16, b"c" * 16
 
 
 class Machine:
-    """A state machine with one digest for all it has applied."""
+    """A state machine with the same digest at every applied index."""
 
     def __init__(self, digest: bytes) -> None:
         self.applied_index = 5
         self.digest = digest
 
     def digest_at(self, index: int) -> bytes | None:
-        """Give the digest."""
         return self.digest if index <= self.applied_index else None
 
 
 class Core:
-    """As much of a core as is looked at; as leader it knows of one disk that has everything."""
+    """A minimal Raft core. As leader it reports one disk that holds each entry."""
 
     def __init__(self, member_id: str, leader_id: str) -> None:
         self.id, self.leader_id = member_id, leader_id
         self.peer_acks = PeerAcks()
 
     def incarnations_with(self, index: int) -> list[int]:
-        """Say whose disks have that entry."""
         return [index + 100]
 
 
 class Network:
-    """Calls the others directly; can be cut."""
+    """Calls the other members directly, unless they are cut off."""
 
     def __init__(self) -> None:
         self.members: dict[str, CorruptionCheck] = {}
         self.cut: set[str] = set()
 
     def connected(self, member_id: str) -> bool:
-        """Whether it would answer."""
         return member_id not in self.cut
 
     def compare_digest(
@@ -60,7 +57,7 @@ class Network:
         held_by: Sequence[int],
         timeout_seconds: float,
     ) -> bytes | None:
-        """Ask it; the leader's incarnation is 1."""
+        """Call the member. The leader's incarnation is 1."""
         if timeout_seconds <= 0:
             raise TransportError("no time")
         leader_id = next(iter(self.members))
@@ -70,7 +67,7 @@ class Network:
 
 
 def dead_after_comparing(digests: dict[str, bytes], cut: set[str] | None = None) -> set[str]:
-    """Let the first member compare, twice; give those who stopped."""
+    """Let the first member compare twice; return the members that stopped."""
     network = Network()
     network.cut = cut or set()
     dead: set[str] = set()
@@ -81,9 +78,9 @@ def dead_after_comparing(digests: dict[str, bytes], cut: set[str] | None = None)
 
     for member_id, digest in digests.items():
         network.members[member_id] = CorruptionCheck(
-            Core(member_id, leader_id),  # type: ignore[arg-type]  # all that is used
-            Machine(digest),  # type: ignore[arg-type]  # all that is used of one
-            network,  # type: ignore[arg-type]  # the same
+            Core(member_id, leader_id),  # type: ignore[arg-type]  # a sufficient fake
+            Machine(digest),  # type: ignore[arg-type]  # a sufficient fake
+            network,  # type: ignore[arg-type]  # a sufficient fake
             killer(member_id),  # type: ignore[arg-type]  # a lambda's return value is dropped
         )
     for _ in range(2):
@@ -104,12 +101,12 @@ def dead_after_comparing(digests: dict[str, bytes], cut: set[str] | None = None)
     ids=["all agree", "one follower", "the leader", "no majority", "one against one", "alone"],
 )
 def test_who_differs_from_the_majority_stops(digests: dict[str, bytes], dead: set[str]) -> None:
-    """And where no majority agrees, nobody can be vouched for."""
+    """Without a majority, all stop."""
     assert dead_after_comparing(digests) == dead
 
 
 def test_who_is_asked_remembers_whose_disks_have_what_is_compared() -> None:
-    """The leader's own, too: nobody else could tell if that one forgot it."""
+    """That includes the leader's disk, whose rollback no one else could detect."""
     network, core = Network(), Core("n2", "n1")
     for each in (Core("n1", "n1"), core):
         network.members[each.id] = CorruptionCheck(each, Machine(A), network, print)  # type: ignore[arg-type]
@@ -119,22 +116,19 @@ def test_who_is_asked_remembers_whose_disks_have_what_is_compared() -> None:
 
 
 def test_who_cannot_be_asked_is_not_judged() -> None:
-    """Two of three that agree are a majority; the third is asked another time."""
     assert dead_after_comparing({"n1": A, "n2": A, "n3": B}, cut={"n3"}) == set()
 
 
 def test_while_somebody_is_missing_a_tie_is_not_decided() -> None:
-    """The one who is missing will tell who is right."""
     assert dead_after_comparing({"n1": A, "n2": B, "n3": A}, cut={"n3"}) == set()
 
 
 def test_a_verdict_of_anybody_but_the_leader_is_ignored() -> None:
-    """Nobody else has a majority to speak for."""
     dead: list[str] = []
     digests = CorruptionCheck(
-        Core("n1", "n2"),  # type: ignore[arg-type]  # all that is used
-        Machine(A),  # type: ignore[arg-type]  # the same
-        Network(),  # type: ignore[arg-type]  # the same
+        Core("n1", "n2"),  # type: ignore[arg-type]  # a sufficient fake
+        Machine(A),  # type: ignore[arg-type]  # a sufficient fake
+        Network(),  # type: ignore[arg-type]  # a sufficient fake
         dead.append,
     )
     assert digests.on_request(CompareDigest("n3", 5, B)) == A
@@ -144,7 +138,6 @@ def test_a_verdict_of_anybody_but_the_leader_is_ignored() -> None:
 
 
 def test_two_of_three_that_disagree_are_no_majority() -> None:
-    """A majority is counted among all voters, not among those who answer."""
     assert majority_digest({"n1": A, "n2": B}, voters=3) is None
     assert majority_digest({"n1": A, "n2": A}, voters=3) == A
     assert majority_digest({"n1": A, "n2": A}, voters=4) is None

@@ -1,4 +1,4 @@
-"""Durations are counted in buckets, and quantiles come out of them."""
+"""Latency histograms and their recent quantiles."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from anchor.node.monitoring.histograms import RECENT_SECONDS, Histogram, RecentQ
 
 
 def test_cumulative_counts_double_their_bounds_and_end_with_all() -> None:
-    """As Prometheus wants them: each bound includes what is below it, and what is equal."""
+    """This is the form that Prometheus expects."""
     durations = Histogram()
     for seconds in (0.0, 16e-6, 17e-6, 0.001):
         durations.add(seconds)
@@ -25,7 +25,7 @@ def test_cumulative_counts_double_their_bounds_and_end_with_all() -> None:
 
 
 def test_quantiles_are_right_to_a_fifth() -> None:
-    """That is how far apart the bounds are."""
+    """That is the distance between bounds."""
     durations = Histogram()
     recent = RecentQuantiles(durations)
     for number in range(1, 1001):
@@ -35,7 +35,6 @@ def test_quantiles_are_right_to_a_fifth() -> None:
 
 
 def test_what_was_ten_seconds_ago_is_forgotten() -> None:
-    """And where nothing happened there is no quantile."""
     durations = Histogram()
     recent = RecentQuantiles(durations)
     assert recent.quantile_ms(0.5) is None

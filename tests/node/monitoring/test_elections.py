@@ -1,4 +1,4 @@
-"""What a node says of elections: who, in which term, why, and how long nobody led."""
+"""Election events: the leader, term and cause, and the time without a leader."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Member:
-    """n1, whose core is whatever the test says."""
+    """n1, with a Raft core that the test controls."""
 
     def __init__(self) -> None:
         self.now = 100.0
@@ -28,11 +28,10 @@ class Member:
         )
 
     def sees_them_come_and_go(self) -> bool:
-        """Whether it would say so."""
         return self.elections.is_flapping
 
     def become(self, role: Role, term: int, leader_id: str | None) -> str:
-        """Let it be so; gives what was said."""
+        """Set the core's state; return the messages that this logs."""
         last = self.events.last_number
         self.raft.role, self.raft.term, self.raft.leader_id = role, term, leader_id
         self.elections.update()
@@ -41,19 +40,19 @@ class Member:
 
 @pytest.fixture
 def member() -> Member:
-    """It was started just now."""
+    """A member that has just started."""
     return Member()
 
 
 def test_an_election_is_told_with_its_reason_and_how_long_it_took(member: Member) -> None:
-    """The silence that went before is part of the time without a leader."""
+    """The old leader's silence counts as time without a leader."""
     member.now += 0.5
-    assert member.become(Role.FOLLOWER, 4, "n2") == "follows n2 in term 4"
+    assert member.become(Role.FOLLOWER, 4, "n2") == "following n2 in term 4"
     member.now += 60
     said = member.become(Role.PRE_CANDIDATE, 4, None)
-    assert said == "heard no leader; asks whether it would be elected in term 5"
+    assert said == "no contact with a leader; requesting pre-votes for term 5"
     said = member.become(Role.CANDIDATE, 5, None)
-    assert said == "asks for votes in term 5: a majority would elect it"
+    assert said == "requesting votes in term 5: won the pre-vote"
     member.now += 0.25
     said = member.become(Role.LEADER, 5, "n1")
     assert said == "became leader of term 5, after 1.75 s without a leader"
@@ -68,9 +67,11 @@ def test_an_election_is_told_with_its_reason_and_how_long_it_took(member: Member
 
 
 def test_a_transfer_is_told_as_such(member: Member) -> None:
-    """It was asked to campaign, by who led."""
     member.become(Role.FOLLOWER, 4, "n2")
-    assert member.become(Role.CANDIDATE, 5, None) == "asks for votes in term 5: n2 hands over"
+    assert (
+        member.become(Role.CANDIDATE, 5, None)
+        == "requesting votes in term 5: n2 is transferring leadership"
+    )
 
 
 @pytest.mark.parametrize(
@@ -78,21 +79,19 @@ def test_a_transfer_is_told_as_such(member: Member) -> None:
     [
         (5, "n2", False, "n2 leads term 5"),
         (5, None, False, "there is a newer term, 5"),
-        (4, None, True, "its disk does not answer"),
-        (4, None, False, "no majority has answered it for an election timeout"),
+        (4, None, True, "its disk does not respond"),
+        (4, None, False, "no majority has responded within an election timeout"),
     ],
 )
 def test_who_leads_no_more_says_why(
     member: Member, term: int, leader_id: str | None, *, disk_stalls: bool, why: str
 ) -> None:
-    """Whatever made it step down."""
     member.become(Role.LEADER, 4, "n1")
     member.replica.disk_stalls = disk_stalls
-    assert member.become(Role.FOLLOWER, term, leader_id) == f"leads no more: {why}"
+    assert member.become(Role.FOLLOWER, term, leader_id) == f"no longer the leader: {why}"
 
 
 def test_what_did_not_change_is_not_said(member: Member) -> None:
-    """And time without a leader goes on while there is none."""
     member.become(Role.FOLLOWER, 4, "n2")
     assert member.become(Role.FOLLOWER, 4, "n2") == ""
     assert member.become(Role.FOLLOWER, 5, None) == ""
@@ -102,7 +101,6 @@ def test_what_did_not_change_is_not_said(member: Member) -> None:
 
 
 def test_leaders_come_and_go_until_one_of_them_lasts(member: Member) -> None:
-    """One election is no reason to worry, and neither are several once they have settled it."""
     member.become(Role.FOLLOWER, 4, "n2")
     for term in range(5, 8):
         assert not member.sees_them_come_and_go()
@@ -120,7 +118,6 @@ def test_leaders_come_and_go_until_one_of_them_lasts(member: Member) -> None:
 
 
 def test_a_node_lacks_a_leader_once_elections_should_have_given_one(member: Member) -> None:
-    """A short while without one is what an election takes."""
     member.become(Role.FOLLOWER, 4, "n2")
     member.now += 60.0
     member.become(Role.PRE_CANDIDATE, 4, None)  # n2 had been silent for 1.5 s

@@ -1,4 +1,4 @@
-"""What a node says has happened to it: kept, bounded, numbered, and waited for."""
+"""The node's event log: numbering, retention and waiting."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ def events() -> Events:
 
 
 def test_an_event_is_kept_and_logged_once(events: Events, caplog: pytest.LogCaptureFixture) -> None:
-    """The message goes both ways; the facts are for programs."""
     with caplog.at_level("INFO"):
         events.emit("disk", "the disk is full", logging.WARNING, free_bytes=7)
     (event,) = events.after(0)
@@ -38,7 +37,6 @@ def test_an_event_is_kept_and_logged_once(events: Events, caplog: pytest.LogCapt
 
 
 def test_a_listener_gets_what_followed_the_last_it_has_seen(events: Events) -> None:
-    """In order, whatever kinds there are."""
     for kind in ("node", "election", "node", "disk"):
         events.emit(kind, kind)
     first, *others = events.after(0)
@@ -48,7 +46,7 @@ def test_a_listener_gets_what_followed_the_last_it_has_seen(events: Events) -> N
 
 
 def test_a_restarted_node_goes_on_with_higher_numbers(events: Events) -> None:
-    """So nobody misses what it said first, who remembers a number of its last life."""
+    """A client that remembers a number from before the restart then misses nothing."""
     events.emit("node", "starts")
     later = Events(lambda: NOON + 1)
     later.emit("node", "starts again")
@@ -56,13 +54,12 @@ def test_a_restarted_node_goes_on_with_higher_numbers(events: Events) -> None:
 
 
 def test_a_number_that_is_yet_to_come_means_a_clock_was_set_back(events: Events) -> None:
-    """Rather everything twice than nothing for ever."""
+    """The clock was set back, and duplicates are better than no events at all."""
     events.emit("node", "starts")
     assert len(events.after(events.last_number + 1000)) == 1
 
 
 def test_the_newest_of_each_kind_are_kept(events: Events) -> None:
-    """However many snapshots there were, the last election is still there."""
     events.emit("election", "became leader")
     for number in range(2 * MAX_EVENTS_PER_KIND):
         events.emit("snapshot", str(number))
@@ -79,12 +76,11 @@ def test_the_newest_of_each_kind_are_kept(events: Events) -> None:
         (lambda events: events.emit("node", "hello"), ["hello"]),
         (lambda events: events.end(), []),
     ],
-    ids=["something", "the end"],
+    ids=["event", "shutdown"],
 )
 def test_who_waits_is_woken(
     events: Events, happens: Callable[[Events], None], messages: list[str]
 ) -> None:
-    """All of them, by the next event, or by the end of the node."""
     listeners = [gevent.spawn(events.await_after, 0, 60.0) for _ in range(3)]
     gevent.idle()
     happens(events)
@@ -95,6 +91,5 @@ def test_who_waits_is_woken(
 
 
 def test_a_wait_ends_when_its_time_is_up(events: Events) -> None:
-    """With nothing."""
     with gevent.Timeout(5):
         assert events.await_after(0, 0.01) == []

@@ -1,4 +1,4 @@
-"""Whether a node is fit to serve, and what a metric says that hardly changes."""
+"""Readiness checks, and metrics that rarely change."""
 
 from __future__ import annotations
 
@@ -15,23 +15,22 @@ from tests.node.fake_node import FakeNode
 
 
 class Clock:
-    """Seconds, as the test says."""
+    """A clock that the test advances."""
 
     now = 0.0
 
     def __call__(self) -> float:
-        """Tell the time."""
         return self.now
 
 
 @pytest.fixture
 def node() -> FakeNode:
-    """One that is fit."""
+    """A healthy node."""
     return FakeNode()
 
 
 def members(**roles: str) -> Configuration:
-    """Members by what they are."""
+    """Return a configuration with these roles by member id."""
     return Configuration(
         {i: Member(i, f"{i}:1") for i in roles},
         frozenset(i for i, role in roles.items() if role == "voter"),
@@ -40,18 +39,17 @@ def members(**roles: str) -> Configuration:
 
 
 def test_a_voter_with_a_leader_and_a_disk_is_fit(node: FakeNode) -> None:
-    """Nothing else is asked of it."""
     assert node.failed() == []
 
 
 def test_who_has_no_vote_or_no_cluster_is_not_fit(node: FakeNode) -> None:
-    """It may be far behind, or alone, for as long as it likes."""
     node.become(members(n1="learner", n2="voter"))
     assert node.failed() == [("membership", "not_ready")]
     assert node.figure("server_is_learner") == {"": True}
     node.become(members(n2="voter"))
     assert node.failed() == [("membership", "not_ready")]
-    node.become(members(n1="voter", n2="voter"), is_in=lambda _: False)  # that is another disk
+    # the configuration has another incarnation
+    node.become(members(n1="voter", n2="voter"), is_in=lambda _: False)
     assert node.failed() == [("membership", "not_ready")]
     node.membership.joiner.reason = "n2 waits for n3"
     assert node.health()[0].reason == "this node is not in a cluster yet: n2 waits for n3"
@@ -60,52 +58,48 @@ def test_who_has_no_vote_or_no_cluster_is_not_fit(node: FakeNode) -> None:
 
 
 def test_who_seems_to_belong_to_another_cluster_is_not_fit(node: FakeNode) -> None:
-    """A voter, and the leader, though it is: of a cluster that nobody meant to found."""
     node.membership.alone.reason = "n2 expects n1 here"
     assert node.failed() == [("membership", "wrong_cluster")]
 
 
 def test_without_a_leader_it_is_not_fit(node: FakeNode) -> None:
-    """Writes and most reads would wait."""
     node.become(members(n1="voter", n2="voter"), leader_id=None)
     assert node.failed() == [("leader", "no_leader")]
 
 
 def test_leaders_that_come_and_go_make_it_unfit(node: FakeNode) -> None:
-    """Though there is one at the moment: it says why, and what an operator can do about it."""
     node.vitals.elections = SimpleNamespace(is_flapping=True)  # type: ignore[assignment]
-    node.timeouts.advice = "give all members 3s"
+    node.timeouts.advice = "set it to 3s"
     assert node.failed() == [("leader", "not_ready")]
     (check,) = [check for check in node.health() if not check.passed]
-    assert check.reason == "leaders come and go: n1 leads term 3 for now; give all members 3s"
+    assert check.reason == "leadership is unstable: n1 leads term 3 for now; set it to 3s"
 
 
 def test_who_cannot_be_found_says_why_it_has_no_leader(node: FakeNode) -> None:
-    """It has moved, and nobody could be told."""
     node.become(members(n1="voter", n2="voter"), leader_id=None)
-    node.membership.addresses.reason = "nobody answers at n2:1"
+    node.membership.addresses.reason = "no node responds at n2:1"
     reasons = [check.reason for check in node.health() if not check.passed]
-    assert reasons == ["nobody answers at n2:1"]
+    assert reasons == ["no node responds at n2:1"]
 
 
 def test_who_has_heard_of_no_leader_says_so(node: FakeNode) -> None:
-    """Not that it has applied all of nothing."""
     vitals: Any = node.vitals
     vitals.apply_lag, vitals._raft = ApplyLag(), SimpleNamespace(role=Role.FOLLOWER)
     reasons = [check.reason for check in node.health() if not check.passed]
-    assert reasons == ["no leader has said yet what is committed"]
+    assert reasons == ["no leader has reported its commit index yet"]
 
 
 def test_a_full_disk_that_takes_deletions_is_fit(node: FakeNode) -> None:
-    """All disks fill up together: if nobody were fit, nobody could read, or make room."""
+    """All disks fill up together, and clients must still be able to read and delete."""
     node.space.is_full = True
     assert node.failed() == []
-    assert "the disk is full: it takes reads and deletions" in [c.reason for c in node.health()]
+    assert "the disk is full: only reads and deletions are accepted" in [
+        c.reason for c in node.health()
+    ]
     assert node.figure("disk_full") == {"": True}
 
 
 def test_a_disk_that_takes_no_writes_makes_it_unfit(node: FakeNode) -> None:
-    """Full to the last, or silent."""
     node.space.is_full, node.space.accepts_deletions = True, False
     assert node.failed() == [("disk", "not_ready")]
     node.space.is_full, node.space.accepts_deletions = False, True
@@ -117,7 +111,6 @@ def test_a_disk_that_takes_no_writes_makes_it_unfit(node: FakeNode) -> None:
 
 
 def test_what_a_disk_has_is_what_the_metrics_say(node: FakeNode) -> None:
-    """As of the last look at it; with who it is, and who gets no snapshot."""
     node.space.free_bytes, node.space.reserve_bytes, node.space.quota_bytes = 70, 7, 50
     assert node.figure("server_quota_exceeded") == {"": False}
     node.space.is_over_quota = True
@@ -132,7 +125,6 @@ def test_what_a_disk_has_is_what_the_metrics_say(node: FakeNode) -> None:
 
 
 def test_the_leader_says_how_many_more_failures_it_stands(node: FakeNode) -> None:
-    """Of three, one; of both majorities while members change, the smaller number."""
     assert node.figure("server_quorum_margin") == {"": 1}
     node.world.cut.add("n3")
     assert node.figure("server_quorum_margin") == {"": 0}
@@ -146,26 +138,24 @@ def test_the_leader_says_how_many_more_failures_it_stands(node: FakeNode) -> Non
 
 
 def test_who_does_not_answer_has_no_round_trip(node: FakeNode) -> None:
-    """What it took once would look as if all were well."""
+    """An old value would suggest that it is healthy."""
     node.transport.round_trip_seconds = lambda _: 0.08
     assert node.vitals.round_trip_seconds("n3") == 0.08
     node.world.cut.add("n3")
     assert node.vitals.round_trip_seconds("n3") is None
 
 
-# --------------------------------------------------------------------- keeping up
+# --------------------------------------------------------------------- apply lag
 
 
 @pytest.fixture
 def clock() -> Clock:
-    """One that stands still."""
     return Clock()
 
 
 def test_a_node_that_starts_has_to_arrive_first(clock: Clock) -> None:
-    """Where the leader was when it was first heard."""
     pursuit = ApplyLag(clock)
-    pursuit.update(0, 10)  # no leader was heard
+    pursuit.update(0, 10)  # no leader has reported yet
     assert not pursuit.keeps_up
     pursuit.update(1000, 10)
     pursuit.update(2000, 999)
@@ -175,14 +165,12 @@ def test_a_node_that_starts_has_to_arrive_first(clock: Clock) -> None:
 
 
 def test_who_lacks_nothing_is_there_at_once(clock: Clock) -> None:
-    """As soon as it hears from a leader."""
     pursuit = ApplyLag(clock)
     pursuit.update(10, 10)
     assert pursuit.keeps_up
 
 
 def test_who_is_always_a_little_behind_keeps_up(clock: Clock) -> None:
-    """There is always something on its way; what counts is how long that takes."""
     pursuit = ApplyLag(clock)
     for step in range(1, 100):
         clock.now += 1.0
@@ -191,7 +179,6 @@ def test_who_is_always_a_little_behind_keeps_up(clock: Clock) -> None:
 
 
 def test_who_falls_behind_is_seen_to(clock: Clock) -> None:
-    """Once a round takes too long, until it is done."""
     pursuit = ApplyLag(clock)
     for applied_index in (1, 1):
         pursuit.update(1, applied_index)

@@ -1,4 +1,4 @@
-"""A leader's heartbeats tell how far away the others are."""
+"""Round-trip times measured from a leader's heartbeats."""
 
 from __future__ import annotations
 
@@ -9,39 +9,36 @@ from anchor.raft import AppendEntries, AppendEntriesResponse, Entry, EntryKind
 
 
 class Clock:
-    """Seconds, as the test says."""
+    """A clock that the test advances."""
 
     now = 0.0
 
     def __call__(self) -> float:
-        """Tell the time."""
         return self.now
 
 
 def heartbeat(read_round: int, entries: tuple[Entry, ...] = ()) -> AppendEntries:
-    """What n1 sends to n2."""
+    """Return a message from n1 to n2."""
     return AppendEntries(1, "n1", "n2", 0, 0, entries, 7, read_round, 1)
 
 
 def answer(read_round: int) -> AppendEntriesResponse:
-    """What n2 says to that."""
+    """Return n2's response to that round."""
     return AppendEntriesResponse(1, "n2", "n1", True, 0, 0, 0, 0, read_round, 1)
 
 
 @pytest.fixture
 def clock() -> Clock:
-    """One that stands still."""
     return Clock()
 
 
 @pytest.fixture
 def trips(clock: Clock) -> RoundTrips:
-    """Of n1."""
+    """The round trips of n1."""
     return RoundTrips(clock)
 
 
 def test_the_answer_to_a_heartbeat_is_timed(trips: RoundTrips, clock: Clock) -> None:
-    """An estimate that follows what is measured, and does not jump."""
     assert trips.seconds_to("n2") is None
     trips.sent([heartbeat(1)])
     clock.now += 0.008
@@ -55,7 +52,7 @@ def test_the_answer_to_a_heartbeat_is_timed(trips: RoundTrips, clock: Clock) -> 
 
 
 def test_answers_to_what_was_sent_before_are_not_mistaken(trips: RoundTrips, clock: Clock) -> None:
-    """Entries of the same round may be on their way: its first message has to be the heartbeat."""
+    """A heartbeat is timed only if it is the first message of its round."""
     entry = Entry(1, 1, EntryKind.COMMAND, b"")
     trips.sent([heartbeat(1, (entry,)), heartbeat(1)])
     trips.received(answer(1))
@@ -63,14 +60,13 @@ def test_answers_to_what_was_sent_before_are_not_mistaken(trips: RoundTrips, clo
     trips.sent([heartbeat(3)])
     trips.received(answer(2))
     assert trips.seconds_to("n2") is None
-    clock.now += 0.25  # longer than it is to the next heartbeat
+    clock.now += 0.25  # longer than the heartbeat interval
     trips.sent([heartbeat(4)])
     trips.received(answer(3))
     assert trips.seconds_to("n2") == 0.25
 
 
 def test_a_broken_connection_leaves_no_estimate(trips: RoundTrips, clock: Clock) -> None:
-    """And what was asked before it broke is not waited for."""
     trips.sent([heartbeat(1)])
     trips.received(answer(1))
     trips.sent([heartbeat(2)])
@@ -83,7 +79,7 @@ def test_a_broken_connection_leaves_no_estimate(trips: RoundTrips, clock: Clock)
 
 
 def test_another_term_counts_its_rounds_anew(trips: RoundTrips, clock: Clock) -> None:
-    """A leader that leads again comes to the same numbers again."""
+    """A re-elected leader uses the same numbers again."""
     trips.sent([heartbeat(7)])
     trips.reset()
     clock.now += 10
@@ -93,6 +89,5 @@ def test_another_term_counts_its_rounds_anew(trips: RoundTrips, clock: Clock) ->
 
 
 def test_a_follower_knows_how_far_its_leader_has_committed(trips: RoundTrips) -> None:
-    """Though its own log may not go that far."""
     trips.received(heartbeat(1))
     assert trips.leader_commit_index == 7

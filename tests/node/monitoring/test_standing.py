@@ -1,4 +1,4 @@
-"""What a node tells the service manager, and when."""
+"""What a node reports to systemd, and when."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ if TYPE_CHECKING:
     import pytest
 
 VOTER = Check("membership", True, "this node is a voter")
-LEARNER = Check("membership", False, "this node has no vote: it is a learner")
+LEARNER = Check("membership", False, "this node is a learner")
 LED = Check("leader", True, "n2 leads term 3")
 LOST = Check("leader", False, "no leader is known here")
 
 
 class Node:
-    """As much of one as is looked at, and all that was told of it."""
+    """A minimal node, with the notifications sent about it."""
 
     def __init__(self, *checks: Check, cluster_id: str = "c") -> None:
         self.checks = list(checks)
@@ -36,11 +36,10 @@ class Node:
         self.telling = gevent.spawn(notify_until_stopped, itself, manager)
 
     def health(self) -> list[Check]:
-        """Say what it was told to."""
         return self.checks
 
     def await_told(self, line: str) -> tuple[str, ...]:
-        """Wait until that has been said; all of the message."""
+        """Wait for a notification with this line; return all its lines."""
         with gevent.Timeout(30):
             while not (found := [lines for lines in self.told if line in lines]):
                 gevent.sleep(0.01)
@@ -48,12 +47,12 @@ class Node:
 
 
 def test_it_is_ready_once_it_serves_and_says_how_it_is_until_it_stops() -> None:
-    """What happens is told at once: nobody waits for the watchdog's next turn."""
+    """An event triggers a report at once, without waiting for the next watchdog ping."""
     node = Node(VOTER, LOST)
     gevent.sleep(2 * sd_notify.POLL_SECONDS)
     assert node.told == []
     node.checks = [VOTER, LED]
-    assert node.await_told("READY=1")[1] == "STATUS=serves; n2 leads term 3"
+    assert node.await_told("READY=1")[1] == "STATUS=serving; n2 leads term 3"
     node.await_told("WATCHDOG=1")
     node.checks = [VOTER, LOST]
     node.events.emit("election", "n2 is gone")
@@ -65,7 +64,7 @@ def test_it_is_ready_once_it_serves_and_says_how_it_is_until_it_stops() -> None:
 
 
 def test_others_may_be_started_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever starts three hosts one by one waits for none, or not for long."""
+    """An operator may start the hosts one by one."""
     monkeypatch.setattr(sd_notify, "READY_TIMEOUT_SECONDS", 0.2)
     nodes = Node(VOTER, LOST, cluster_id=""), Node(LEARNER, LED), Node(VOTER, LOST)
     for node in nodes:

@@ -1,4 +1,4 @@
-"""What a node says of an election timeout that does not suit its cluster."""
+"""Warnings about an election timeout that does not suit the cluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class Cluster:
-    """n1, which looks, goes by one second, and has two other voters and a learner."""
+    """n1 has an election timeout of one second, two other voters and a learner."""
 
     def __init__(self) -> None:
         self.seconds = dict.fromkeys(("n2", "n3", "n4"), 0.02)
@@ -43,27 +43,27 @@ class Cluster:
         )
 
     def look(self) -> str:
-        """Give the advice, which is in the events too, if it is new."""
+        """Poll, and return the current advice."""
         self.timeouts.poll(lacks_leader=self.lacks_leader)
         return self.timeouts.advice
 
     def others_wait(self) -> bool:
-        """Whether nobody could elect another leader while this one counts on its lease."""
+        """Return whether no other leader can be elected during this node's lease."""
         return self.timeouts.leases_are_safe
 
     def said(self) -> list[str]:
-        """All events so far."""
+        """Return the messages of all events."""
         return [event.message for event in self.events.after(0)]
 
 
 @pytest.fixture
 def cluster() -> Cluster:
-    """One in which all is well."""
+    """A healthy cluster."""
     return Cluster()
 
 
 def test_where_all_is_well_nothing_is_said(cluster: Cluster) -> None:
-    """Also of members that do not say what they go by, such as those of older versions."""
+    """Older versions do not report their timeout, which is no reason for advice."""
     cluster.timeouts_ms["n2"] = 0
     assert cluster.look() == ""
     assert cluster.said() == []
@@ -71,10 +71,10 @@ def test_where_all_is_well_nothing_is_said(cluster: Cluster) -> None:
 
 
 def test_a_voter_that_is_too_far_away_is_named_with_what_would_do(cluster: Cluster) -> None:
-    """Once, though it takes a little longer or shorter each time."""
     cluster.seconds["n3"] = 0.5
     advice = (
-        "n3 takes 500ms to answer, too long for an --election-timeout of 1s: give all members 3s"
+        "n3 takes 500ms to respond, too long for an --election-timeout of 1s: "
+        "set it to 3s on all members"
     )
     assert cluster.look() == advice
     cluster.seconds["n3"] = 0.51
@@ -83,11 +83,11 @@ def test_a_voter_that_is_too_far_away_is_named_with_what_would_do(cluster: Clust
     cluster.seconds["n3"] = 0.2
     assert cluster.look() == ""
     cluster.seconds["n3"] = 100.0
-    assert cluster.look().endswith("give all members 60s")
+    assert cluster.look().endswith("set it to 60s on all members")
 
 
 def test_a_full_link_is_not_taken_for_a_long_one(cluster: Cluster) -> None:
-    """As long as there is a leader, it has to be so for ten minutes on end."""
+    """A congested link must not be mistaken for a long one."""
     cluster.lacks_leader = False
     for _ in range(3):
         cluster.seconds["n3"] = 0.5
@@ -102,16 +102,14 @@ def test_a_full_link_is_not_taken_for_a_long_one(cluster: Cluster) -> None:
 
 
 def test_a_learner_may_be_as_far_away_as_it_likes(cluster: Cluster) -> None:
-    """It elects nobody."""
     cluster.seconds["n4"], cluster.timeouts_ms["n4"] = 10.0, 50
     assert cluster.look() == ""
     assert cluster.others_wait()
 
 
 def test_members_that_go_by_something_else_are_named(cluster: Cluster) -> None:
-    """Who waits for less long than this node could elect another while this one's lease lasts."""
     cluster.timeouts_ms["n2"] = 5000
-    advice = "the --election-timeout is 5s on n2 and 1s here: give all members the same"
+    advice = "the --election-timeout is 5s on n2 and 1s here: set the same value on all members"
     assert cluster.look() == advice
     assert cluster.others_wait()
     cluster.timeouts_ms["n3"] = 300

@@ -1,4 +1,4 @@
-"""How long log, state machine and disk take is seen from outside."""
+"""Timing of commits, applies and syncs, and event-loop lag."""
 
 from __future__ import annotations
 
@@ -17,28 +17,25 @@ from tests.fsm.stores import DictStore
 
 
 class Clock:
-    """Seconds, as the test says."""
+    """A clock that the test advances."""
 
     now = 0.0
 
     def __call__(self) -> float:
-        """Tell the time."""
         return self.now
 
 
 @pytest.fixture
 def clock() -> Clock:
-    """One that stands still."""
     return Clock()
 
 
 def entries(first: int, last: int) -> list[Entry]:
-    """Entries that do nothing."""
+    """Return no-op entries."""
     return [Entry(index, 1, EntryKind.NOOP, b"") for index in range(first, last + 1)]
 
 
 def test_a_commit_lasts_from_the_log_to_the_quorum(clock: Clock) -> None:
-    """One for each append, once all of it is committed."""
     commits = CommitTimer(clock)
     commits.written(1, 2)
     clock.now = 1.0
@@ -51,7 +48,6 @@ def test_a_commit_lasts_from_the_log_to_the_quorum(clock: Clock) -> None:
 
 
 def test_entries_that_others_replaced_were_never_committed(clock: Clock) -> None:
-    """They are not counted when their index is."""
     commits = CommitTimer(clock)
     commits.written(1, 2)
     commits.written(3, 4)
@@ -62,7 +58,6 @@ def test_entries_that_others_replaced_were_never_committed(clock: Clock) -> None
 
 
 def test_what_is_applied_is_committed_and_timed() -> None:
-    """Whatever was written before."""
     machine = TimedMachine(DictStore())
     machine.commits.written(1, 3)
     assert machine.apply([]) == []
@@ -73,7 +68,7 @@ def test_what_is_applied_is_committed_and_timed() -> None:
 
 
 def test_a_slow_disk_is_complained_of_and_not_too_often(clock: Clock) -> None:
-    """The next complaint says how many there were, and the worst."""
+    """The next warning has the count and the worst time."""
     events = Events()
     syncs = SyncTimer(events, 0.5, clock)
     for seconds in (0.001, 0.6, 0.9, 0.7):
@@ -82,14 +77,13 @@ def test_a_slow_disk_is_complained_of_and_not_too_often(clock: Clock) -> None:
     syncs.record(0.1)
     syncs.record(0.5)
     assert [event.message for event in events.after(0)] == [
-        "the disk is slow: it took 0.60 s to make the log durable",
-        "the disk is slow: it took 0.90 s to make the log durable, and nearly as long 2 times more",
+        "the disk is slow: syncing the log took 0.60 s",
+        "the disk is slow: syncing the log took 0.90 s, and 2 more syncs were slow",
     ]
     assert syncs.durations.count == 6
 
 
 def test_a_node_that_was_paused_says_so_and_not_too_often(clock: Clock) -> None:
-    """It explains the election that the others held meanwhile."""
     events = Events()
     hub_lag = LoopLag(events, 1.0, clock)
     for seconds in (0.001, 0.9, 8.0, 2.0):
@@ -97,7 +91,7 @@ def test_a_node_that_was_paused_says_so_and_not_too_often(clock: Clock) -> None:
     clock.now = WARNING_INTERVAL_SECONDS
     hub_lag.add(1.0)
     assert [event.message for event in events.after(0)] == [
-        "came 8.00 s late to its work: it was paused, or is starved",
-        "came 1.00 s late to its work: it was paused, or is starved",
+        "the event loop ran 8.00 s late: the process was paused or starved",
+        "the event loop ran 1.00 s late: the process was paused or starved",
     ]
     assert hub_lag.count == 5

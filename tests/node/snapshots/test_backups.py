@@ -1,4 +1,4 @@
-"""Backups that a node hands out: a few at a time, and ended when it ends."""
+"""Backup downloads: their limit, and their end when the node stops."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def backups_of(path: Path) -> Iterator[tuple[Downloads, DataDirectory]]:
-    """Give the backups of a node that has applied 30 entries."""
+    """Yield the downloads of a node that has applied 30 entries."""
     with opened(path) as directory:
         grow(directory, 30)
         backups = Downloads(directory, "1.2.3")
@@ -34,7 +34,7 @@ def backups_of(path: Path) -> Iterator[tuple[Downloads, DataDirectory]]:
 
 
 def verified(content: bytes) -> BackupReader:
-    """Read a backup to its end."""
+    """Read and verify a whole backup."""
     rest = memoryview(content)
 
     def read(size: int) -> bytes:
@@ -48,7 +48,6 @@ def verified(content: bytes) -> BackupReader:
 
 
 def test_its_pieces_are_a_backup(tmp_path: Path) -> None:
-    """Of what was applied when it was begun, by whom and when it was made."""
     with backups_of(tmp_path / "d") as (backups, directory):
         stream = backups.begin()
         grow(directory, 40)
@@ -62,10 +61,9 @@ def test_its_pieces_are_a_backup(tmp_path: Path) -> None:
 
 
 def test_only_a_few_are_read_at_once(tmp_path: Path) -> None:
-    """Each holds space on the disk; whoever ends makes room, and only once."""
     with backups_of(tmp_path / "d") as (backups, _):
         streams = [backups.begin() for _ in range(MAX_BACKUPS)]
-        with pytest.raises(Overloaded, match="being read from this node already"):
+        with pytest.raises(Overloaded, match="already being downloaded"):
             backups.begin()
         streams[0].close()
         streams[0].close()
@@ -75,21 +73,20 @@ def test_only_a_few_are_read_at_once(tmp_path: Path) -> None:
 
 
 def test_a_node_that_has_applied_nothing_has_no_backup(tmp_path: Path) -> None:
-    """An empty one would be mistaken for its cluster's."""
+    """An empty backup would be mistaken for the cluster's data."""
     with opened(tmp_path / "d") as directory:
         backups = Downloads(directory, "0")
-        for _ in range(MAX_BACKUPS + 1):  # and it holds nothing
-            with pytest.raises(NoLeader, match="knows nothing of its cluster's data"):
+        for _ in range(MAX_BACKUPS + 1):  # a rejected backup takes no slot
+            with pytest.raises(NoLeader, match="has not received any of the cluster's data"):
                 backups.begin()
 
 
 def test_the_end_of_the_node_is_the_end_of_them(tmp_path: Path) -> None:
-    """Readers get an error, never what looks like an end; the directory can be closed."""
     with backups_of(tmp_path / "d") as (backups, _):
         stream = backups.begin()
         assert next(stream)
         backups.abort_all(timeout_seconds=1.0)
-        with pytest.raises(StorageError, match="ended before its end"):
+        with pytest.raises(StorageError, match="was aborted"):
             next(stream)
         stream.close()
     with opened(tmp_path / "d") as directory:
@@ -99,17 +96,16 @@ def test_the_end_of_the_node_is_the_end_of_them(tmp_path: Path) -> None:
 def test_a_piece_that_is_being_read_is_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """RocksDB may not be closed under a reader."""
+    """RocksDB must not be closed during a read."""
     with backups_of(tmp_path / "d") as (backups, _):
         stream = backups.begin()
         may_end, order = gevent.event.Event(), []
         read = stream._backup.read
 
         class SlowPool:
-            """A thread pool whose call takes until a test says so."""
+            """A thread pool whose call blocks until the test releases it."""
 
             def apply(self, call: object) -> bytes:
-                """Call it."""
                 assert call == read
                 may_end.wait()
                 order.append("read")

@@ -13,13 +13,13 @@ THRESHOLDS = Thresholds(1000, 1 << 20)
 
 
 def members(count: int) -> Configuration:
-    """Make a configuration of so many voters."""
+    """Return a configuration with this many voters."""
     ids = [f"n{number}" for number in range(count)]
     return Configuration(members={i: Member(i) for i in ids}, voters=frozenset(ids))
 
 
 def turns(place: float, last_index: int, step: int) -> list[int]:
-    """Where a member takes its snapshots, if the log grows by ``step`` at a time."""
+    """Return the indexes of a member's snapshots if the log grows by ``step`` at a time."""
     taken = [0]
     for applied_index in range(0, last_index, step):
         if THRESHOLDS.are_exceeded(place, taken[-1], applied_index, 0):
@@ -29,7 +29,6 @@ def turns(place: float, last_index: int, step: int) -> list[int]:
 
 @pytest.mark.parametrize("count", [1, 2, 3, 5, 7])
 def test_members_take_turns(count: int) -> None:
-    """Nobody is due within half a turn of anybody else; each is, once in so many entries."""
     configuration = members(count)
     all_turns = []
     for member_id in configuration.members:
@@ -43,13 +42,11 @@ def test_members_take_turns(count: int) -> None:
 
 
 def test_a_member_that_is_late_takes_one_snapshot_and_not_several() -> None:
-    """However many turns it has missed."""
     assert THRESHOLDS.are_exceeded(0.5, 0, 90_000, 0)
     assert not THRESHOLDS.are_exceeded(0.5, 90_000, 90_001, 0)
 
 
 def test_a_large_log_is_due_before_its_turn() -> None:
-    """By bytes; members differ there too. Without a new entry there is nothing to do."""
     assert THRESHOLDS.are_exceeded(0.0, 100, 101, 1 << 20)
     assert not THRESHOLDS.are_exceeded(0.0, 100, 101, (1 << 20) - 1)
     assert THRESHOLDS.are_exceeded(0.5, 100, 101, (1 << 20) * 7 // 8)
@@ -57,12 +54,10 @@ def test_a_large_log_is_due_before_its_turn() -> None:
 
 
 def test_the_log_is_short_on_a_disk_that_fills_up() -> None:
-    """It may take an eighth of what is free, and is never cut for next to nothing."""
     wanted = Thresholds(1000, 64 << 20)
     sizes = [wanted.within(free << 20).size_bytes >> 20 for free in (10_000, 512, 80, 1)]
     assert sizes == [64, 64, 10, 1]
 
 
 def test_who_is_no_member_has_a_place_all_the_same() -> None:
-    """A node that was removed, or is not in yet."""
     assert stagger_of("other", members(3)) == 0.0

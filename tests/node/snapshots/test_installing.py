@@ -1,4 +1,4 @@
-"""A snapshot takes the place of a replica's state: what becomes of the clients that wait."""
+"""What happens to waiting requests when a replica installs a snapshot."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Node:
-    """n3 of a world, which falls behind and gets a snapshot of n1's state."""
+    """The member n3, which falls behind and receives a snapshot of n1's state."""
 
     def __init__(self) -> None:
         self.world = World()
@@ -23,7 +23,7 @@ class Node:
         self.world.outsides["n3"].install = self._install  # type: ignore[method-assign]
 
     def _install(self, ready: Ready) -> None:
-        """As the node does, with a log and a store in memory."""
+        """Install the snapshot as the node does, but in memory."""
         assert ready.snapshot is not None
         self.world.logs["n3"].install(ready.snapshot.snapshot, hard_state=ready.hard_state)
         store = DictStore()
@@ -33,11 +33,11 @@ class Node:
         self.installed.append(ready.snapshot.snapshot.last_included_index)
 
     def cut_off(self) -> None:
-        """It hears nothing, and what the others do next, it misses."""
+        """Partition n3 from the others."""
         self.world.cut = {"n3"}
 
     def come_back(self) -> None:
-        """The leader's log has moved on: it is sent a snapshot."""
+        """Compact the leader's log and reconnect n3, which then receives a snapshot."""
         self.world.compact("n1")
         self.world.cut = set()
         self.world.tick(20)
@@ -46,13 +46,12 @@ class Node:
 
 
 def value_of(node: Node, key: bytes) -> bytes | None:
-    """What the replica holds."""
+    """Return the key's value on n3."""
     found = node.replica.machine.get(key)
     return None if found is None else found.value
 
 
 def test_a_member_goes_on_from_the_snapshot() -> None:
-    """It has what it missed, and follows the log from there, like all others."""
     node = Node()
     node.cut_off()
     put(node.leader, b"missed")
@@ -66,11 +65,10 @@ def test_a_member_goes_on_from_the_snapshot() -> None:
 
 
 def test_a_write_whose_entry_the_snapshot_hides_is_unknown_and_not_repeated() -> None:
-    """It was proposed and applied by others; gathered again it would be applied twice."""
     node = Node()
     node.cut_off()
     client = put(node.replica, b"k")
-    node.replica.work()  # hands it to the leader, who gets it although n3 is cut off otherwise
+    node.replica.work()  # the test delivers the forwarded write although n3 is cut off
     (_, _, batches) = node.world.forwarded.popleft()
     node.leader.propose_for("n3", [batch.payload for batch in batches])
     node.world.run()
@@ -84,7 +82,6 @@ def test_a_write_whose_entry_the_snapshot_hides_is_unknown_and_not_repeated() ->
 
 
 def test_reads_that_waited_for_what_the_snapshot_has_are_served() -> None:
-    """They asked for an index that no entry of this member's log will ever reach."""
     node = Node()
     put(node.leader, b"k")
     node.cut_off()

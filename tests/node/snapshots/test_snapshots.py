@@ -1,4 +1,4 @@
-"""A node's own snapshots on a real disk: taken when due, held, and the log cut behind them."""
+"""A node's own snapshots on a real disk: creating and holding them, and truncating the log."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class FakeRaft:
-    """As much of a core as a snapshot needs."""
+    """The parts of the Raft core that the snapshot manager uses."""
 
     id = "node1"
     configuration = configuration()
@@ -38,7 +38,7 @@ class FakeRaft:
 
 
 class Member:
-    """A data directory, its snapshots, and a core that says what is applied."""
+    """A data directory with its snapshot manager and a fake core."""
 
     def __init__(self, directory: DataDirectory) -> None:
         self.directory = directory
@@ -54,24 +54,24 @@ class Member:
         )
 
     def grow(self, last_index: int) -> StateMachine:
-        """Append and apply up to there."""
+        """Append and apply entries up to this index."""
         machine = grow(self.directory, last_index)
         self.raft.last_applied = machine.applied_index
         return machine
 
     @property
     def taken(self) -> list[int]:
-        """What snapshots there are, the newest first; by name, for one may be going just now."""
+        """The snapshots' indexes, newest first. Read from names, as one may be half deleted."""
         names = [found.name for found in self.directory.snapshots.path.glob("0*-0*")]
         return sorted((int(name.split("-")[1]) for name in names), reverse=True)
 
     @property
     def first_index(self) -> int:
-        """Where the log starts."""
+        """The first index of the log."""
         return self.directory.log.first_index()
 
     def run_until(self, condition: Callable[[], bool]) -> None:
-        """Let the compactor run until something holds."""
+        """Run the snapshot manager until the condition holds."""
         runner = gevent.spawn(self.snapshots.run)
         try:
             with gevent.Timeout(60):
@@ -84,7 +84,7 @@ class Member:
 
 @pytest.fixture
 def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
-    """Give a member that is due every 40 entries and never rests."""
+    """Yield a member that takes a snapshot every 40 entries, without pauses."""
     monkeypatch.setattr(snapshots_module, "CHECK_SECONDS", 0.001)
     monkeypatch.setattr(snapshots_module, "MAX_REST_SECONDS", 0.0)
     monkeypatch.setattr(snapshots_module, "DISK_FULL_SECONDS", 0.0)
@@ -96,7 +96,6 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
 
 
 def test_the_log_stays_short_without_anybody_asking(member: Member) -> None:
-    """A quarter of what lies between two snapshots stays for those who are slow."""
     for last_index in range(10, 400, 10):
         member.grow(last_index)
         member.run_until(lambda: not member.snapshots._is_due())
@@ -106,7 +105,6 @@ def test_the_log_stays_short_without_anybody_asking(member: Member) -> None:
 
 
 def test_a_snapshot_is_taken_when_the_log_is_large_in_bytes(member: Member) -> None:
-    """Few entries are many bytes; but what is not applied would stay, whatever is taken."""
     member.grow(10)
     member.directory.log.sizes.appended(11, 11, 1 << 20)
     assert not member.snapshots._is_due()
@@ -117,7 +115,7 @@ def test_a_snapshot_is_taken_when_the_log_is_large_in_bytes(member: Member) -> N
 def test_a_log_that_there_is_no_room_for_does_not_wait_until_the_files_have_rested(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On a busy machine that is half a minute, in which a small disk fills up."""
+    """The pause can last 30 s on a busy machine, in which a small disk fills up."""
     monkeypatch.setattr(snapshots_module, "MAX_REST_SECONDS", 3600.0)
     monkeypatch.setattr(snapshots_module, "TIME_SHARE", 1e-9)
     member.grow(40)
@@ -133,7 +131,6 @@ def test_a_log_that_there_is_no_room_for_does_not_wait_until_the_files_have_rest
 def test_the_log_takes_nothing_of_what_has_to_stay_free(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It would have values refused while most of the disk is the log."""
     member.snapshots._configured_thresholds = Thresholds(10**6, 64 << 20)
     free_bytes = member.directory.reserve_bytes() + (80 << 20)
     monkeypatch.setattr(member.directory, "free_bytes", lambda: free_bytes)
@@ -143,11 +140,11 @@ def test_the_log_takes_nothing_of_what_has_to_stay_free(
 def test_where_space_is_short_the_log_is_cut_and_no_snapshot_is_kept(
     member: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It would hold all tables that a compaction replaces. The state is durable; that is enough."""
+    """A snapshot would pin all tables that compactions replace."""
     member.grow(40)
     member.run_until(lambda: member.taken == [40])
     monkeypatch.setattr(member.directory, "is_short_of_space", lambda: True)
-    member.snapshots.retain_log("node2", 40)  # which is about to get it
+    member.snapshots.retain_log("node2", 40)  # node2 is about to receive it
     member.grow(80)
     member.run_until(lambda: member.first_index == 41)
     assert member.taken == [80, 40]
@@ -164,12 +161,12 @@ def test_where_space_is_short_the_log_is_cut_and_no_snapshot_is_kept(
     member.snapshots.run_exclusive(copy)
     with opened(tmp_path / "copy") as after_a_crash:
         assert StateMachine(after_a_crash.state).applied_index == 120
-    with member.snapshots.take() as held:  # who needs one gets it
+    with member.snapshots.take() as held:  # one is still created on demand
         assert held.snapshot.metadata == newest
 
 
 def test_a_removed_member_keeps_the_log_that_says_so(member: Member) -> None:
-    """A snapshot without it would make it forget, at the next start, that it was a member."""
+    """After a restart, only its log shows that it was a member."""
     member.raft.is_removed = True
     member.grow(60)
     assert not member.snapshots._is_due()
@@ -178,7 +175,6 @@ def test_a_removed_member_keeps_the_log_that_says_so(member: Member) -> None:
 
 
 def test_the_log_is_kept_for_whoever_needs_it(member: Member) -> None:
-    """However long that takes; then it goes, although no snapshot is due."""
     member.grow(50)
     member.run_until(lambda: member.first_index == 41)
     member.snapshots.retain_log("slow", 45)
@@ -195,12 +191,11 @@ def test_the_log_is_kept_for_whoever_needs_it(member: Member) -> None:
 
 
 def test_a_snapshot_taken_is_held_until_released(member: Member) -> None:
-    """For a backup: the newest state, which stays on the disk while it is read."""
     member.grow(5)
     held = member.snapshots.take()
     assert held.snapshot.metadata.last_included_index == 5
     assert member.snapshots.status()["snapshot_index"] == 5
-    with member.snapshots.take() as again:  # nothing has changed: no new one
+    with member.snapshots.take() as again:  # nothing has changed, so it is reused
         assert again.snapshot == held.snapshot
     for last_index in (6, 7, 8):
         member.grow(last_index)
@@ -215,7 +210,6 @@ def test_a_snapshot_taken_is_held_until_released(member: Member) -> None:
 
 
 def test_a_snapshot_is_found_by_what_it_ends_with(member: Member) -> None:
-    """And one whose manifest is damaged is dropped, and said so."""
     member.grow(5)
     with member.snapshots.take() as held:
         metadata = held.snapshot.metadata
@@ -231,7 +225,6 @@ def test_a_snapshot_is_found_by_what_it_ends_with(member: Member) -> None:
 def test_a_full_disk_is_said_once_and_waited_for(
     member: Member, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The node goes on; when there is space again, so does compaction."""
     caplog.set_level(logging.WARNING)
     attempts = 0
 
@@ -254,7 +247,6 @@ def test_a_full_disk_is_said_once_and_waited_for(
 def test_no_snapshot_is_begun_on_a_disk_that_is_almost_full(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The last space is for what is under way."""
     member.grow(5)
     monkeypatch.setattr(member.directory, "free_bytes", lambda: 1 << 20)
     with pytest.raises(DiskFullError, match="almost no space"):
@@ -264,7 +256,7 @@ def test_no_snapshot_is_begun_on_a_disk_that_is_almost_full(
 def test_a_small_disk_has_a_small_reserve_for_snapshots_too(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where writes go on, the log has to be cut as well."""
+    """As long as writes are accepted, the log must be truncated too."""
     member.grow(5)
     member.directory.room._scale = 1 / 4
     monkeypatch.setattr(member.directory, "free_bytes", lambda: 9 << 20)
@@ -274,7 +266,6 @@ def test_a_small_disk_has_a_small_reserve_for_snapshots_too(
 
 
 def test_members_that_are_sent_snapshots_keep_two(member: Member, tmp_path: Path) -> None:
-    """However often they fall behind, and although they take none themselves."""
     member.grow(5)
     with opened(tmp_path / "other") as other:
         for number in range(1, 5):
@@ -294,7 +285,7 @@ def test_members_that_are_sent_snapshots_keep_two(member: Member, tmp_path: Path
 def test_a_disk_that_is_full_after_an_installation_is_said_to_be(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not in words alone: what the node does about it is to wait for room and start over."""
+    """The node uses the type to wait for space and restart."""
 
     def full() -> None:
         raise DiskFullError("d: no space left on the disk")
@@ -314,7 +305,7 @@ def test_a_disk_that_is_full_after_an_installation_is_said_to_be(
 def test_a_replaced_state_goes_when_its_replacement_is_durable(
     member: Member, tmp_path: Path
 ) -> None:
-    """Not before: a power cut would leave neither. The scrub goes on with the new one."""
+    """The scrub continues with the new state."""
     with opened(tmp_path / "other") as other:
         grow(other, 30)
         snapshot = other.create_snapshot()
@@ -324,7 +315,7 @@ def test_a_replaced_state_goes_when_its_replacement_is_durable(
     member.directory.switch(member.directory.prepare(carried))
     member.snapshots.on_installed(7)
     member.snapshots.on_synced(6)
-    assert member.snapshots._installed_by == 7  # nothing has begun
+    assert member.snapshots._installed_by == 7  # no cleanup has started
     for _ in range(3):
         member.snapshots.scrub()
     assert replaced.exists()
@@ -342,7 +333,7 @@ def test_a_replaced_state_goes_when_its_replacement_is_durable(
 def test_a_second_switch_does_not_take_away_what_a_crash_would_bring_back(
     member: Member, tmp_path: Path
 ) -> None:
-    """It may come when the first one is durable, and what that replaced is not removed yet."""
+    """It happens after the first is durable, but before its cleanup."""
     member.grow(5)
     with opened(tmp_path / "other") as other:
         grow(other, 30)
@@ -360,13 +351,12 @@ def test_a_second_switch_does_not_take_away_what_a_crash_would_bring_back(
     with gevent.Timeout(60):
         while replaced.exists():
             gevent.sleep(0.001)
-    member.snapshots.run_exclusive(lambda: None)  # until nothing is under way any more
+    member.snapshots.run_exclusive(lambda: None)  # wait for the cleanup
     assert installations[0].state.path.exists()
     assert installations[0].state.get(b"mapplied")
 
 
 def test_nothing_begins_after_the_end(tmp_path: Path) -> None:
-    """The directory is about to be closed."""
     with opened(tmp_path / "d") as directory:
         member = Member(directory)
         member.grow(5)
@@ -379,7 +369,6 @@ def test_nothing_begins_after_the_end(tmp_path: Path) -> None:
 def test_the_hub_goes_on_while_a_snapshot_is_made(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Making one takes as long as it takes, in a native thread."""
     member.grow(5)
     create = member.directory.create_snapshot
     begun = gevent.get_hub().loop.async_()
@@ -389,7 +378,7 @@ def test_the_hub_goes_on_while_a_snapshot_is_made(
     def slow() -> object:
         begun.send()
         while not go_on:
-            pass  # in its own thread: it takes the GIL, and gives it back
+            pass  # spins in its own thread, which still releases the GIL regularly
         return create()
 
     monkeypatch.setattr(member.directory, "create_snapshot", slow)

@@ -1,6 +1,6 @@
-"""Snapshots from one node's disk to another's: both sides are real but for the wire and the core.
+"""Snapshot transfers between two real disks, with a fake transport and Raft core.
 
-Each failure, on either side, ends in the old state or in the new one.
+Every failure on either side must leave the old state or the new one.
 """
 
 from __future__ import annotations
@@ -58,14 +58,14 @@ CHUNK_BYTES = 4000
 
 @dataclass
 class FakeProgress:
-    """How far the member is."""
+    """The leader's view of a member's progress."""
 
     match_index: int = 0
 
 
 @dataclass
 class FakeRaft:
-    """The core of a leader."""
+    """The Raft core of a leader."""
 
     id: str = "node1"
     role: Role = Role.LEADER
@@ -77,12 +77,12 @@ class FakeRaft:
     reports: list[tuple[str, bool]] = field(default_factory=list)
 
     def snapshot_sent(self, member_id: str, success: bool) -> None:  # noqa: FBT001 - as the core's
-        """Remember what was reported."""
+        """Record the result."""
         self.reports.append((member_id, success))
 
 
 class Wire:
-    """Carries files as the transport does; ``on_chunk`` may break it or change what it carries."""
+    """A transport for snapshots. ``on_chunk`` can alter a chunk or raise an error."""
 
     def __init__(self) -> None:
         self.receivers: dict[str, SnapshotInbox] = {}
@@ -93,15 +93,13 @@ class Wire:
         self.chunks = 0
 
     def is_congested(self, member_id: str) -> bool:
-        """Whether appends are on their way to it through a full pipe."""
         return member_id in self.held_up
 
     def connected(self, member_id: str) -> bool:
-        """Whether it is there."""
         return member_id not in self.away
 
     def send_snapshot(self, message: InstallSnapshot, source: SnapshotSource) -> None:
-        """Send what is missing, then the message."""
+        """Send the missing bytes, then the message."""
         manifest = source.manifest
         sink = self.receivers[message.recipient].receive(message, manifest)
         position = manifest.normalize(sink.position)
@@ -118,7 +116,7 @@ class Wire:
 
 
 class Leader:
-    """A node that leads, with a snapshot of entry 30 and a log from 21 to 40."""
+    """A leader with a snapshot of entry 30 and a log from 21 to 40."""
 
     def __init__(self, directory: DataDirectory) -> None:
         self.directory = directory
@@ -144,42 +142,39 @@ class Leader:
         self.applied(40)
 
     def applied(self, index: int) -> None:
-        """Tell the core how far this node is."""
+        """Set the core's applied and last index."""
         self.raft.last_applied = self.raft.last_log_index = index
 
     def wake(self) -> None:
-        """The core was told something."""
         self.wakes += 1
 
     def is_busy(self) -> bool:
-        """Nobody waits for anything."""
         return False
 
     def die(self, why: str) -> None:
-        """Remember why."""
         self.deaths.append(why)
 
     def message(self, recipient: str = "node2") -> InstallSnapshot:
-        """What the core would send now."""
+        """Return the message that the core would send now."""
         self.raft.progress.setdefault(recipient, FakeProgress())
         newest = self.snapshots.newest
         assert newest is not None
         return InstallSnapshot(self.raft.term, "node1", recipient, newest, 1)
 
     def send(self, recipient: str = "node2", reports: int = 1) -> list[tuple[str, bool]]:
-        """Send, as the core asks for it, until so much was reported; give the reports."""
+        """Start a transfer; return the core's reports once there are this many."""
         self.sender.send(self.message(recipient))
         return self.await_reports(reports)
 
     def await_reports(self, count: int) -> list[tuple[str, bool]]:
-        """Wait until the core was told so often."""
+        """Wait until the core has received this many reports."""
         with gevent.Timeout(60):
             while len(self.raft.reports) < count:
                 gevent.sleep(0.001)
         return self.raft.reports
 
     def settle(self) -> None:
-        """Wait until no transfer goes on."""
+        """Wait until no transfer is running."""
         with gevent.Timeout(60):
             while self.sender._greenlets:
                 gevent.sleep(0.001)
@@ -187,8 +182,8 @@ class Leader:
 
 @pytest.fixture
 def leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Leader]:
-    """Give a leader that does not pause long."""
-    for name in ("POLL_SECONDS", "FIRST_PAUSE_SECONDS", "LAST_PAUSE_SECONDS"):
+    """Yield a leader with short timeouts."""
+    for name in ("POLL_SECONDS", "MIN_BACKOFF_SECONDS", "MAX_BACKOFF_SECONDS"):
         monkeypatch.setattr(sending, name, 0.001)
     monkeypatch.setattr(sending, "CATCH_UP_TIMEOUT_SECONDS", 0.05)
     with opened(tmp_path / "leader") as directory:
@@ -200,14 +195,14 @@ def leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Leader]:
 
 @pytest.fixture
 def follower(tmp_path: Path, leader: Leader) -> Iterator[Follower]:
-    """Give an empty node that the leader reaches."""
+    """Yield an empty node that the leader can reach."""
     with opened(tmp_path / "follower") as directory:
         join(directory)
         yield Follower(directory, leader.wire, "node2")
 
 
 class Follower:
-    """A node that receives."""
+    """A node that receives snapshots."""
 
     def __init__(self, directory: DataDirectory, wire: Wire, member_id: str) -> None:
         self.directory = directory
@@ -215,7 +210,7 @@ class Follower:
         wire.receivers[member_id] = self.receptions
 
     def install(self, message: InstallSnapshot) -> None:
-        """Do as the core decides and the node does."""
+        """Install the snapshot as the core and the node would."""
         hard_state = HardState(message.term, None)
         self.directory.switch(self.receptions.take(message.snapshot), hard_state)
         self.directory.log.sync()
@@ -224,14 +219,13 @@ class Follower:
 
     @property
     def applied_index(self) -> int:
-        """What its state is as of."""
+        """The applied index of its state."""
         return StateMachine(self.directory.state).applied_index
 
 
 def test_a_member_gets_the_state_and_the_log_waits_for_it(
     leader: Leader, follower: Follower
 ) -> None:
-    """The core is told; nothing the member needs next is dropped until it has it."""
     leader.wire.on_message = follower.install
     assert leader.send() == [("node2", True)]
     assert follower.applied_index == 30
@@ -246,7 +240,6 @@ def test_a_member_gets_the_state_and_the_log_waits_for_it(
 def test_the_log_does_not_wait_for_a_member_that_gets_no_further(
     leader: Leader, follower: Follower
 ) -> None:
-    """It gets another snapshot if it ever comes back."""
     leader.wire.on_message = follower.install
     leader.send()
     leader.settle()
@@ -254,13 +247,12 @@ def test_the_log_does_not_wait_for_a_member_that_gets_no_further(
 
 
 def chunks_to_send(leader: Leader) -> int:
-    """How many the newest snapshot takes."""
+    """Return the number of chunks in the newest snapshot."""
     with leader.snapshots.find(leader.message().snapshot) as held:  # type: ignore[union-attr]
         return sum(-(-f.size_bytes // CHUNK_BYTES) for f in held.snapshot.manifest.files)
 
 
 def test_a_broken_stream_is_gone_on_with_where_it_broke(leader: Leader, follower: Follower) -> None:
-    """However often: what has arrived is not sent again, and in the end it is whole."""
     breaks, chunks = 0, chunks_to_send(leader)
 
     def break_often(number: int, content: bytes) -> bytes:
@@ -281,7 +273,7 @@ def test_a_broken_stream_is_gone_on_with_where_it_broke(leader: Leader, follower
 
 
 def test_a_snapshot_goes_on_when_the_member_is_back(leader: Leader, follower: Follower) -> None:
-    """Not anew with the newest one: over a slow link that would never end."""
+    """Restarting with the newest snapshot would never finish on a slow link."""
     chunks = chunks_to_send(leader)
 
     def go_away_once(number: int, content: bytes) -> bytes:
@@ -307,7 +299,6 @@ def test_a_snapshot_goes_on_when_the_member_is_back(leader: Leader, follower: Fo
 def test_a_member_that_stays_away_gets_another_snapshot(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What it has part of is not kept for ever, and the core is told."""
     del follower
     monkeypatch.setattr(sending, "RECONNECT_TIMEOUT_SECONDS", 0.01)
 
@@ -323,11 +314,10 @@ def test_a_member_that_stays_away_gets_another_snapshot(
 
 
 def test_the_log_waits_while_one_entry_takes_long(leader: Leader, follower: Follower) -> None:
-    """A member behind a slow link gets no further for a while, and is not stuck."""
     leader.wire.on_message = follower.install
     leader.wire.held_up.add("node2")
     leader.send()
-    gevent.sleep(3 * sending.CATCH_UP_TIMEOUT_SECONDS)  # the time that it would not get
+    gevent.sleep(3 * sending.CATCH_UP_TIMEOUT_SECONDS)  # longer than it gets without congestion
     assert leader.snapshots._retained_after == {"node2": 30}
     leader.wire.held_up.clear()
     leader.settle()
@@ -335,7 +325,6 @@ def test_the_log_waits_while_one_entry_takes_long(leader: Leader, follower: Foll
 
 
 def test_the_log_does_not_outgrow_the_state_for_a_member(leader: Leader) -> None:
-    """A link that cannot carry what is written must not fill this disk."""
     kept_bytes = leader.directory.log.sizes.bytes_after(30)
     leader.snapshots._configured_thresholds = Thresholds(400, 1)
     leader.snapshots.retain_log("node2", 30)
@@ -349,7 +338,6 @@ def test_the_log_does_not_outgrow_the_state_for_a_member(leader: Leader) -> None
 def test_a_flipped_byte_on_the_way_is_found_and_sent_again(
     leader: Leader, follower: Follower, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The first attempt is refused with the file's name; the next one succeeds."""
 
     def flip(number: int, content: bytes) -> bytes:
         return content[:-1] + bytes([content[-1] ^ 1]) if number == 1 else content
@@ -357,7 +345,7 @@ def test_a_flipped_byte_on_the_way_is_found_and_sent_again(
     leader.wire.on_chunk = flip
     leader.wire.on_message = follower.install
     assert leader.send() == [("node2", False)]
-    assert "did not arrive as it was sent" in caplog.text
+    assert "was corrupted in transit" in caplog.text
     assert follower.applied_index == 0
     assert leader.send(reports=2)[-1] == ("node2", True)
     assert follower.applied_index == 30
@@ -366,7 +354,7 @@ def test_a_flipped_byte_on_the_way_is_found_and_sent_again(
 
 
 def test_a_leader_with_a_damaged_table_stops(leader: Leader, follower: Follower) -> None:
-    """Its own state has that table too: it must not serve what it cannot vouch for."""
+    """Its live state shares that table."""
     with leader.snapshots.take() as held:
         file = next(f for f in held.snapshot.manifest.files if f.name.endswith(".sst"))
         path = held.snapshot.file_path(file)
@@ -383,7 +371,6 @@ def test_a_leader_with_a_damaged_table_stops(leader: Leader, follower: Follower)
 def test_a_damaged_file_of_the_snapshot_alone_costs_that_snapshot(
     leader: Leader, follower: Follower
 ) -> None:
-    """A new one is taken, and the member gets that."""
     newest = leader.message().snapshot
     found = leader.snapshots.find(newest)
     assert found is not None
@@ -402,7 +389,6 @@ def test_a_damaged_file_of_the_snapshot_alone_costs_that_snapshot(
 def test_a_fresh_snapshot_is_taken_for_a_member_if_the_newest_is_old(
     leader: Leader, follower: Follower
 ) -> None:
-    """Files travel faster than a long log is applied."""
     grow(leader.directory, 200)
     leader.applied(200)
     leader.wire.on_message = follower.install
@@ -414,7 +400,7 @@ def test_a_fresh_snapshot_is_taken_for_a_member_if_the_newest_is_old(
 def test_where_space_is_short_a_new_snapshot_waits_for_the_core_to_ask_for_it(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """None is kept there otherwise; but this one would only be made again, and again."""
+    """Otherwise it would be deleted and created again forever."""
     monkeypatch.setattr(leader.directory, "is_short_of_space", lambda: True)
     monkeypatch.setattr(snapshots, "CHECK_SECONDS", 0.001)
     leader.wire.on_message = follower.install
@@ -422,7 +408,7 @@ def test_where_space_is_short_a_new_snapshot_waits_for_the_core_to_ask_for_it(
     assert leader.send() == [("node2", False)]  # there is another one now, of entry 40
     runner = gevent.spawn(leader.snapshots.run)
     leader.settle()
-    gevent.sleep(0.05)  # many turns of that
+    gevent.sleep(0.05)  # many polls
     runner.kill()
     assert leader.directory.snapshots.is_any_here()
     assert leader.send(reports=2)[-1] == ("node2", True)
@@ -431,7 +417,7 @@ def test_where_space_is_short_a_new_snapshot_waits_for_the_core_to_ask_for_it(
 def test_what_has_arrived_stays_until_it_is_a_state(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where space is short, snapshots are removed at any time."""
+    """With low disk space, snapshots can be deleted at any time."""
     prepare = DataDirectory.prepare
 
     def removing_all(directory: DataDirectory, snapshot: Snapshot) -> Installation:
@@ -446,7 +432,6 @@ def test_what_has_arrived_stays_until_it_is_a_state(
 
 
 def test_a_member_that_is_away_costs_nothing(leader: Leader, follower: Follower) -> None:
-    """Nothing is read or kept for it until it is back."""
     leader.wire.away.add("node2")
     leader.wire.on_message = follower.install
     leader.sender.send(leader.message())
@@ -460,7 +445,6 @@ def test_a_member_that_is_away_costs_nothing(leader: Leader, follower: Follower)
 def test_members_whose_links_are_slow_keep_nobody_waiting(
     leader: Leader, tmp_path: Path, follower: Follower
 ) -> None:
-    """However many of them there are: all get theirs, as fast as each link is."""
     del follower
     all_have_begun = Event()
 
@@ -484,7 +468,6 @@ def test_members_whose_links_are_slow_keep_nobody_waiting(
 
 
 def test_few_chunks_are_read_at_once(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The disk is for the clients first: no storm, whoever joins."""
     reading = most_reading = 0
 
     def read(_source: object, _file: int, _offset: int, size_bytes: int) -> bytes:
@@ -505,7 +488,6 @@ def test_few_chunks_are_read_at_once(leader: Leader, monkeypatch: pytest.MonkeyP
 
 
 def test_a_leader_that_leads_no_more_stops_sending(leader: Leader, follower: Follower) -> None:
-    """In the middle of a transfer; its core is told nothing."""
 
     def lose(number: int, content: bytes) -> bytes:
         if number == 2:
@@ -521,7 +503,6 @@ def test_a_leader_that_leads_no_more_stops_sending(leader: Leader, follower: Fol
 
 
 def test_a_newer_wish_takes_the_place_of_an_older_one(leader: Leader, follower: Follower) -> None:
-    """The core asked again, of another term: the older transfer ends, the newer begins."""
 
     def ask_again(number: int, content: bytes) -> bytes:
         if number == 2:
@@ -536,7 +517,6 @@ def test_a_newer_wish_takes_the_place_of_an_older_one(leader: Leader, follower: 
 
 
 def test_transfers_keep_to_the_rate_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What one has sent, the other waits for."""
     slept: list[float] = []
     now = 100.0
     monkeypatch.setattr("anchor.node.snapshots.sending.time.monotonic", lambda: now)
@@ -550,7 +530,6 @@ def test_transfers_keep_to_the_rate_together(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_a_transfer_rests_while_clients_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For a multiple of what a chunk takes, within bounds; and not at all when nobody waits."""
     slept: list[float] = []
     now = 100.0
     monkeypatch.setattr("anchor.node.snapshots.sending.time.monotonic", lambda: now)
@@ -576,18 +555,16 @@ def test_a_snapshot_without_room_for_it_is_refused(
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """Before a byte of it is written."""
     reserve_bytes = follower.directory.room.reserve_bytes()
     monkeypatch.setattr(follower.directory, "free_bytes", lambda: reserve_bytes)
     assert leader.send() == [("node2", False)]
-    assert "there is room for 0" in caplog.text
+    assert "only 0 are available" in caplog.text
     assert leader.wire.chunks == 0
 
 
 def test_a_disk_that_fills_up_meanwhile_leaves_the_old_state(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What had come is removed; when there is room, it is sent again."""
     write = Reception.write
 
     def fill_up(reception: Reception, content: bytes) -> None:
@@ -608,7 +585,6 @@ def test_a_disk_that_fills_up_meanwhile_leaves_the_old_state(
 def test_a_transfer_leaves_the_reserve_to_the_node_when_others_fill_the_disk(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It ends, and gives back what it has taken, before the last room is gone."""
     free = [1 << 40]
 
     def fill_up(number: int, content: bytes) -> bytes:
@@ -632,7 +608,6 @@ def test_a_transfer_leaves_the_reserve_to_the_node_when_others_fill_the_disk(
 def test_a_transfer_that_goes_on_needs_room_for_what_is_missing(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The disk may have filled up since it broke; what had come is given back then."""
     monkeypatch.setattr(sending, "RECONNECT_TIMEOUT_SECONDS", 0.0)
     free = [1 << 40]
 
@@ -654,14 +629,13 @@ def test_a_transfer_that_goes_on_needs_room_for_what_is_missing(
 def test_old_snapshots_make_room_for_one_that_arrives(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They are looked for when it would not fit."""
     removed: list[int] = []
 
     def free_bytes() -> int:
         return 1 << 40 if removed else 0
 
     monkeypatch.setattr(follower.directory, "free_bytes", free_bytes)
-    monkeypatch.setattr(follower.directory.snapshots, "make_room", lambda: removed.append(1))
+    monkeypatch.setattr(follower.directory.snapshots, "prune_for_new", lambda: removed.append(1))
     leader.wire.on_message = follower.install
     assert leader.send() == [("node2", True)]
 
@@ -673,7 +647,7 @@ def test_a_copy_that_is_damaged_costs_that_snapshot_alone(
     monkeypatch: pytest.MonkeyPatch,
     damage: Callable[[bytes], bytes],
 ) -> None:
-    """Where there are no hard links the state has a table of its own."""
+    """Without hard links, the state has its own copy of the table."""
     monkeypatch.setattr(leader.directory._sharing, "is_copying", True)
     grow(leader.directory, 50)
     leader.applied(50)
@@ -689,7 +663,6 @@ def test_a_copy_that_is_damaged_costs_that_snapshot_alone(
 def test_a_state_that_is_copied_needs_room_of_its_own(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where there are no hard links: it is refused before it is sent, not after."""
     (sent, *_) = leader.directory.snapshots.all()
     free_bytes = sent.manifest.size_bytes * 3 // 2 + follower.directory.room.reserve_bytes()
     monkeypatch.setattr(follower.directory, "free_bytes", lambda: free_bytes)
@@ -704,7 +677,7 @@ def test_a_state_that_is_copied_needs_room_of_its_own(
 def test_a_state_that_cannot_be_made_ready_leaves_no_snapshot_either(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It would take the room that the next try needs."""
+    """The retry needs that space."""
 
     def full(_directory: object, _snapshot: object) -> None:
         raise DiskFullError("no space left on the disk")
@@ -721,8 +694,8 @@ def test_a_state_that_cannot_be_made_ready_leaves_no_snapshot_either(
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        (lambda m: replace(m, format_version=2), "format 2 is not known"),
-        (lambda m: replace(m, files=(replace(m.files[0], name="../x"),)), "not a file's name"),
+        (lambda m: replace(m, format_version=2), "format 2 is not supported"),
+        (lambda m: replace(m, files=(replace(m.files[0], name="../x"),)), "not a file name"),
         (lambda m: replace(m, files=(m.files[0], m.files[0])), "the same name"),
     ],
 )
@@ -732,7 +705,6 @@ def test_what_a_hostile_sender_announces_is_refused(
     change: Callable[[SnapshotManifest], SnapshotManifest],
     why: str,
 ) -> None:
-    """Formats of the future, paths, files twice."""
     with leader.snapshots.take() as held:
         source = sending.OutgoingSnapshot(
             held.snapshot, RateLimiter(0, lambda: False), lambda: None
@@ -742,14 +714,13 @@ def test_what_a_hostile_sender_announces_is_refused(
 
 
 def test_a_snapshot_that_is_not_what_it_says_is_refused(leader: Leader, follower: Follower) -> None:
-    """Its files are whole, but of another entry: nothing of it stays."""
     with leader.snapshots.take() as held:
         source = sending.OutgoingSnapshot(
             held.snapshot, RateLimiter(0, lambda: False), lambda: None
         )
         message = leader.message()
         lie = replace(message, snapshot=replace(message.snapshot, last_included_index=99))
-        with pytest.raises(SnapshotRejected, match="another entry"):
+        with pytest.raises(SnapshotRejected, match="another index or term"):
             leader.wire.send_snapshot(lie, source)
         source.close()
     assert follower.directory.snapshots.all() == []
@@ -759,7 +730,6 @@ def test_a_snapshot_that_is_not_what_it_says_is_refused(leader: Leader, follower
 def test_a_snapshot_the_core_has_no_use_for_leaves_no_state(
     leader: Leader, follower: Follower
 ) -> None:
-    """The log has got there by itself meanwhile."""
     leader.send()
     assert len(list((follower.directory.path / "state").iterdir())) == 2
     follower.receptions.discard_if_overtaken(29)
@@ -768,14 +738,14 @@ def test_a_snapshot_the_core_has_no_use_for_leaves_no_state(
     follower.receptions.discard_if_overtaken(30)
     assert len(list((follower.directory.path / "state").iterdir())) == 1
     assert follower.directory.snapshots.all() == []
-    with pytest.raises(StorageError, match="is not here"):
+    with pytest.raises(StorageError, match="is missing"):
         follower.receptions.take(leader.message().snapshot)
 
 
 def test_a_crash_at_any_step_of_a_transfer_leaves_the_old_state_or_the_new_one(
     leader: Leader, follower: Follower, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Pictures of the receiver's disk before and after each step, opened one by one."""
+    """The receiver's directory is copied before and after each step, and each copy is opened."""
     path, pictures = follower.directory.path, tmp_path / "pictures"
     leader.wire.on_message = follower.install
     with monkeypatch.context() as patch:
