@@ -1,6 +1,5 @@
-/* Puts the host's clock off by the seconds (a 64-bit number in the machine's own order) that the
- * file named by CLOCK_OFF_BY holds at that moment. CLOCK_MONOTONIC and CLOCK_BOOTTIME stay what
- * they are. */
+/* Offsets the wall clock by the seconds (a native-endian 64-bit integer) currently in the file
+ * named by CLOCK_OFF_BY. CLOCK_MONOTONIC and CLOCK_BOOTTIME are unchanged. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -28,7 +27,7 @@ __attribute__((constructor)) static void open_file(void)
         close(file);
     }
     if (mapped == MAP_FAILED)
-        abort(); /* a clock that is right would prove nothing */
+        abort(); /* a test with a correct clock would prove nothing */
     off_by = mapped;
 }
 
@@ -44,26 +43,26 @@ int clock_gettime(clockid_t clock, struct timespec *now)
 
 int gettimeofday(struct timeval *restrict now, void *restrict zone)
 {
-    struct timespec found;
+    struct timespec current;
     (void)zone;
-    clock_gettime(CLOCK_REALTIME, &found);
-    now->tv_sec = found.tv_sec;
-    now->tv_usec = found.tv_nsec / 1000;
+    clock_gettime(CLOCK_REALTIME, &current);
+    now->tv_sec = current.tv_sec;
+    now->tv_usec = current.tv_nsec / 1000;
     return 0;
 }
 
 time_t time(time_t *now)
 {
-    struct timespec found;
-    clock_gettime(CLOCK_REALTIME, &found);
+    struct timespec current;
+    clock_gettime(CLOCK_REALTIME, &current);
     if (now != NULL)
-        *now = found.tv_sec;
-    return found.tv_sec;
+        *now = current.tv_sec;
+    return current.tv_sec;
 }
 
-/* Who waits until a time of this clock tells the kernel of it, which goes by another one. */
+/* Absolute deadlines must be converted back, because the kernel uses the real clock. */
 
-static const struct timespec *as_the_kernel_has_it(const struct timespec *time, struct timespec *copy)
+static const struct timespec *to_kernel_time(const struct timespec *time, struct timespec *copy)
 {
     copy->tv_sec = time->tv_sec - *off_by;
     copy->tv_nsec = time->tv_nsec;
@@ -76,8 +75,8 @@ int pthread_cond_timedwait(pthread_cond_t *restrict condition, pthread_mutex_t *
     int (*next)(pthread_cond_t *, pthread_mutex_t *, const struct timespec *);
     struct timespec copy;
     next = dlsym(RTLD_NEXT, "pthread_cond_timedwait");
-    if (until->tv_sec > 1000000000) /* or else it is of a clock that counts from the boot */
-        until = as_the_kernel_has_it(until, &copy);
+    if (until->tv_sec > 1000000000) /* smaller values belong to a monotonic clock */
+        until = to_kernel_time(until, &copy);
     return next(condition, mutex, until);
 }
 
@@ -92,6 +91,6 @@ long syscall(long number, ...)
         given[i] = va_arg(arguments, long);
     va_end(arguments);
     if (number == SYS_futex && given[1] & FUTEX_CLOCK_REALTIME && given[3] != 0)
-        given[3] = (long)as_the_kernel_has_it((const struct timespec *)given[3], &copy);
+        given[3] = (long)to_kernel_time((const struct timespec *)given[3], &copy);
     return next(number, given[0], given[1], given[2], given[3], given[4], given[5]);
 }

@@ -1,4 +1,4 @@
-"""Clocks of hosts that are wrong and jump; ``clock_jumps.c`` has a node go by one."""
+"""Skewed host clocks. A node reads one through the ``clock_jumps.c`` shim."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ MAX_SKEW_SECONDS = 300
 
 
 class HostClock:
-    """The clock of one node's host."""
+    """The wall clock of one node's host."""
 
     def __init__(self, path: Path, offset_seconds: int) -> None:
         self.path = path
@@ -20,7 +20,7 @@ class HostClock:
         self.set(offset_seconds)
 
     def set(self, offset_seconds: int) -> None:
-        """Let it jump."""
+        """Set the clock's offset from the real time."""
         self.offset_seconds = offset_seconds
         with self.path.open("r+b", buffering=0) as file:
             file.write(struct.pack("=q", offset_seconds))

@@ -1,4 +1,4 @@
-"""Watches the configurations that the nodes of a cluster go by, while they change."""
+"""Samples the nodes' configurations during membership changes and checks their safety."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SAMPLE_SECONDS = 0.1
 
 @dataclass(frozen=True)
 class ConfigurationSample:
-    """What one node went by at one moment."""
+    """One node's configuration at one time."""
 
     node_id: str
     index: int
@@ -28,11 +28,11 @@ class ConfigurationSample:
 
     @property
     def content(self) -> tuple[frozenset[str], ...]:
-        """All but where and when."""
+        """The member sets, without the node and the index."""
         return (self.voters, self.voters_outgoing, self.learners)
 
     def is_quorum(self, ids: set[str]) -> bool:
-        """Whether these could decide in it, alone."""
+        """Return whether these nodes are a quorum in this configuration."""
         return all(
             len(ids & voters) > len(voters) // 2
             for voters in (self.voters, self.voters_outgoing)
@@ -41,7 +41,7 @@ class ConfigurationSample:
 
 
 def sample_node(node: NodeProcess) -> ConfigurationSample | None:
-    """Ask a node; None where nobody answers."""
+    """Return a node's configuration, or None if it does not respond."""
     try:
         code, _, body = node.request("GET", "/members", timeout=1.0)
     except (OSError, http.client.HTTPException):
@@ -62,14 +62,13 @@ def sample_node(node: NodeProcess) -> ConfigurationSample | None:
 
 
 class ConfigurationMonitor:
-    """Samples all nodes all the time. ``wrong`` says what must not be, ``committed`` what was.
+    """Samples all nodes continuously and collects ``violations`` of these rules.
 
-    * At one index, all nodes that know it as committed have the same configuration.
-    * No two configurations are held at one moment by two groups of nodes that could each decide
-      alone: majorities without a common member. Nodes are asked one after the other, so a finding
-      counts only if the first group still says the same after the second was asked.
-    * Of two that were committed one after the other, as far as they were seen, some voter is in
-      both.
+    * All nodes that report an index as committed have the same configuration at it.
+    * No two disjoint groups of nodes each form a quorum of their own configuration at the same
+      time. Nodes are sampled sequentially, so a violation counts only if a second sample of both
+      groups is unchanged.
+    * Consecutive committed configurations, as far as they were observed, share a voter.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -95,14 +94,16 @@ class ConfigurationMonitor:
             self.check([sample for node in nodes if (sample := sample_node(node)) is not None])
 
     def check(self, samples: list[ConfigurationSample]) -> None:
-        """Take one sample of all nodes into account."""
+        """Check one sample of all nodes."""
         self.samples += 1
         self.joint_samples += any(each.voters_outgoing for each in samples)
         for each in samples:
             if each.committed and each.index:
                 known = self.committed.setdefault(each.index, each.content)
                 if known != each.content:
-                    self.violations.append(f"two committed at {each.index}: {known}, {each}")
+                    self.violations.append(
+                        f"two configurations committed at {each.index}: {known}, {each}"
+                    )
         self._check_overlap()
         groups: dict[int, list[ConfigurationSample]] = {}
         for each in samples:
@@ -110,7 +111,7 @@ class ConfigurationMonitor:
                 groups.setdefault(each.index, []).append(each)
         quorums = [g for g in groups.values() if g[0].is_quorum({each.node_id for each in g})]
         if len(quorums) > 1 and self._is_unchanged(quorums[0]) and self._is_unchanged(quorums[1]):
-            self.violations.append(f"two groups could decide, each alone: {quorums}")
+            self.violations.append(f"two disjoint quorums: {quorums}")
 
     def _check_overlap(self) -> None:
         indexes = sorted(self.committed)[-2:]

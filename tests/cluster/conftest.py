@@ -1,4 +1,4 @@
-"""A cluster for the tests that leave it as they found it."""
+"""Fixtures for the real-cluster tests."""
 
 from __future__ import annotations
 
@@ -14,6 +14,6 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes, shared by the tests of a module."""
+    """Three nodes, shared by a module's tests. Each test must leave the cluster healthy."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), 3) as running:
         yield running

@@ -1,11 +1,11 @@
-"""Many clients, few counters, leaders that die: ``python -m tests.cluster.counters --seconds 600``.
+"""Exactly-once writes under failover: ``python -m tests.cluster.counters --seconds 600``.
 
-16 clients add to 4 counters by conditional writes in sessions (:mod:`tests.cluster.counting`),
-while every two seconds a leader is killed or paused (:mod:`tests.cluster.strikes`). At the end each
-counter has to be the number of increments that were answered as done, on every node, and each value
-up to that has to be one client's. ``--without-sessions`` shows why they are needed. With
-``--one-at-a-time`` a majority is always up, and no client may be answered that its write's fate is
-not known, or anything else but what became of it.
+16 clients increment 4 counters with compare-and-swap in sessions, while the leader is killed or
+paused every two seconds. At the end, each counter must equal the number of acknowledged increments
+on every node, and each value must have been written exactly once.
+
+``--without-sessions`` shows why sessions are needed. With ``--one-at-a-time``, a majority is always
+up, so no client may get a 5xx response such as ``commit_unknown``.
 """
 
 from __future__ import annotations
@@ -37,25 +37,25 @@ MAX_VIOLATIONS_SHOWN = 20
 
 @dataclass
 class RunResult:
-    """What came of it."""
+    """The result of a run."""
 
     seconds: float
     client_stats: list[ClientStats]
-    counters_by_node: dict[str, dict[str, int]]  # what each counter is, by node
+    counters_by_node: dict[str, dict[str, int]]  # counter values by node
     kills: int
     pauses: int
     memory_mib: dict[str, int]
 
     @property
     def acknowledged(self) -> Counter[str]:
-        """Increments answered as done, by counter."""
+        """Acknowledged increments by counter."""
         return Counter(
             counter for stats in self.client_stats for counter, _, _ in stats.acknowledged
         )
 
     @property
     def total_error(self) -> int:
-        """By how much the counters are off, all in all, on the worst node."""
+        """The total error of all counters on the worst node."""
         return max(
             sum(abs(counters[name] - self.acknowledged[name]) for name in COUNTERS)
             for counters in self.counters_by_node.values()
@@ -63,21 +63,21 @@ class RunResult:
 
     @property
     def errors(self) -> list[ServerError]:
-        """What clients were answered instead of what became of their writes."""
+        """The 5xx responses that clients received."""
         return [error for stats in self.client_stats for error in stats.errors]
 
     @property
     def client_violations(self) -> list[str]:
-        """What clients saw that must not be."""
+        """The violations that clients observed directly."""
         return [each for stats in self.client_stats for each in stats.violations]
 
     @property
     def violations(self) -> list[str]:
-        """All that must not be, in sessions."""
+        """All violations of the guarantees for sessions."""
         violations = []
         for node_id, counters in self.counters_by_node.items():
             violations += [
-                f"{name} is {value} on {node_id}; {self.acknowledged[name]} were answered as done"
+                f"{name} is {value} on {node_id}; {self.acknowledged[name]} were acknowledged"
                 for name, value in counters.items()
                 if value != self.acknowledged[name]
             ]
@@ -89,13 +89,13 @@ class RunResult:
 
     @property
     def longest_gap(self) -> float:
-        """Seconds in which nobody counted."""
+        """The longest time without an acknowledged increment, in seconds."""
         times = sorted(at for stats in self.client_stats for at in stats.acknowledged_at)
         return max((b - a for a, b in itertools.pairwise(times)), default=self.seconds)
 
 
 def check_values(name: str, done: list[tuple[str, int, str]]) -> list[str]:
-    """Each value is one increment's, and their ETags rise with them."""
+    """Check that a counter's values are consecutive and that their ETags increase."""
     values = sorted(
         (value, int(etag.strip('"'))) for counter, value, etag in done if counter == name
     )
@@ -117,9 +117,10 @@ def run(
     pause_seconds: float = 0.0,
     is_enough: Callable[[Collection[ClientStats], LeaderFaults], bool] = lambda *_: True,
 ) -> RunResult:
-    """Count for so long, heal, settle what is open, and look at the counters.
+    """Run the workload, heal the cluster, resolve pending writes and read the counters.
 
-    It takes longer where that was not enough by then, and clients may pause between two counts.
+    The run continues beyond ``seconds`` until ``is_enough`` holds. Each client sleeps
+    ``pause_seconds`` between increments.
     """
     with running_cluster(directory, 3, *FLAGS) as cluster:
         for name in COUNTERS:
@@ -137,14 +138,14 @@ def run(
             for client in clients:
                 client.start()
             time.sleep(seconds)
-            eventually("that is enough", lambda: is_enough(client_stats, faults))
+            eventually("the run has covered enough cases", lambda: is_enough(client_stats, faults))
             for client in clients:
                 client.stop()
             for client in clients:
                 client.join(30)
             duration = time.monotonic() - began
         assert not faults.violations, faults.violations
-        (directory / "strikes.log").write_text(
+        (directory / "faults.log").write_text(
             "".join(f"{at:.3f} {event}\n" for at, event in faults.log)
         )
         cluster.wait_until_healthy()
@@ -165,7 +166,7 @@ def run(
 
 
 def counters_on(cluster: Cluster, number: int) -> dict[str, int]:
-    """What one node has, without asking the others."""
+    """Return the counters in one node's local state."""
     values = {}
     for name in COUNTERS:
         stale = {"X-Consistency": "stale"}
@@ -176,24 +177,24 @@ def counters_on(cluster: Cluster, number: int) -> dict[str, int]:
 
 
 def report(result: RunResult) -> None:
-    """Print the figures."""
+    """Print the run's statistics."""
     client_stats = result.client_stats
     errors = Counter(error.code for error in result.errors)
     done = result.acknowledged.total()
     print(
         f"{result.seconds:.0f} s, {result.kills} leaders killed, {result.pauses} paused; "
-        f"nobody counted for {result.longest_gap:.1f} s at most"
+        f"longest time without an increment: {result.longest_gap:.1f} s"
     )
     print(
         f"{done} increments done ({done / result.seconds:.0f} a second), "
-        f"{sum(stats.conflicts for stats in client_stats)} met another's (412)"
+        f"{sum(stats.conflicts for stats in client_stats)} conflicts (412)"
     )
     print(
-        f"attempts without an answer: {sum(stats.unanswered for stats in client_stats)}; "
+        f"attempts without a response: {sum(stats.unanswered for stats in client_stats)}; "
         f"errors: {dict(errors)}; "
-        f"{sum(stats.replayed for stats in client_stats)} answers were replayed to a later attempt, "
-        f"{sum(stats.resent for stats in client_stats)} writes sent again after their answer, "
-        f"{sum(stats.settled for stats in client_stats)} settled at the end"
+        f"{sum(stats.replayed for stats in client_stats)} responses replayed to a retry, "
+        f"{sum(stats.resent for stats in client_stats)} writes resent after their response, "
+        f"{sum(stats.settled for stats in client_stats)} resolved at the end"
     )
     print(f"memory: {result.memory_mib} MiB")
     for name in COUNTERS:
@@ -202,12 +203,12 @@ def report(result: RunResult) -> None:
 
 
 def main() -> int:
-    """Run it, keep what there is to look at if it failed."""
+    """Run the campaign, and keep its logs and data if it fails."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--seconds", type=float, default=600.0)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--without-sessions", action="store_true")
-    parser.add_argument("--one-at-a-time", action="store_true", help="so a majority is always up")
+    parser.add_argument("--one-at-a-time", action="store_true", help="always keep a majority up")
     parser.add_argument("--keep", action="store_true", help="keep logs, histories and data")
     arguments = parser.parse_args()
     in_session = not arguments.without_sessions
@@ -229,7 +230,7 @@ def main() -> int:
         violations += [f"while a majority was up: {error}" for error in result.errors]
     if violations:
         print("\n".join(violations[:MAX_VIOLATIONS_SHOWN]))
-        print(f"{len(violations)} things are wrong; the counters are off by {result.total_error}")
+        print(f"{len(violations)} violations; the counters are off by {result.total_error}")
         print(f"seed {arguments.seed}; logs, histories and data are in {directory}")
         return 1
     print("exact" if in_session else f"off by {result.total_error} without sessions")

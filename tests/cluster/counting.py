@@ -1,6 +1,6 @@
-"""Clients that count: each adds one to a counter, if nobody else did meanwhile, over and over.
+"""Clients that repeatedly increment a counter with compare-and-swap.
 
-They speak HTTP by themselves: what they prove shares no code with them.
+They use plain HTTP, so that they share no code with the system under test.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import NodeProcess
 
-# How long one attempt waits. A node's own patience is 5 s: who has less sends the same write
-# through another node while the first copy is still on its way.
+# Timeouts for one attempt. A node's request timeout is 5 s, so a client with a shorter one retries
+# on another node while its first attempt is still in flight.
 TIMEOUTS_SECONDS = (1.0, 3.0, 8.0)
 SETTLE_TIMEOUT_SECONDS = 60.0
-RESEND_PROBABILITY = 1 / 16  # of answered writes that are sent once more
+RESEND_PROBABILITY = 1 / 16  # fraction of completed writes that are sent once more
 RETRY_DELAY_SECONDS = 0.02
 
 
 class Response(NamedTuple):
-    """What a node said."""
+    """The relevant parts of an HTTP response."""
 
     status: int
     etag: str | None
     replayed: bool
-    code: str  # of an error
+    code: str  # the error code, if any
     body: bytes
 
     def __str__(self) -> str:
@@ -41,47 +41,47 @@ class Response(NamedTuple):
 
     @property
     def is_final(self) -> bool:
-        """Whether it says what became of a request; sending it again makes no sense."""
+        """Whether the response reports a definite outcome, so that no retry is needed."""
         return self.status < 500
 
 
 class ServerError(NamedTuple):
-    """A 5xx that somebody got."""
+    """A 5xx response."""
 
     code: str
     node_id: str
     at: float
-    seconds: float  # that it took
+    seconds: float  # latency
 
 
 class Increment(NamedTuple):
-    """One attempt to count, as it is sent, however often."""
+    """One conditional write, which is the same in every retry."""
 
     counter: str
     value: int
-    etag: str  # that the counter had before
+    etag: str  # the counter's expected ETag
     sequence: int
 
 
 @dataclass
 class ClientStats:
-    """What one client saw."""
+    """One client's observations."""
 
     acknowledged: list[tuple[str, int, str]] = field(
         default_factory=list
-    )  # counter, value, its ETag
+    )  # counter, value, ETag
     acknowledged_at: list[float] = field(default_factory=list)
-    conflicts: int = 0  # somebody else was faster: 412
-    unanswered: int = 0  # attempts that ended without an answer
+    conflicts: int = 0  # 412 responses
+    unanswered: int = 0  # attempts without a response
     errors: list[ServerError] = field(default_factory=list)
-    replayed: int = 0  # first answers that came to a second attempt
-    resent: int = 0  # writes that were sent once more after their answer
-    settled: int = 0  # that had no answer before the end
+    replayed: int = 0  # writes whose first response was a replay
+    resent: int = 0  # writes that were resent after their response
+    settled: int = 0  # writes that were still pending at the end of the run
     violations: list[str] = field(default_factory=list)
 
 
 class CounterClient(threading.Thread):
-    """One client. ``in_session=False``: it takes what is not known for not done."""
+    """One client. Without ``in_session``, it treats an unknown outcome as a failure."""
 
     def __init__(
         self,
@@ -101,8 +101,8 @@ class CounterClient(threading.Thread):
         self._chance = random.Random(seed * 1000 + number)
         self._counters = counters
         self._in_session = in_session
-        self._pause_seconds = pause_seconds  # between attempts to count
-        self._acknowledges = number % 2 == 0  # the others rely on the last answers being kept
+        self._pause_seconds = pause_seconds  # between increments
+        self._acknowledges = number % 2 == 0  # the others rely on the window of recent responses
         self._session = ""
         self._sequence = 0
         self._connection: http.client.HTTPConnection | None = None
@@ -110,29 +110,29 @@ class CounterClient(threading.Thread):
         self._history = (history / f"client{number}.log").open("w")
         self._stopped = threading.Event()
 
-    # ----------------------------------------------------------------- what a client does
+    # ----------------------------------------------------------------- workload
 
     def run(self) -> None:
-        """Count until told to end. What goes wrong is in the tally."""
+        """Increment until stopped. Errors are recorded as violations."""
         try:
             while not self._stopped.wait(self._pause_seconds):
                 self._increment()
-        except Exception as error:  # noqa: BLE001 - a client that dies must not be overlooked
+        except Exception as error:  # noqa: BLE001 - a crashed client must fail the run
             self.stats.violations.append(f"{self.name}: {error!r}")
 
     def stop(self) -> None:
-        """Let it end after the attempt it is at; without an answer that stays open."""
+        """Stop after the current attempt. A write without a response stays pending."""
         self._stopped.set()
 
     def settle(self) -> None:
-        """Send what is open until there is an answer, and say goodbye; all nodes are up."""
+        """Retry the pending write until it completes, then close. All nodes must be up."""
         self._stopped.clear()
         deadline = time.monotonic() + SETTLE_TIMEOUT_SECONDS
         while self._pending is not None and time.monotonic() < deadline:
             if self._attempt(self._pending):
                 self.stats.settled += 1
         if self._pending is not None:
-            self.stats.violations.append(f"{self.name} got no answer to {self._pending}")
+            self.stats.violations.append(f"{self.name} got no response to {self._pending}")
         if self._connection is not None:
             self._connection.close()
         self._history.close()
@@ -147,7 +147,7 @@ class CounterClient(threading.Thread):
             self._pending = self._read_counter()
         while self._pending is not None and not self._stopped.is_set():
             if not self._attempt(self._pending) and not self._in_session:
-                self._pending = None  # whatever became of it
+                self._pending = None  # the outcome stays unknown
 
     def _read_counter(self) -> Increment | None:
         counter = self._chance.choice(self._counters)
@@ -158,7 +158,7 @@ class CounterClient(threading.Thread):
         return Increment(counter, int(response.body) + 1, response.etag, self._sequence)
 
     def _attempt(self, increment: Increment) -> bool:
-        """Send it; True if its fate is known then."""
+        """Send one attempt and return whether the outcome is known."""
         response = self._send(increment)
         if response is None or not response.is_final:
             return False
@@ -170,13 +170,13 @@ class CounterClient(threading.Thread):
         elif response.status == 412:
             self.stats.conflicts += 1
         else:
-            self.stats.violations.append(f"{self.name} was answered {response} to {increment}")
+            self.stats.violations.append(f"{self.name} got {response} for {increment}")
         if self._in_session and self._chance.random() < RESEND_PROBABILITY:
             self._resend(increment, response)
         return True
 
     def _resend(self, increment: Increment, first: Response) -> None:
-        """Send what was answered once more, through any node: the answer is the first one."""
+        """Resend a completed write to a random node and check that the response is replayed."""
         self._node_index = self._chance.randrange(len(self._nodes))
         self._disconnect()
         second = self._send(increment)
@@ -184,9 +184,9 @@ class CounterClient(threading.Thread):
             return
         self.stats.resent += 1
         if not second.replayed or second[:2] != first[:2]:
-            self.stats.violations.append(f"{increment} was answered {first}, and then {second}")
+            self.stats.violations.append(f"{increment} got {first}, and then {second}")
 
-    # ----------------------------------------------------------------- how it says so
+    # ----------------------------------------------------------------- HTTP
 
     def _send(self, increment: Increment) -> Response | None:
         headers = {"If-Match": increment.etag}
@@ -202,7 +202,7 @@ class CounterClient(threading.Thread):
     def _request(
         self, method: str, path: str, body: bytes = b"", headers: dict[str, str] | None = None
     ) -> Response | None:
-        """One attempt at one node; without an answer the next attempt goes to the next node."""
+        """Send one attempt. After a failure, switch to the next node."""
         connection = self._connection or self._connect()
         self._connection = connection
         node_id, sent_at = self._nodes[self._node_index].node_id, time.monotonic()

@@ -1,8 +1,8 @@
-"""A crash at each named point, again and again: ``python -m tests.cluster.crash --times 20``.
+"""Repeated crashes at every failpoint: ``python -m tests.cluster.crash --times 20``.
 
-Three nodes write for clients; one of them dies at the point (:mod:`anchor.system.failpoints`), as leader
-or as follower, and is started again. Then it has to hold what the majority holds, and every write
-that was ever acknowledged has to be there.
+Clients write to three nodes. One node, as leader or follower, crashes at a failpoint
+(:mod:`anchor.system.failpoints`) and restarts. It must then converge with the majority, and no
+acknowledged write may be missing.
 """
 
 from __future__ import annotations
@@ -24,28 +24,28 @@ from tests.cluster.processes import READY_SECONDS, Cluster, eventually, running_
 if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
 
-MAX_LEADER_CHANGES = 3  # leaders asked to hand over until the victim leads, or dies of it
-SAMPLE_SIZE = 300  # keys of each round that are looked for
-# Points that every write passes: they are passed some times before the crash.
+MAX_LEADER_CHANGES = 3  # how often the leader is stopped so that the victim may take over
+SAMPLE_SIZE = 300  # keys checked per round
+# Failpoints on every write's path. They are hit several times before the crash.
 HOT_POINTS = ("append", "mark", "background", "send", "promise", "apply")
-# Points that a member passes when it takes a snapshot in, because the log it needs is gone.
+# Failpoints in the installation of a snapshot.
 SNAPSHOT_POINTS = ("receive", "install", "switch")
-# Points that no leader passes.
+# Failpoints that a leader never reaches.
 FOLLOWER_POINTS = (*SNAPSHOT_POINTS, "promise")
-# Points that a node passes before it is a member: tests/storage has those.
+# Failpoints before a node becomes a member; tests/storage covers them.
 EXCLUDED_POINTS = ("create",)
-# So that a few seconds of writes need several snapshots.
+# A few seconds of writes must cause several snapshots.
 FLAGS = ("--snapshot-entries", "50", "--election-timeout", "600ms")
 
 
 def member_failpoints() -> list[str]:
-    """Those that a member passes."""
+    """Return the failpoints that a member can reach."""
     return [name for name in POINTS if not name.startswith(EXCLUDED_POINTS)]
 
 
 @dataclass
 class CrashCampaign:
-    """One cluster, and the node that keeps dying."""
+    """Crashes the nodes of one cluster at failpoints."""
 
     cluster: Cluster
     chance: random.Random
@@ -53,7 +53,7 @@ class CrashCampaign:
     rounds: int = 0
 
     def crash_at(self, name: str, *, as_leader: bool) -> str:
-        """Have a node die there under load, start it again, compare; returns its role."""
+        """Crash a node at a failpoint under load, restart and verify it, and return its role."""
         self.rounds += 1
         victim = self._arm(name, min_hits=100 if as_leader else 10)
         with Writers(self.cluster, 3, f"{name}/{self.rounds}") as writers:
@@ -70,7 +70,10 @@ class CrashCampaign:
         return role
 
     def _arm(self, name: str, min_hits: int) -> NodeProcess:
-        """Start a follower anew; it has some time to become leader if it needs ``patience``."""
+        """Restart a follower with the failpoint set.
+
+        ``min_hits`` gives it time to become leader.
+        """
         followers = [node for node in self.cluster.nodes if node is not self.cluster.leader()]
         victim = self.chance.choice(followers)
         nth = min_hits + self.chance.randrange(200) if name.startswith(HOT_POINTS) else 1
@@ -81,22 +84,22 @@ class CrashCampaign:
         return victim
 
     def _leave_behind(self, victim: NodeProcess) -> None:
-        """Have the others write until they need what it lacks no more, and drop it."""
+        """Write until the other nodes have compacted the entries that the victim needs."""
         others = [node for node in self.cluster.nodes if node is not victim]
         before = max(_status(node)["last_log_index"] for node in others)
         with Writers(self.cluster, 3, f"behind/{self.rounds}") as writers:
             eventually(
-                "the log it needs is dropped",
+                "the other nodes compact their logs",
                 lambda: all(_status(node)["first_log_index"] > before for node in others),
             )
         self.acknowledged += len(writers.acknowledged)
-        for node in others:  # a leader keeps in memory what its log has dropped
+        for node in others:  # a leader still caches compacted entries
             node.kill()
             node.start()
-        eventually("somebody leads", lambda: any(_is_leader(node) for node in others))
+        eventually("a leader is elected", lambda: any(_is_leader(node) for node in others))
 
     def _wait_for_crash(self, victim: NodeProcess, *, change_leader: bool) -> str:
-        """Wait for its death; meanwhile the others may hand their leadership over."""
+        """Wait for the victim to crash, optionally forcing leader changes. Return its last role."""
         deadline = time.monotonic() + READY_SECONDS
         role = "starting"
         attempts = MAX_LEADER_CHANGES if change_leader else 0
@@ -115,25 +118,25 @@ class CrashCampaign:
         return role
 
     def _restart_leader(self, victim: NodeProcess) -> bool:
-        """Stop whoever leads, which hands over to another, maybe to the victim.
+        """Restart the leader, which transfers leadership, possibly to the victim.
 
-        False if the victim knows of no leader: it has just been started.
+        Return False if the victim has just started and knows no leader yet.
         """
         status = victim.status()
         for node in self.cluster.nodes:
             if status is not None and node.node_id == status["leader_id"] and node is not victim:
                 assert node.stop() == 0
                 node.start()
-                eventually("it is back", lambda node=node: node.status())  # type: ignore[misc]
+                eventually("the node restarts", lambda node=node: node.status())  # type: ignore[misc]
                 return True
         return False
 
     def _wait_for_others(self, victim: NodeProcess) -> None:
         node = next(node for node in self.cluster.nodes if node is not victim)
-        eventually("the others go on", lambda: _put(node))
+        eventually("the other nodes accept writes", lambda: _put(node))
 
     def _check(self, acknowledged: list[str], victim: NodeProcess) -> None:
-        """Through the victim all of them, through the others some."""
+        """Check a large sample of the writes on the victim, and a smaller one on the others."""
         for node in self.cluster.nodes:
             sample_size = SAMPLE_SIZE if node is victim else SAMPLE_SIZE // 5
             keys = self.chance.sample(acknowledged, min(sample_size, len(acknowledged)))
@@ -143,7 +146,7 @@ class CrashCampaign:
 
 
 def _status(node: NodeProcess) -> dict[str, Any]:
-    return eventually("it answers", node.status)
+    return eventually("the node responds", node.status)
 
 
 def _is_leader(node: NodeProcess) -> bool:
@@ -159,10 +162,10 @@ def _put(node: NodeProcess) -> bool:
 
 
 def main() -> int:
-    """Run the rounds asked for, each through all points, and print a table."""
+    """Run the requested rounds over all failpoints and print a table."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--times", type=int, default=20)
-    parser.add_argument("--minutes", type=float, default=24 * 60.0, help="begin no round after")
+    parser.add_argument("--minutes", type=float, default=24 * 60.0, help="time limit")
     parser.add_argument("--points", default=",".join(member_failpoints()))
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()

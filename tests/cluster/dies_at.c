@@ -1,5 +1,5 @@
-/* After die_at(n), this process is killed (SIGKILL) when it is about to change a file system for the
- * nth time. Before that, and after die_at(0), it lives. */
+/* After die_at(n), the process kills itself with SIGKILL just before its nth file system change.
+ * die_at(0) disables this. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>

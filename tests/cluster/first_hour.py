@@ -1,4 +1,4 @@
-"""A secure cluster that is begun as the manual says, word for word."""
+"""Starts a secure cluster by running the commands in the manual."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 
 @contextmanager
 def cluster_from_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
-    """Type the first hour of its page on security: all but the ports, which are free ones.
+    """Run the setup commands of the manual's security page, with free ports and extra ``flags``.
 
-    The cluster's nodes are asked by the administrator. Each start has these ``flags`` too.
+    Requests to the yielded nodes use the administrator's token.
     """
     setup, usage = _blocks("The first hour")
     cluster = Cluster(directory / "data", 3)
@@ -62,7 +62,7 @@ def cluster_from_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
 
 
 def _blocks(heading: str) -> list[list[str]]:
-    """Give the commands of each block below a heading."""
+    """Return the commands of each shell block in a section of the page."""
     page = (ROOT / "anchor/manual/security.md").read_text()
     section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     blocks = re.findall(r"^```sh\n(.*?)\n```$", section, re.MULTILINE | re.DOTALL)

@@ -1,9 +1,9 @@
-/* What fsync and fdatasync do is in the file named by FSYNC_FAULT, while there is one:
- *   fail      they fail with EIO
- *   slow 300  they take 300 ms more
- *   hang      they wait until the file says something else, or is gone
- *   lie       they do nothing, and say that all went well
- * Meanwhile the kernel's own syncs in the background (io_submit) are refused: so they are asked. */
+/* While the file named by FSYNC_FAULT exists, its content controls fsync and fdatasync:
+ *   fail      fail with EIO
+ *   slow 300  take 300 ms longer
+ *   hang      block until the file changes or is removed
+ *   lie       report success without syncing
+ * Asynchronous syncs (io_submit) are rejected meanwhile, so that the node uses these calls. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -19,12 +19,12 @@ typedef int sync_function(int);
 static void read_fault(char fault[32])
 {
     const char *path = getenv("FSYNC_FAULT");
-    int said = path == NULL ? -1 : open(path, O_RDONLY | O_CLOEXEC);
+    int control = path == NULL ? -1 : open(path, O_RDONLY | O_CLOEXEC);
     memset(fault, 0, 32);
-    if (said >= 0) {
-        if (read(said, fault, 31) < 0)
+    if (control >= 0) {
+        if (read(control, fault, 31) < 0)
             abort();
-        close(said);
+        close(control);
     }
 }
 

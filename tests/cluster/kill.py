@@ -1,8 +1,8 @@
-"""kill -9 under load, again and again: ``python -m tests.cluster.kill --leader 50 --all 10``.
+"""Repeated SIGKILL under load: ``python -m tests.cluster.kill --leader 50 --all 10``.
 
-Clients write, as many through each node. With one node of three killed at a time there is always a
-majority, so whoever writes through a follower has to get its real answer within the request
-timeout: no ``commit_unknown``, nor anything else but 200.
+Clients write through all three nodes. Only one node is down at a time, so a majority is always up,
+and every write through a follower must get 200 within the request timeout. In particular, it must
+never get ``commit_unknown``.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from tests.cluster.processes import Cluster, eventually, running_cluster
 MAX_FAILOVER_SECONDS = 3.0
 REQUEST_TIMEOUT = "5s"
 CLIENTS = 6
-SAMPLE_SIZE = 500  # keys of earlier rounds that are looked at again
+SAMPLE_SIZE = 500  # keys from earlier rounds that are checked again
 
 
 @dataclass
 class Round:
-    """What came of one kill."""
+    """The result of one leader kill."""
 
     killed_at: float
-    gap_seconds: float  # in which nobody was answered
+    gap_seconds: float  # time without any acknowledged write
     acknowledged: list[str]
     through_followers: int
-    errors: list[WriteError]  # but for the connections that the kill broke
+    errors: list[WriteError]  # excluding the connections that the kill broke
 
 
 def kill_leader_once(cluster: Cluster, run: str, clients: int = CLIENTS) -> Round:
@@ -43,7 +43,7 @@ def kill_leader_once(cluster: Cluster, run: str, clients: int = CLIENTS) -> Roun
     leader = cluster.leader()
     with Writers(cluster, clients, run) as writers:
         eventually(
-            "every client has been answered",
+            "every client has written",
             lambda: all(len(record.acknowledged) > 20 for record in writers.records),
         )
         killed_at = time.monotonic()
@@ -52,9 +52,11 @@ def kill_leader_once(cluster: Cluster, run: str, clients: int = CLIENTS) -> Roun
             "another node accepts a write",
             lambda: writers.acknowledged_after(killed_at, leader.node_id),
         )
-        # Not one that was under way already: one accepted by whoever leads next.
-        gap_end = eventually("the next leader answers", lambda: _after_gap(writers, killed_at))
-        eventually("clients go on", lambda: writers.acknowledged_after(gap_end + 0.3, "") or None)
+        # Ignore writes that were already in flight: wait for one that the next leader accepts.
+        gap_end = eventually("the next leader responds", lambda: _after_gap(writers, killed_at))
+        eventually(
+            "writes continue", lambda: writers.acknowledged_after(gap_end + 0.3, "") or None
+        )
         assert first >= killed_at
         leader.start()
     cluster.wait_until_healthy()
@@ -72,7 +74,7 @@ def kill_leader_once(cluster: Cluster, run: str, clients: int = CLIENTS) -> Roun
 
 
 def _after_gap(writers: Writers, killed_at: float) -> float | None:
-    """When writes were answered again, after the longest silence since the kill."""
+    """Return when writes resumed after the longest gap since the kill, if they have."""
     times = sorted(
         at for record in writers.records for at, _ in record.acknowledged_at if at > killed_at - 0.2
     )
@@ -84,10 +86,10 @@ def _after_gap(writers: Writers, killed_at: float) -> float | None:
 
 
 def kill_all_once(cluster: Cluster, run: str) -> list[str]:
-    """Kill every node at once while clients write, and start them again."""
+    """Kill all nodes under load, restart them, and return the acknowledged keys."""
     with Writers(cluster, CLIENTS, run) as writers:
         eventually(
-            "every client has been answered",
+            "every client has written",
             lambda: all(len(record.acknowledged) > 20 for record in writers.records),
         )
         cluster.kill_all()
@@ -101,7 +103,7 @@ def kill_all_once(cluster: Cluster, run: str) -> list[str]:
 def check_no_loss(
     cluster: Cluster, fresh: list[str], earlier: list[str], chance: random.Random
 ) -> None:
-    """No acknowledged write is missing, through any node."""
+    """Check on every node that no acknowledged write is missing."""
     sample = fresh + chance.sample(earlier, min(SAMPLE_SIZE, len(earlier)))
     for node in cluster.nodes:
         lost = missing_keys(node, sample)
@@ -111,7 +113,7 @@ def check_no_loss(
 
 
 def main() -> int:
-    """Run the rounds asked for and print what was seen."""
+    """Run the requested rounds and print the results."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--leader", type=int, default=50)
     parser.add_argument("--all", type=int, default=10)
@@ -148,7 +150,7 @@ def main() -> int:
 
 
 def report(rounds: list[Round]) -> int:
-    """Print the figures of the leaders' kills; 1 if a client saw ``commit_unknown`` or waited."""
+    """Print failover statistics. Return 1 after a ``commit_unknown`` or a slow failover."""
     if not rounds:
         return 0
     gaps = [result.gap_seconds for result in rounds]

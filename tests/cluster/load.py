@@ -1,4 +1,4 @@
-"""Clients that write all the time, and remember what they were told."""
+"""Clients that write continuously and record the results."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
 
 COMMIT_UNKNOWN = "commit_unknown"
-# Between two writes of a client. Without it they take the processors from the nodes that are to be
-# started, elected or caught up meanwhile, and leave much to look through.
+# Delay between a client's writes. Without it, the clients starve nodes that are starting or
+# catching up of CPU, and produce too many keys to verify.
 PAUSE_SECONDS = 0.01
 
 
 class WriteError(NamedTuple):
-    """What a client got instead of 200."""
+    """A failed write."""
 
-    code: str  # or the exception's name, where there was no answer
+    code: str  # the exception's name if there was no response
     node_id: str
-    seconds: float  # that it took
+    seconds: float  # latency
     has_response: bool = True
 
     def __str__(self) -> str:
@@ -37,7 +37,7 @@ class WriteError(NamedTuple):
 
 @dataclass
 class WriterRecord:
-    """What one client saw. Keys are its own, so each is written once."""
+    """One client's results. Each key is written only once."""
 
     acknowledged: list[str] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
@@ -46,17 +46,17 @@ class WriterRecord:
 
 
 class NodeSet(Protocol):
-    """Where clients may write: a cluster, or who is a member of it now."""
+    """Anything with a list of nodes to write to, such as a cluster or its current members."""
 
     @property
     def nodes(self) -> list[NodeProcess]:
-        """Tried in turn."""
+        """The nodes, which clients try in order."""
 
 
 class Writers:
-    """Threads that write fresh keys through all nodes, one request at a time each.
+    """Threads that write new keys through all nodes, with one request in flight each.
 
-    With ``trust`` they encrypt, and bring a token.
+    They use TLS if ``tls_context`` is set, and authenticate if ``token`` is set.
     """
 
     def __init__(
@@ -93,16 +93,16 @@ class Writers:
 
     @property
     def acknowledged(self) -> list[str]:
-        """All keys whose write was answered 200."""
+        """All keys whose write returned 200."""
         return [key for record in self.records for key in record.acknowledged]
 
     @property
     def errors(self) -> list[WriteError]:
-        """All that was said instead of 200."""
+        """All failed writes."""
         return [error for record in self.records for error in record.errors]
 
     def acknowledged_after(self, after: float, except_node: str) -> float | None:
-        """When a write was first answered after ``moment``, by another node."""
+        """Return when a node other than ``except_node`` first acknowledged a write after a time."""
         times = [
             at
             for record in self.records
@@ -147,7 +147,7 @@ class Writers:
                     connection.close()
                 connection = None
                 node = self._next(node)
-                self._stop.wait(0.02)  # nobody listens there: do not spin
+                self._stop.wait(0.02)  # avoid a busy loop while the node is down
                 continue
             if response.status == 200:
                 record.acknowledged.append(key)
@@ -157,7 +157,7 @@ class Writers:
                 record.errors.append(WriteError(code, node.node_id, time.monotonic() - began))
                 if code == COMMIT_UNKNOWN:
                     record.unknown.append(key)
-            if response.status == 410:  # it was removed: it will not take another
+            if response.status == 410:  # the node was removed
                 connection.close()
                 connection = None
                 node = self._next(node)
@@ -167,7 +167,7 @@ class Writers:
 
 
 def missing_keys(node: NodeProcess, keys: list[str]) -> list[str]:
-    """Those of the keys that a linearizable read through this node does not find."""
+    """Return the keys that a linearizable read through this node does not find."""
     connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=RESPONSE_SECONDS)
     lost = []
     try:

@@ -1,11 +1,11 @@
-"""Random changes of the members under load, with kill -9 in between.
+"""Random membership changes under load, with SIGKILL in between.
 
     python -m tests.cluster.membership --changes 200 --seed 1
 
-Adds, removes, replaces two members at once, hands leadership over, removes the leader; now and
-then somebody is killed in the middle of it, or was killed before it is removed. Looked at all the
-time: that no two configurations without a common majority are in force (``configurations.py``),
-that no acknowledged write is lost, and how long no client was answered.
+The campaign adds and removes members, replaces two at once, transfers leadership and removes the
+leader. Sometimes a node is killed during a change, or before its removal. It checks that there are
+never two disjoint quorums and that no acknowledged write is lost, and it measures the longest time
+without an acknowledged write.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ TRANSIENT_ERRORS = {
 
 
 class MembershipCampaign:
-    """One cluster of slots, some of them in use; the model is who its voters shall be."""
+    """A cluster with a fixed number of node slots. ``voters`` is the expected membership."""
 
     def __init__(self, directory: Path, seed: int, *flags: str) -> None:
         self.chance = random.Random(seed)
@@ -54,14 +54,14 @@ class MembershipCampaign:
         self._ports = list(itertools.pairwise(ports))[::2]
         self.cluster.nodes = [self._new_node(slot, []) for slot in range(SLOTS)]
         self.voters: list[NodeProcess] = []
-        self._confirmed: list[NodeProcess] = []  # who of them is one for sure
+        self._confirmed: list[NodeProcess] = []  # confirmed voters
         self.change_counts: Counter[str] = Counter()
         self.gaps: list[tuple[float, str]] = []
         self.removal_notice_seconds: list[float] = []
 
     @property
     def nodes(self) -> list[NodeProcess]:
-        """Where clients write: at members. A node that is none yet makes them wait for one."""
+        """The nodes that clients use. A node that is still joining would make them wait."""
         return [node for node in self._confirmed if node in self.voters] or self.voters
 
     # ----------------------------------------------------------------- nodes
@@ -73,7 +73,7 @@ class MembershipCampaign:
         return NodeProcess(node_id, self._ports[slot], directory, peers, *self._flags, *flags)
 
     def bootstrap(self) -> None:
-        """Three voters: one founds, two join."""
+        """Bootstrap one voter and join two more."""
         for slot in range(3):
             peers = [node.address for node in self.voters]
             node = self.cluster.nodes[slot] = self._new_node(slot, peers)
@@ -82,7 +82,7 @@ class MembershipCampaign:
             self.await_voters()
 
     def start_new_node(self, *flags: str) -> NodeProcess:
-        """Start an empty node in a slot that is free."""
+        """Start an empty node in a free slot."""
         free = [slot for slot, node in enumerate(self.cluster.nodes) if node not in self.voters]
         slot = self.chance.choice(free)
         if self.cluster.nodes[slot].process is not None:
@@ -94,7 +94,7 @@ class MembershipCampaign:
         return node
 
     def await_voters(self) -> None:
-        """Until all who shall be voters say so of each other, and there is a leader."""
+        """Wait until all expected voters agree on the membership and know a leader."""
         wanted = sorted(node.node_id for node in self.voters)
 
         def agreed() -> bool:
@@ -110,7 +110,7 @@ class MembershipCampaign:
         self._confirmed = list(self.voters)
 
     def leader(self) -> NodeProcess:
-        """Who leads."""
+        """Wait for a leader and return it."""
         by_id = {node.node_id: node for node in self.voters}
 
         def find_leader() -> NodeProcess | None:
@@ -120,10 +120,10 @@ class MembershipCampaign:
                     return by_id[document["leader_id"]]
             return None
 
-        return eventually("somebody leads", find_leader)
+        return eventually("a leader is elected", find_leader)
 
     def request_change(self, path: str, body: object) -> None:
-        """Ask any voter, and again, until it is done."""
+        """Send an admin request to random voters until it succeeds."""
         deadline = time.monotonic() + READY_SECONDS
         last_error = ""
         while time.monotonic() < deadline:
@@ -145,7 +145,7 @@ class MembershipCampaign:
     # ----------------------------------------------------------------- the changes
 
     def change(self) -> str:
-        """Make one; returns what it was."""
+        """Make one random change and return its description."""
         size = len(self.voters)
         kinds = ["transfer", "replace"]
         if size < VOTERS[1]:
@@ -153,7 +153,7 @@ class MembershipCampaign:
         if size > VOTERS[0]:
             kinds += ["remove", "remove the leader", "remove one that is down"]
         kind = self.chance.choice(kinds)
-        # Two failures at once are more than a majority of three can bear.
+        # Three voters cannot tolerate two failures at once.
         killer = None
         if kind != "remove one that is down" and self.chance.random() < 0.4:
             killer = self._kill_soon()
@@ -186,7 +186,7 @@ class MembershipCampaign:
     def _add(self) -> None:
         if self.chance.random() < 0.5:
             self.voters.append(self.start_new_node())
-            return  # it asks for itself
+            return  # it joins automatically
         node = self.start_new_node("--learner")
         eventually(
             "the learner is a member",
@@ -224,10 +224,10 @@ class MembershipCampaign:
         for _ in range(count):
             node = self.start_new_node("--learner")
             new_nodes.append(node)
-            self.voters.append(node)  # so that the next one takes another slot
+            self.voters.append(node)  # reserves its slot
         for node in new_nodes:
             self.voters.remove(node)
-            eventually("it answers", lambda node=node: node.status(), READY_SECONDS)  # type: ignore[misc]
+            eventually("the node responds", lambda node=node: node.status(), READY_SECONDS)  # type: ignore[misc]
         leaving = self.chance.sample(self.voters, count)
         staying = [node for node in self.voters if node not in leaving]
         target = [{"id": n.node_id, "addr": n.address} for n in (*staying, *new_nodes)]
@@ -239,20 +239,20 @@ class MembershipCampaign:
         self.request_change("/leader", {"id": self.chance.choice(self.voters).node_id})
 
     def _await_removal(self, nodes: list[NodeProcess]) -> None:
-        """Who was removed says so, and answers 410."""
+        """Wait until the removed nodes report their removal, then kill them."""
         began = time.monotonic()
         for node in nodes:
             if node.process is None:
-                continue  # killed in between, and not started again
-            eventually(f"{node.node_id} knows", lambda node=node: is_removed(node))  # type: ignore[misc]
+                continue  # killed during the change and not restarted
+            eventually(f"{node.node_id} reports its removal", lambda node=node: is_removed(node))  # type: ignore[misc]
             self.removal_notice_seconds.append(time.monotonic() - began)
             node.kill()
 
-    # ----------------------------------------------------------------- what is looked at
+    # ----------------------------------------------------------------- measurements
 
     def record_gap(self, writers: Writers, began: float, kind: str) -> None:
-        """How long nobody was answered since then; a moment more, for whoever is on the way."""
-        eventually("clients are answered", lambda: writers.acknowledged_after(just_now(), ""))
+        """Wait for writes to resume, and record the longest gap between them since ``began``."""
+        eventually("writes resume", lambda: writers.acknowledged_after(just_now(), ""))
         times = sorted(
             at for record in writers.records for at, _ in record.acknowledged_at if at > began - 1
         )
@@ -263,12 +263,12 @@ class MembershipCampaign:
 
 
 def just_now() -> float:
-    """A moment ago."""
+    """Return the monotonic time 50 ms ago."""
     return time.monotonic() - 0.05
 
 
 def get_json(node: NodeProcess, path: str) -> dict[str, Any] | None:
-    """GET a JSON object; None where there is none."""
+    """GET a JSON object. Return None on any failure."""
     if node.process is None:
         return None
     try:
@@ -280,7 +280,7 @@ def get_json(node: NodeProcess, path: str) -> dict[str, Any] | None:
 
 
 def is_removed(node: NodeProcess) -> bool:
-    """Whether it says that it was removed, wherever it can be asked."""
+    """Return whether the node reports its removal in its status, its responses and its log."""
     status = node.status()
     if status is None or status["role"] != "removed":
         return False
@@ -288,7 +288,7 @@ def is_removed(node: NodeProcess) -> bool:
 
 
 def run(changes: int, seed: int, directory: Path, *flags: str) -> MembershipCampaign:
-    """Make so many changes; raises AssertionError for whatever must not be."""
+    """Make ``changes`` random changes. Raise AssertionError on any violation."""
     campaign = MembershipCampaign(directory, seed, *flags)
     known: list[str] = []
     try:
@@ -297,7 +297,7 @@ def run(changes: int, seed: int, directory: Path, *flags: str) -> MembershipCamp
             ConfigurationMonitor(campaign.cluster) as monitor,
             Writers(campaign, 4, "w", pause_seconds=0.1) as writers,
         ):
-            eventually("clients are answered", lambda: len(writers.acknowledged) > 50)
+            eventually("writes succeed", lambda: len(writers.acknowledged) > 50)
             for number in range(changes):
                 began = time.monotonic()
                 kind = campaign.change()
@@ -331,19 +331,19 @@ def run(changes: int, seed: int, directory: Path, *flags: str) -> MembershipCamp
 
 
 def missing_anywhere(nodes: list[NodeProcess], keys: list[str]) -> list[str]:
-    """Look for all keys, each node for its share of them."""
+    """Return the missing keys, dividing the reads among the nodes."""
     portions = [keys[at :: len(nodes)] for at in range(len(nodes))]
     with ThreadPoolExecutor(len(nodes)) as pool:
         return [key for lost in pool.map(missing_keys, nodes, portions) for key in lost]
 
 
 def report(campaign: MembershipCampaign, monitor: ConfigurationMonitor, acknowledged: int) -> None:
-    """Print the figures."""
+    """Print the campaign's statistics."""
     gaps = [gap for gap, _ in campaign.gaps]
     worst = max(campaign.gaps, default=(0.0, ""))
     print(f"changes: {dict(sorted(campaign.change_counts.items()))}")
     print(
-        f"no client answered for: median {statistics.median(gaps):.2f} s, "
+        f"longest time without a write: median {statistics.median(gaps):.2f} s, "
         f"worst {worst[0]:.2f} s ({worst[1]})"
     )
     print(
@@ -356,13 +356,13 @@ def report(campaign: MembershipCampaign, monitor: ConfigurationMonitor, acknowle
 
 
 def main() -> int:
-    """Run what was asked for."""
+    """Run the campaign."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--changes", type=int, default=200)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--snapshot-entries", type=int, default=200)
     arguments = parser.parse_args()
-    # Few, so that who joins or was away is sent a snapshot as often as the log.
+    # A low threshold makes new and lagging members catch up by snapshot as often as by log.
     flags = ("--snapshot-entries", str(arguments.snapshot_entries))
     with tempfile.TemporaryDirectory() as directory:
         campaign = run(arguments.changes, arguments.seed, Path(directory), *flags)

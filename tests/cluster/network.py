@@ -1,8 +1,8 @@
-"""A network on loopback: an address for each node, and packets that can be dropped between any two.
+"""A loopback network with one address per node, in which any link can be cut.
 
-Nodes listen on their own address (``--host``) and call from it (``own_address.c``), so a rule that
-drops what goes from one address to another cuts one direction between two nodes and nothing else.
-Each network has a table of the packet filter, and a range of addresses, to itself: 127.x.y.0/24.
+Nodes listen on their own address (``--host``) and connect from it (the ``own_address.c`` shim), so
+one nftables rule cuts exactly one direction between two nodes. Each network has its own nftables
+table and its own address range, 127.x.y.0/24.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from tests.nftables import RulesRejectedError, nft
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    Link = tuple[str, str]  # from an address to another
+    Link = tuple[str, str]  # source and destination address
 
 TABLE = "anchor_test_"
 RANGES = [f"127.{x}.{y}" for x in range(1, 255) for y in range(256)]
 
 
 class Network:
-    """A range of addresses. As a context: with rules of its own, gone at the end."""
+    """An address range. As a context manager, it also owns an nftables table."""
 
     def __init__(self) -> None:
         self._lock, self._range = _lock_any_range()
@@ -37,11 +37,11 @@ class Network:
         self._has_table = False
 
     def address(self, number: int) -> str:
-        """Of the node with this number, from 1 on."""
+        """Return the address of a node. Numbers start at 1."""
         return f"{self._range}.{number}"
 
     def __enter__(self) -> Self:
-        """Make the table, where that may be done, and remove those that others left behind."""
+        """Create the table if that is permitted, and remove abandoned ones."""
         if unavailable_reason() is None:
             _remove_abandoned()
             nft(f"""
@@ -49,7 +49,7 @@ class Network:
                 delete table ip {self._table}
                 table ip {self._table} {{
                     set cuts {{ type ipv4_addr . ipv4_addr; }}
-                    chain heard {{
+                    chain inbound {{
                         type filter hook input priority 0;
                         ip saddr . ip daddr @cuts drop
                     }}
@@ -65,7 +65,7 @@ class Network:
 
     @contextmanager
     def cut(self, links: Iterable[Link]) -> Iterator[None]:
-        """Drop whatever goes from the first to the second address of each. Cuts add up."""
+        """Drop all packets on these links within the block. Cuts can overlap."""
         assert self._has_table, unavailable_reason()
         cut = frozenset(links)
         self._cuts.append(cut)
@@ -87,9 +87,9 @@ class Network:
 
 @cache
 def unavailable_reason() -> str | None:
-    """Why packets cannot be dropped here; None if they can.
+    """Return why packets cannot be dropped on this system, or None if they can.
 
-    In CI it is an error to have no nftables: whoever cuts no links finds no fault in a network.
+    In CI, missing nftables is an error, because network faults would silently go untested.
     """
     try:
         nft("list tables")
@@ -98,7 +98,7 @@ def unavailable_reason() -> str | None:
             raise
         return str(error)
     except RulesRejectedError:
-        return "may not change the packet filter here"
+        return "no permission to change the packet filter"
     return None
 
 
@@ -111,10 +111,10 @@ def _lock_any_range() -> tuple[socket.socket, str]:
 
 
 def _lock_range(name: str) -> socket.socket | None:
-    """Take a range, until the socket is closed or this process has ended; None if it is taken."""
+    """Lock a range until the socket is closed. Return None if it is already locked."""
     lock = socket.socket(socket.AF_UNIX)
     try:
-        lock.bind(f"\0anchor-test-{name}")  # an abstract name: no file that could stay behind
+        lock.bind(f"\0anchor-test-{name}")  # an abstract socket leaves no file behind
     except OSError:
         lock.close()
         return None
@@ -122,12 +122,12 @@ def _lock_range(name: str) -> socket.socket | None:
 
 
 def _remove_abandoned() -> None:
-    """Remove the tables of those who were killed before they could."""
+    """Remove the tables of test processes that were killed before they cleaned up."""
     for x, y in re.findall(rf"table ip {TABLE}127_(\d+)_(\d+)", nft("list tables")):
         name = f"127.{x}.{y}"
         lock = _lock_range(name)
         if lock is not None:
-            with lock, suppress(RulesRejectedError):  # others may be about it too
+            with lock, suppress(RulesRejectedError):  # another process may remove it concurrently
                 nft(f"delete table ip {_table(name)}")
 
 

@@ -1,5 +1,5 @@
-/* Connections within 127.0.0.0/8 come from OWN_ADDRESS, not from 127.0.0.1: so a packet says which
- * node sent it, and can be dropped for that. */
+/* Makes connections within 127.0.0.0/8 originate from OWN_ADDRESS instead of 127.0.0.1, so that a
+ * packet filter can tell which node sent a packet. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <dlfcn.h>
@@ -15,10 +15,10 @@ __attribute__((constructor)) static void read_address(void)
 {
     const char *address = getenv("OWN_ADDRESS");
     if (address == NULL || inet_pton(AF_INET, address, &own_address) != 1)
-        abort(); /* a node that looks like another would prove nothing */
+        abort(); /* the packet filter would miss this node */
 }
 
-/* Where the IPv4 address is in a socket's address; gRPC has IPv4 in IPv6. */
+/* Returns the IPv4 part of a socket address. gRPC uses IPv4-mapped IPv6 addresses. */
 static in_addr_t *ipv4_of(struct sockaddr_storage *address)
 {
     struct in6_addr *mapped = &((struct sockaddr_in6 *)address)->sin6_addr;
@@ -40,9 +40,9 @@ int connect(int file, const struct sockaddr *to, socklen_t size)
     address = ipv4_of(&from);
     if (address != NULL && (ntohl(*address) >> 24) == 127) {
         *address = own_address;
-        ((struct sockaddr_in *)&from)->sin_port = 0; /* where IPv6 has its port too */
+        ((struct sockaddr_in *)&from)->sin_port = 0; /* the same offset as in IPv6 */
         if (bind(file, (struct sockaddr *)&from, size) != 0 && errno != EINVAL)
-            return -1; /* EINVAL: it is bound, and tries again */
+            return -1; /* EINVAL: already bound by an earlier attempt */
     }
     return next(file, to, size);
 }

@@ -1,6 +1,6 @@
-/* File systems that lack something, as some network file systems do. DISK_LACKS names it:
- *   links           there are no hard links (EPERM)
- *   flock, fcntl    there are no locks of this kind (ENOLCK); RocksDB takes those of fcntl */
+/* Simulates features that some network file systems lack. DISK_LACKS names them:
+ *   links           hard links fail with EPERM
+ *   flock, fcntl    locks of this kind fail with ENOLCK; RocksDB uses fcntl locks */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -16,28 +16,28 @@ static int lacks(const char *what)
     return all != NULL && strstr(all, what) != NULL;
 }
 
-static int refuse(int why)
+static int fail(int error)
 {
-    errno = why;
+    errno = error;
     return -1;
 }
 
 int link(const char *from, const char *to)
 {
     int (*next)(const char *, const char *) = dlsym(RTLD_NEXT, "link");
-    return lacks("links") ? refuse(EPERM) : next(from, to);
+    return lacks("links") ? fail(EPERM) : next(from, to);
 }
 
 int linkat(int from_directory, const char *from, int to_directory, const char *to, int flags)
 {
     int (*next)(int, const char *, int, const char *, int) = dlsym(RTLD_NEXT, "linkat");
-    return lacks("links") ? refuse(EPERM) : next(from_directory, from, to_directory, to, flags);
+    return lacks("links") ? fail(EPERM) : next(from_directory, from, to_directory, to, flags);
 }
 
 int flock(int file, int operation)
 {
     int (*next)(int, int) = dlsym(RTLD_NEXT, "flock");
-    return lacks("flock") ? refuse(ENOLCK) : next(file, operation);
+    return lacks("flock") ? fail(ENOLCK) : next(file, operation);
 }
 
 #define CONTROLS(name)                                                                             \
@@ -50,7 +50,7 @@ int flock(int file, int operation)
         given = va_arg(more, long);                                                                \
         va_end(more);                                                                              \
         if ((command == F_SETLK || command == F_SETLKW) && lacks("fcntl"))                         \
-            return refuse(ENOLCK);                                                                 \
+            return fail(ENOLCK);                                                                    \
         return next(file, command, given);                                                         \
     }
 

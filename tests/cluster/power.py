@@ -1,6 +1,6 @@
-"""Disks whose power can be cut: ext4 on a loop device, so that what was not synced is really lost.
+"""ext4 on a loop device with simulated power loss, which really discards unsynced writes.
 
-``kill -9`` cannot show that: the page cache survives it.
+SIGKILL cannot test this, because the page cache survives it.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ NO_JOURNAL_FLUSH = 2
 
 
 class Disk:
-    """A file system of its own, mounted at ``path``, which is made. Not without :func:`obstacle`.
+    """A file system mounted at the new directory ``path``. Check :func:`unavailable_reason` first.
 
-    ``commit_seconds`` is how often it writes by itself what nobody synced.
+    ``commit_seconds`` is the interval at which ext4 flushes unsynced data.
     """
 
     def __init__(self, path: Path, size_mib: int, commit_seconds: int = 5) -> None:
@@ -38,15 +38,15 @@ class Disk:
     def _format(self) -> None:
         with self._image.open("wb") as image:
             image.truncate(self._size_bytes)
-        # -m 0: no room that only root may use, or it would never be full.
+        # -m 0: reserve no blocks for root, or the disk would never be full.
         run("mkfs.ext4", "-q", "-F", "-m", "0", self._image)
 
     def mount(self) -> None:
-        """Plug it in again; what its journal holds is done first."""
+        """Mount the disk, replaying its journal."""
         run("mount", "-o", self._options, self._image, self.path)
 
     def cut_power(self) -> None:
-        """From now on nothing reaches it, and every call fails until it is mounted again."""
+        """Discard unsynced writes. All I/O fails until the disk is remounted."""
         handle = os.open(self.path, os.O_RDONLY)
         try:
             flags = NO_JOURNAL_FLUSH.to_bytes(4, "little")
@@ -55,16 +55,16 @@ class Disk:
             os.close(handle)
 
     def unmount(self) -> None:
-        """Take it out, as soon as who used it has ended.
+        """Unmount the disk once no process uses it.
 
-        Whoever made a mount namespace meanwhile has it there too. While they run, it would come
-        back as it was, without power.
+        A mount namespace that was created meanwhile also has the mount. While that exists,
+        remounting would return the same shut-down file system.
         """
-        eventually("nobody uses the disk", self._unmount)
-        eventually("it is mounted nowhere else", self._is_detached)
+        eventually("the disk is unused", self._unmount)
+        eventually("no other namespace has the disk mounted", self._is_detached)
 
     def _is_detached(self) -> bool:
-        """Whether its loop device has gone, which it does with the last mount."""
+        """Return whether the loop device is gone, which happens with the last unmount."""
         result = subprocess.run(
             ["losetup", "--associated", self._image], check=True, capture_output=True
         )
@@ -78,38 +78,38 @@ class Disk:
         return True
 
     def wipe(self) -> None:
-        """Begin anew, with nothing on it."""
+        """Reformat the disk."""
         self.unmount()
         self._format()
         self.mount()
 
     def remove(self) -> None:
-        """Take it out whoever uses it, and throw it away."""
+        """Unmount the disk even if it is in use, and delete it."""
         run("umount", "--lazy", self.path)
         self._image.unlink()
 
 
 def run(*command: str | Path) -> None:
-    """Run it; CalledProcessError says what it complained of."""
+    """Run a command. On failure, CalledProcessError has its output."""
     subprocess.run(command, check=True, capture_output=True, text=True)
 
 
 @cache
 def unavailable_reason() -> str | None:
-    """Why there can be no such disk here; None if there can."""
+    """Return why such a disk cannot be created on this system, or None if it can."""
     for program in ("mkfs.ext4", "mount"):
         if shutil.which(program) is None:
-            return f"there is no {program}"
+            return f"{program} is not installed"
     with tempfile.TemporaryDirectory() as directory:
         try:
             Disk(Path(directory) / "disk", 4).remove()
         except subprocess.CalledProcessError as error:
-            return f"may not mount a disk here: {error.stderr.strip()}"
+            return f"cannot mount a disk: {error.stderr.strip()}"
     return None
 
 
 def fill(path: Path) -> None:
-    """Use up all that is left of a disk with one file, as another program would."""
+    """Fill the rest of a disk with one file, as another program might."""
     with path.open("wb") as file:
         size_bytes = 1 << 30
         while size_bytes >= 4096:

@@ -1,7 +1,7 @@
-"""Nodes as processes, started as a user starts them.
+"""Starts nodes as processes, the way a user does.
 
-They run from the file named by ``FILE_UNDER_TEST`` (a built ``anchor.pyz``), else from the sources;
-or from those of another version, which lie in a directory of their own (``tests.released``).
+Nodes run from the built ``anchor.pyz`` named by ``FILE_UNDER_TEST``, or else from the sources. A
+node can also run from the source directory of another version (``tests.released``).
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Nothing takes that long unless it hangs, however busy the machine is.
+# Timeouts that only a hang exceeds, however busy the machine is.
 READY_SECONDS = 240.0
 RESPONSE_SECONDS = 60.0
-PAUSED_SECONDS = 2.0  # of which nobody expects an answer
-POLL_SECONDS = 0.05  # each look at three nodes takes some ms of a processor
+PAUSED_SECONDS = 2.0  # for a paused node, which is not expected to respond
+POLL_SECONDS = 0.05  # polling three nodes costs a few ms of CPU
 
 
 def command(sources: Path | None = None) -> list[str]:
-    """How a node is started here; one of other ``sources`` has to be in their directory too."""
+    """Return the command that starts anchor. With ``sources``, run it in that directory."""
     file = None if sources else os.environ.get("FILE_UNDER_TEST")
     if file:
         return [sys.executable, file]
@@ -52,19 +52,19 @@ def eventually(
     seconds: float = READY_SECONDS,
     poll_seconds: float = POLL_SECONDS,
 ) -> T:
-    """Poll another process until it has what we wait for; it cannot tell us by itself."""
+    """Poll until the result is truthy and return it. Fail the test after ``seconds``."""
     deadline = time.monotonic() + seconds
     while True:
         result = poll()
         if result:
             return result
         if time.monotonic() > deadline:
-            raise AssertionError(f"not within {seconds} s: {description}")
+            raise AssertionError(f"timed out after {seconds} s waiting until: {description}")
         time.sleep(poll_seconds)
 
 
 def children_of(process_id: int) -> list[int]:
-    """The processes that a process has started (Linux)."""
+    """Return the IDs of a process's children (Linux)."""
     text = Path(f"/proc/{process_id}/task/{process_id}/children").read_text()
     return [int(child) for child in text.split()]
 
@@ -83,9 +83,9 @@ def is_running(process_id: int) -> bool:
 
 
 class NodeProcess:
-    """One node: its command line, its process while it runs, and how to talk to it."""
+    """One node: its command line, its process, and an HTTP client for it."""
 
-    receives_ctrl_c = True  # that is typed where the tests run
+    receives_ctrl_c = True  # from the terminal that runs the tests
 
     def __init__(
         self,
@@ -103,19 +103,19 @@ class NodeProcess:
         self.log_path = directory.parent / f"{node_id}.log"
         self._peers = peers
         self._flags = flags
-        self.sources: Path | None = None  # of another version; it is started from these then
+        self.sources: Path | None = None  # the source directory, to run another version
         self.process: subprocess.Popen[bytes] | None = None
         self._is_paused = False
-        self.tls_context: ssl.SSLContext | None = None  # where it is asked by HTTPS
-        self.token = ""  # that who asks brings
+        self.tls_context: ssl.SSLContext | None = None  # if set, requests use HTTPS
+        self.token = ""  # bearer token for requests
 
     @property
     def address(self) -> str:
-        """What peers dial."""
+        """The address that peers dial."""
         return f"{self.host}:{self.port}"
 
     def start(self, **environment: str) -> None:
-        """Start it, with these variables beside those there are; does not wait."""
+        """Start the node with additional environment variables, without waiting for it."""
         arguments = ["--id", self.node_id, "--host", self.host, "--port", str(self.port)]
         arguments += ["--http-port", str(self.http_port), "--dir", str(self.directory)]
         if self._peers:
@@ -133,39 +133,39 @@ class NodeProcess:
 
     @property
     def has_exited(self) -> bool:
-        """Whether it ended by itself."""
+        """Whether the process has exited without being stopped by the test."""
         return self.process is not None and self.process.poll() is not None
 
     def kill(self) -> None:
-        """Kill -9, as the power would."""
+        """Send SIGKILL and wait for the process to exit."""
         self._terminate(signal.SIGKILL)
 
     def lose_disk(self) -> None:
-        """Kill it and take all that it has. Who starts there then is somebody else."""
+        """Kill the node and delete its data directory. A restart creates a new incarnation."""
         children = self._children()
         self.kill()
-        # The node itself follows at once, but not before a sync that is under way has ended.
-        eventually("the node has ended", lambda: not any(map(is_running, children)))
+        # The child process exits too, but only after a sync in progress has finished.
+        eventually("the node has exited", lambda: not any(map(is_running, children)))
         shutil.rmtree(self.directory)
 
     def pause(self) -> None:
-        """Stop it where it is (SIGSTOP), connections open; ``resume`` lets it go on."""
+        """Suspend the node with SIGSTOP. Its connections stay open."""
         self._is_paused = True
         for pid in self._pids():
             os.kill(pid, signal.SIGSTOP)
 
     def resume(self) -> None:
-        """Let it go on after ``pause``."""
+        """Resume the node after ``pause``."""
         for pid in self._pids():
             os.kill(pid, signal.SIGCONT)
         self._is_paused = False
 
     def has_come_up(self) -> bool:
-        """Whether there is a process that is the node yet (Linux)."""
+        """Return whether the supervisor has started the main process yet (Linux)."""
         return bool(self._children())
 
     def _pids(self) -> list[int]:
-        """The process that was started, the node, and its front processes, if any (Linux)."""
+        """Return the IDs of the supervisor, the main process and any frontends (Linux)."""
         assert self.process is not None
         children = self._children()
         assert children, f"{self.node_id} has not come up yet"
@@ -176,7 +176,7 @@ class NodeProcess:
         return children_of(self.process.pid)
 
     def stop(self) -> int:
-        """SIGTERM; returns the exit code."""
+        """Send SIGTERM and return the exit code."""
         return self._terminate(signal.SIGTERM)
 
     def _terminate(self, signal_number: signal.Signals) -> int:
@@ -187,12 +187,12 @@ class NodeProcess:
         return code
 
     def memory_bytes(self) -> int:
-        """What the node holds in memory (Linux)."""
+        """Return the main process's resident memory (Linux)."""
         status = Path(f"/proc/{self._pids()[1]}/status").read_text()
         return 1024 * int(status.partition("VmRSS:")[2].split()[0])
 
     def open_files(self) -> int:
-        """How many files and connections the node has open (Linux)."""
+        """Return the main process's number of open file descriptors (Linux)."""
         return len(list(Path(f"/proc/{self._pids()[1]}/fd").iterdir()))
 
     def request(
@@ -203,7 +203,7 @@ class NodeProcess:
         headers: dict[str, str] | None = None,
         timeout: float = RESPONSE_SECONDS,
     ) -> tuple[int, dict[str, str], bytes]:
-        """One HTTP request; raises OSError or HTTPException where there is no answer."""
+        """Send one HTTP request. Raise OSError or HTTPException if there is no response."""
         connection = self.connection(timeout)
         try:
             token = {"Authorization": f"Bearer {self.token}"} if self.token else {}
@@ -214,14 +214,14 @@ class NodeProcess:
             connection.close()
 
     def connection(self, timeout: float) -> http.client.HTTPConnection:
-        """A way to ask it."""
+        """Return a new HTTP or HTTPS connection to the node."""
         address = self.host, self.http_port
         if self.tls_context is None:
             return http.client.HTTPConnection(*address, timeout=timeout)
         return http.client.HTTPSConnection(*address, timeout=timeout, context=self.tls_context)
 
     def status(self) -> dict[str, Any] | None:
-        """GET /status, or None where nobody answers."""
+        """Return the result of ``GET /status``, or None if the request fails."""
         try:
             timeout = PAUSED_SECONDS if self._is_paused else RESPONSE_SECONDS
             code, _, body = self.request("GET", "/status", timeout=timeout)
@@ -232,8 +232,8 @@ class NodeProcess:
 
 
 def bootstrap_single_node(node: NodeProcess, protocol_version: int = NEWEST_PROTOCOL) -> None:
-    """Make it the only member of a new cluster: left to itself it would listen first, for long."""
-    from anchor.storage import DataDirectory  # noqa: PLC0415 - it brings RocksDB
+    """Bootstrap a single-node cluster on disk, skipping the node's wait for an existing one."""
+    from anchor.storage import DataDirectory  # noqa: PLC0415 - imports RocksDB
 
     with closing(DataDirectory.open(node.directory, node.node_id)) as directory:
         http_address = f"{node.host}:{node.http_port}"
@@ -245,7 +245,7 @@ def bootstrap_single_node(node: NodeProcess, protocol_version: int = NEWEST_PROT
 
 
 class Cluster:
-    """Nodes that know each other, and are started alike: they found one cluster together."""
+    """Nodes with the same flags that bootstrap one cluster together."""
 
     def __init__(
         self,
@@ -255,7 +255,7 @@ class Cluster:
         sources: Path | None = None,
         ports: Sequence[int] = (),
     ) -> None:
-        """``ports`` are those that a cluster had that is there already; else it finds some."""
+        """Pass ``ports`` to reuse those of an existing cluster; the default is free ports."""
         ports = ports or free_ports(2 * count)
         addresses = [f"127.0.0.1:{port}" for port in ports[:count]]
         if count > 1:
@@ -269,7 +269,7 @@ class Cluster:
             self.nodes.append(node)
 
     def start(self, seconds: float = READY_SECONDS) -> None:
-        """Start all and wait until all are voters."""
+        """Start all nodes and wait until all are voters."""
         if len(self.nodes) == 1:
             bootstrap_single_node(self.nodes[0])
         for node in self.nodes:
@@ -277,11 +277,11 @@ class Cluster:
         self.wait_until_healthy(seconds)
 
     def wait_until_healthy(self, seconds: float = READY_SECONDS) -> None:
-        """One leader, known to all, and everybody a member in everybody's eyes."""
-        eventually("the cluster is whole", self.is_healthy, seconds)
+        """Wait until all nodes know the same leader and see each other as voters."""
+        eventually("the cluster is healthy", self.is_healthy, seconds)
 
     def is_healthy(self) -> bool:
-        """Whether it is so now."""
+        """Return whether all nodes know the same leader and see each other as voters."""
         statuses = [node.status() for node in self.nodes]
         if any(status is None for status in statuses):
             return False
@@ -299,8 +299,8 @@ class Cluster:
         )
 
     def leader(self) -> NodeProcess:
-        """Who leads, as soon as somebody does."""
-        return eventually("somebody leads", self._find_leader)
+        """Wait for a leader and return it."""
+        return eventually("a leader is elected", self._find_leader)
 
     def _find_leader(self) -> NodeProcess | None:
         leaders = [
@@ -313,8 +313,8 @@ class Cluster:
         return max(leaders, key=lambda pair: pair[0])[1] if leaders else None
 
     def wait_until_caught_up(self, seconds: float = READY_SECONDS) -> None:
-        """All nodes have applied the same, and have the same digest."""
-        eventually("all have applied the same", self._is_caught_up, seconds)
+        """Wait until all nodes have the same applied index and digest."""
+        eventually("all nodes have caught up", self._is_caught_up, seconds)
 
     def _is_caught_up(self) -> bool:
         statuses = [node.status() for node in self.nodes]
@@ -323,7 +323,7 @@ class Cluster:
         return len({(s["applied_index"], s["digest"]) for s in statuses if s}) == 1
 
     def logs(self) -> str:
-        """The end of what each node printed, for a failed test to show."""
+        """Return the end of each node's log, for a failure report."""
         return "\n".join(
             f"--- {node.node_id}\n{node.log_path.read_text(errors='replace')[-4000:]}"
             for node in self.nodes
@@ -331,7 +331,7 @@ class Cluster:
         )
 
     def kill_all(self) -> None:
-        """Kill -9 whatever runs."""
+        """Kill all running nodes."""
         for node in self.nodes:
             if node.process is not None:
                 node.kill()
@@ -341,7 +341,7 @@ class Cluster:
 def running_cluster(
     directory: Path, count: int, *flags: str, sources: Path | None = None
 ) -> Iterator[Cluster]:
-    """A whole cluster, gone at the end; its logs are printed if something goes wrong."""
+    """Yield a healthy cluster and kill it afterwards. Print its logs on failure."""
     cluster = Cluster(directory, count, *flags, sources=sources)
     try:
         cluster.start()

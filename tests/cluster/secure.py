@@ -1,4 +1,4 @@
-"""Clusters that encrypt and judge their callers, and what those with a token ask of them."""
+"""Helpers for clusters with TLS and authorization."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def running_secure_cluster(certificates: Path, count: int, *flags: str) -> Iterator[Cluster]:
-    """Run nodes that were never open, asked by the administrator. Their logs are printed."""
+    """Run a cluster that is secure from the start, and print its logs afterwards."""
     cluster = Cluster(certificates.parent, count)
     for node in cluster.nodes:
         make_secure(node, certificates, *flags)
@@ -31,21 +31,21 @@ def running_secure_cluster(certificates: Path, count: int, *flags: str) -> Itera
 
 
 def make_secure(node: NodeProcess, certificates: Path, *flags: str) -> None:
-    """Have a node start with its certificate, and ask it as the administrator."""
+    """Give a node its certificate, and make requests to it use the administrator's token."""
     node._flags = (*node._flags, f"--secure={certificates / node.node_id}", *flags)
     node.tls_context = ssl.create_default_context(cafile=certificates / "ca.crt")
     node.token = (certificates / "admin.token").read_text().strip()
 
 
 def request_as(node: NodeProcess, token: str, method: str, path: str, body: str = "") -> int:
-    """Ask as whoever has this token; gives the status."""
+    """Send a request with this token and return the status."""
     return node.request(method, path, body.encode(), {"Authorization": f"Bearer {token}"})[0]
 
 
 def new_token(
     node: NodeProcess, name: str, *prefixes: str, sees_state: bool = False
 ) -> dict[str, str]:
-    """Have one made that may read and write below these prefixes."""
+    """Create a token that may read and write these prefixes."""
     grants = [{"prefix": prefix} for prefix in prefixes]
     body = json.dumps({"read": grants, "write": grants, "state": sees_state}).encode()
     status, _, response = node.request("POST", f"/users/{name}/tokens", body)
@@ -55,12 +55,12 @@ def new_token(
 
 
 def compact_log(node: NodeProcess) -> None:
-    """Write until a snapshot has taken the place of all that its log has now."""
-    before = eventually("it answers", node.status)["last_log_index"]
+    """Write until the node has compacted all entries that are in its log now."""
+    before = eventually("the node responds", node.status)["last_log_index"]
 
     def is_compacted() -> bool:
         assert node.request("PUT", "/kv/filler", b"x")[0] == 200
         status = node.status()
         return status is not None and status["first_log_index"] > before
 
-    eventually("a snapshot takes the log's place", is_compacted)
+    eventually("the log is compacted", is_compacted)

@@ -1,6 +1,6 @@
-"""Libraries to preload into a node, so that its system is not what it was.
+"""``LD_PRELOAD`` libraries that inject system-level faults into a node.
 
-Each is a C file beside this one, whose first lines say what it does and which variable it reads.
+Each C file in this directory starts with a description of its effect and its environment variable.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import pytest
 
 
 def compile_shim(name: str, directory: Path) -> Path:
-    """Compile ``tests/cluster/<name>.c``; the test is skipped where that cannot be done."""
+    """Compile ``<name>.c`` and return the library. Skip the test if that is not possible."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
-        pytest.skip("there is no C compiler")
+        pytest.skip("no C compiler is installed")
     if sys.platform != "linux":
-        pytest.skip("the shims are made for Linux")
+        pytest.skip("the shims require Linux")
     library = directory / f"{name}.so"
     source = Path(__file__).with_name(f"{name}.c")
     subprocess.run([compiler, "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)

@@ -1,4 +1,4 @@
-"""Strikes leaders, one after the other: kill -9 and start again, or SIGSTOP and SIGCONT."""
+"""Repeatedly kills and restarts, or pauses and resumes, the current leader."""
 
 from __future__ import annotations
 
@@ -14,16 +14,15 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster, NodeProcess
 
-PAUSE_SECONDS = (0.0, 2.5)  # after half a second in which it is seen to be paused
+PAUSE_SECONDS = (0.0, 2.5)  # in addition to the 0.5 s check that it is paused
 MAX_DOWN_SECONDS = 1.0
 POLL_SECONDS = 0.1
 
 
 class LeaderFaults:
-    """Strikes whoever leads, ``interval_seconds`` if somebody does by then, until told to end.
+    """Injects a fault into the leader every ``interval_seconds`` while the context is active.
 
-    A node that is down or paused comes back while the next one is struck, so now and then there is
-    no majority for a while; with ``one_at_a_time`` there always is one.
+    Faults can overlap, so the cluster sometimes loses its quorum, unless ``one_at_a_time`` is set.
     """
 
     def __init__(
@@ -41,7 +40,7 @@ class LeaderFaults:
         self._stop = threading.Event()
         self._down: dict[NodeProcess, threading.Thread] = {}
         self._thread = threading.Thread(target=self._run, daemon=True)
-        self.log: list[tuple[float, str]] = []  # when, what
+        self.log: list[tuple[float, str]] = []  # time and event
         self.kills = 0
         self.pauses = 0
         self.violations: list[str] = []
@@ -51,7 +50,7 @@ class LeaderFaults:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """All nodes run again after that."""
+        """Stop injecting faults and wait until all nodes have been restarted or resumed."""
         self._stop.set()
         self._thread.join(60)
         for thread in list(self._down.values()):
@@ -93,7 +92,7 @@ class LeaderFaults:
             self._record(f"pause {node.node_id}")
             node.pause()
             if _status(node) is not None:
-                self.violations.append(f"{node.node_id} was paused, and answered")
+                self.violations.append(f"{node.node_id} responded while paused")
             self._recover_later(node, self._chance.uniform(*PAUSE_SECONDS), node.resume)
 
     def _recover_later(self, node: NodeProcess, delay: float, recover: Callable[[], None]) -> None:

@@ -1,4 +1,4 @@
-"""Backups of real clusters: consistent under writes, whole or refused, restored to what was."""
+"""Backups of real clusters: consistency under writes, integrity checks, and restore."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ PAIRS = 20
 
 
 def run_cli(*arguments: object) -> subprocess.CompletedProcess[str]:
-    """Run a verb to its end."""
+    """Run a subcommand to completion."""
     return subprocess.run(
         [*command(), *map(str, arguments)],
         capture_output=True,
@@ -44,14 +44,14 @@ def run_cli(*arguments: object) -> subprocess.CompletedProcess[str]:
 
 
 def endpoints(cluster: Cluster) -> str:
-    """Where the cluster's clients go."""
+    """Return the cluster's client endpoints."""
     return ",".join(f"127.0.0.1:{node.http_port}" for node in cluster.nodes)
 
 
 class Writer:
-    """Writes ``a<n>`` and then ``b<n>`` the same number, over and over, until told to end.
+    """Writes the round number to every ``a<n>`` and then every ``b<n>``, in a loop.
 
-    So at each moment of the log ``b<n>`` is what ``a<n>`` is, or one less.
+    At any log index, ``b<n>`` therefore equals ``a<n>`` or is one less.
     """
 
     def __init__(self, node: NodeProcess) -> None:
@@ -75,13 +75,13 @@ class Writer:
         connection.close()
 
     def stop(self) -> None:
-        """Let it end."""
+        """Stop the writer and wait for it."""
         self._stopped.set()
         self._thread.join()
 
 
 def read_pairs(content: bytes) -> dict[str, int]:
-    """Give the values of a backup, all checked."""
+    """Verify a backup and return the writer's keys in it."""
     position = 0
 
     def read(size: int) -> bytes:
@@ -99,7 +99,7 @@ def read_pairs(content: bytes) -> dict[str, int]:
 
 
 def test_backup_under_writes_is_a_consistent_snapshot(cluster: Cluster) -> None:
-    """From every node, over and over: never a later write without all that came before it."""
+    """No node's backup contains a write without all earlier ones."""
     writer = Writer(cluster.leader())
     try:
         eventually("writing is under way", lambda: writer.rounds > 2)
@@ -112,7 +112,7 @@ def test_backup_under_writes_is_a_consistent_snapshot(cluster: Cluster) -> None:
             assert len(pairs) == 2 * PAIRS
             firsts = [pairs[f"a{number}"] for number in range(PAIRS)]
             seconds = [pairs[f"b{number}"] for number in range(PAIRS)]
-            order = firsts + seconds  # as they are written
+            order = firsts + seconds  # in write order
             assert order == sorted(order, reverse=True)
             assert order[0] - order[-1] <= 1
     finally:
@@ -120,7 +120,7 @@ def test_backup_under_writes_is_a_consistent_snapshot(cluster: Cluster) -> None:
 
 
 def test_backup_contains_every_acknowledged_write(cluster: Cluster) -> None:
-    """Whichever node is asked; ``stale`` is as of what that node has."""
+    """This holds on every node. A ``stale`` backup can be requested explicitly."""
     for attempt in range(9):
         value = b"%d" % (100 + attempt)
         assert cluster.nodes[attempt % 3].request("PUT", "/kv/a0", value)[0] == 200
@@ -133,7 +133,7 @@ def test_backup_contains_every_acknowledged_write(cluster: Cluster) -> None:
 
 
 def values_of(node: NodeProcess, keys: list[str]) -> dict[str, tuple[str, bytes]]:
-    """Give ETag and value of keys."""
+    """Return the ETag and value of each key."""
     values = {}
     for key in keys:
         code, headers, body = node.request("GET", f"/kv/{key}")
@@ -143,7 +143,7 @@ def values_of(node: NodeProcess, keys: list[str]) -> dict[str, tuple[str, bytes]
 
 
 def test_backup_is_restored_as_a_new_cluster(tmp_path: Path, cluster: Cluster) -> None:
-    """Values and their indexes are the same; the cluster is another one, and others can join it."""
+    """Values and indexes are preserved, the cluster ID changes, and other nodes can join."""
     keys = [f"r{number}" for number in range(20)]
     for key in keys:
         for attempt in range(2):
@@ -175,14 +175,14 @@ def test_backup_is_restored_as_a_new_cluster(tmp_path: Path, cluster: Cluster) -
     assert "is not empty" in again.stderr
     try:
         first.start()
-        eventually("it leads", lambda: (first.status() or {}).get("role") == "leader")
+        eventually("the node is the leader", lambda: (first.status() or {}).get("role") == "leader")
         assert values_of(first, keys) == expected
         new_status = first.status()
         assert new_status is not None
         assert new_status["cluster_id"] != status["cluster_id"]
         assert new_status["peers"] == []
         other.start()
-        eventually("it has joined", lambda: (other.status() or {}).get("role") == "follower")
+        eventually("the node has joined", lambda: (other.status() or {}).get("role") == "follower")
         assert values_of(other, keys) == expected
         assert first.request("PUT", "/kv/r0", b"new")[0] == 200
         assert (
@@ -195,7 +195,7 @@ def test_backup_is_restored_as_a_new_cluster(tmp_path: Path, cluster: Cluster) -
 
 
 def test_watcher_gets_compacted_after_a_restore(tmp_path: Path) -> None:
-    """Instead of missing what was undone; and goes on from there without a number used twice."""
+    """It does not silently miss the rollback, and revisions are not reused."""
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         address = endpoints(cluster)
@@ -224,7 +224,7 @@ def test_watcher_gets_compacted_after_a_restore(tmp_path: Path) -> None:
 
 
 def test_fencing_token_increases_across_a_restore(tmp_path: Path) -> None:
-    """Than all holders whom the backup never knew; and whom it knew keeps nobody out for ever."""
+    """It exceeds tokens issued after the backup, and a lock held in the backup expires."""
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         address = endpoints(cluster)
@@ -252,7 +252,7 @@ def test_fencing_token_increases_across_a_restore(tmp_path: Path) -> None:
 
 
 def test_truncated_or_altered_file_is_rejected(tmp_path: Path, cluster: Cluster) -> None:
-    """In one line, by info and by restore, which leaves no cluster behind."""
+    """``info`` and ``restore`` print one error line, and ``restore`` leaves nothing behind."""
     file = tmp_path / "all.backup"
     assert run_cli("snapshot", "save", file, "--endpoints", endpoints(cluster)).returncode == 0
     content = file.read_bytes()
@@ -274,7 +274,6 @@ def test_truncated_or_altered_file_is_rejected(tmp_path: Path, cluster: Cluster)
 
 
 def test_backup_download_fails_visibly_if_the_node_dies(tmp_path: Path) -> None:
-    """The client is told, and what it has is refused; a name is given to whole files only."""
     with running_cluster(tmp_path, 1) as cluster:
         node = cluster.nodes[0]
         for number in range(40):
@@ -290,7 +289,7 @@ def test_backup_download_fails_visibly_if_the_node_dies(tmp_path: Path) -> None:
 
 
 def test_stalled_backup_download_does_not_block_shutdown(tmp_path: Path) -> None:
-    """A client that does not read on keeps nobody from stopping in order, and gets no end."""
+    """The client gets an incomplete backup that fails verification."""
     with running_cluster(tmp_path, 1) as cluster:
         node = cluster.nodes[0]
         for number in range(40):
@@ -304,11 +303,11 @@ def test_stalled_backup_download_does_not_block_shutdown(tmp_path: Path) -> None
             read_pairs(head + response.read())
         connection.close()
         node.start()
-        eventually("it is back", lambda: (node.status() or {}).get("role") == "leader")
+        eventually("the node restarts", lambda: (node.status() or {}).get("role") == "leader")
 
 
 def test_progress_is_shown_only_on_a_terminal(tmp_path: Path) -> None:
-    """A long transfer has a line that moves; it is gone at the end, and absent from a pipe."""
+    """The progress line is erased at the end."""
     with running_cluster(tmp_path, 1) as cluster:
         node = cluster.nodes[0]
         for number in range(60):

@@ -77,7 +77,7 @@ def cluster_ids(cluster: Cluster) -> set[str]:
 
 
 def test_first_acknowledged_write_survives_the_loss_of_the_bootstrap_node(tmp_path: Path) -> None:
-    """The client starts first, and the founder loses its disk right after its first response."""
+    """The client starts first, and the node loses its disk right after its first response."""
     with stopped_cluster(tmp_path) as cluster, ThreadPoolExecutor() as clients:
         first, second, third = cluster.nodes
         client = clients.submit(put_until_acknowledged, first)
@@ -101,7 +101,7 @@ def test_first_acknowledged_write_survives_the_loss_of_the_bootstrap_node(tmp_pa
 def test_bootstrap_finishes_after_crashes_and_the_loss_of_the_bootstrap_node(
     tmp_path: Path,
 ) -> None:
-    """One node has only the first entry, one has nothing, and the founder's disk is gone."""
+    """One node has only the first entry, one has nothing, and the third has lost its disk."""
     with stopped_cluster(tmp_path) as cluster:
         first, second, third = cluster.nodes
         first.start()

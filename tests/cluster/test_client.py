@@ -29,19 +29,20 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster, NodeProcess
 
-__all__ = ["pytest_generate_tests", "waits"]  # both clients are under these tests
+# run each test with the blocking and the asyncio client
+__all__ = ["pytest_generate_tests", "waits"]
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
 def endpoints(cluster: Cluster) -> str:
-    """Where clients of a cluster go."""
+    """Return the cluster's client endpoints."""
     return ",".join(f"127.0.0.1:{node.http_port}" for node in cluster.nodes)
 
 
 @contextmanager
 def paused(node: NodeProcess) -> Iterator[None]:
-    """A node that is stopped, as by a debugger, and goes on at the end."""
+    """Pause a node for the duration of the block."""
     node.pause()
     try:
         yield
@@ -51,7 +52,7 @@ def paused(node: NodeProcess) -> Iterator[None]:
 
 @contextmanager
 def restarted(node: NodeProcess) -> Iterator[None]:
-    """A node that is killed, and started again at the end."""
+    """Kill a node, and restart it after the block."""
     node.kill()
     try:
         yield
@@ -60,7 +61,7 @@ def restarted(node: NodeProcess) -> Iterator[None]:
 
 
 class Program:
-    """An example as a process; what it prints is gathered as it comes."""
+    """Runs an example program and collects its output lines."""
 
     def __init__(self, name: str, *arguments: str) -> None:
         self._process = subprocess.Popen(
@@ -86,13 +87,13 @@ class Program:
             self.lines.append(line.rstrip("\n"))
 
     def finish(self) -> int:
-        """Wait for its end; its exit code."""
+        """Wait for the program to exit and return its exit code."""
         code = self._process.wait(READY_SECONDS)
         self._reader.join()
         return code
 
     def kill(self) -> None:
-        """Kill -9, if it has not ended."""
+        """Kill the program if it is still running."""
         self._process.kill()
         self._process.wait()
         self._reader.join()
@@ -100,7 +101,7 @@ class Program:
         self._process.stdout.close()
 
     def wait_for_line(self, prefix: str) -> str:
-        """Wait for a line that starts so, and return what follows there."""
+        """Wait for a line with this prefix and return the rest of it."""
         line_found = eventually(
             f"a line {prefix!r}",
             lambda: next((line for line in self.lines if line.startswith(prefix)), None),
@@ -112,7 +113,7 @@ class Program:
 
 
 def test_keys_conditions_and_indexes(cluster: Cluster) -> None:
-    """What fakes promise the client's tests is what nodes do."""
+    """Real nodes behave like the fakes in the client's unit tests."""
     for sessions in (True, False):
         with Client(endpoints(cluster), sessions=sessions) as client:
             client.delete(b"\xffk")
@@ -123,7 +124,7 @@ def test_keys_conditions_and_indexes(cluster: Cluster) -> None:
             assert (entry.key, entry.value) == (b"\xffk", b"text")
             assert (entry.create_index, entry.mod_index, entry.version) == (first, second, 2)
             for call in (
-                lambda: client.put_if(b"\xffk", b"", first),  # noqa: B023 - called at once
+                lambda: client.put_if(b"\xffk", b"", first),  # noqa: B023 - called immediately
                 lambda: client.put_if(b"\xffk", b"", 0),
                 lambda: client.delete_if(b"\xffk", first),  # noqa: B023
             ):
@@ -138,7 +139,6 @@ def test_keys_conditions_and_indexes(cluster: Cluster) -> None:
 
 
 def test_client_discovers_other_nodes_and_fails_over(cluster: Cluster) -> None:
-    """And goes on when that one is gone."""
     node = cluster.nodes[0]
     with Client(f"127.0.0.1:{node.http_port}") as client:
         client.put("found", "1")
@@ -152,11 +152,11 @@ def test_client_discovers_other_nodes_and_fails_over(cluster: Cluster) -> None:
 def test_threads_count_exactly_while_leaders_fail(
     cluster: Cluster, fault: Callable[[NodeProcess], AbstractContextManager[None]]
 ) -> None:
-    """No increment is lost, none counts twice, and none is unknown."""
+    """No increment is lost, applied twice or left with an unknown outcome."""
     key = f"counter {fault.__name__}"
     stopped = threading.Event()
     with Client(endpoints(cluster), timeout=20) as client:
-        client.delete(key)  # the other client's test may have been here before
+        client.delete(key)  # the test for the other client may have run already
 
         def increment() -> int:
             increments = 0
@@ -176,7 +176,9 @@ def test_threads_count_exactly_while_leaders_fail(
                 for _ in range(3):
                     with fault(cluster.leader()):
                         before = int(client.get(key) or b"0")
-                        eventually("it goes on", lambda: int(client.get(key) or b"0") > before + 5)  # noqa: B023
+                        eventually(
+                            "writes continue", lambda: int(client.get(key) or b"0") > before + 5
+                        )  # noqa: B023
                     cluster.wait_until_healthy()
             finally:
                 stopped.set()
@@ -190,8 +192,8 @@ def test_watches_miss_and_repeat_nothing_while_leaders_fail(
     fault: Callable[[NodeProcess], AbstractContextManager[None]],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Of transactions on two keys, by clients that know one node each, and that one fails."""
-    monkeypatch.setattr(watching, "SILENCE_SECONDS_MAX", 2.0)  # there is something all the time
+    """Each client is given one endpoint, and watches transactions on two keys."""
+    monkeypatch.setattr(watching, "SILENCE_SECONDS_MAX", 2.0)  # events arrive continuously
     prefix = f"watched {fault.__name__}/"
     ann, bob, end = (Key(prefix + name) for name in ("ann", "bob", "end"))
     stopped = threading.Event()
@@ -226,7 +228,7 @@ def test_watches_miss_and_repeat_nothing_while_leaders_fail(
             for _ in range(3):
                 with fault(cluster.leader()):
                     before = watches[0].revision
-                    eventually("it goes on", lambda: watches[0].revision > before + 5)  # noqa: B023
+                    eventually("events continue", lambda: watches[0].revision > before + 5)  # noqa: B023
                 cluster.wait_until_healthy()
         finally:
             stopped.set()
@@ -236,9 +238,8 @@ def test_watches_miss_and_repeat_nothing_while_leaders_fail(
 
 
 def test_history_is_readable_until_compacted(cluster: Cluster) -> None:
-    """A watch that wants what is forgotten says so."""
     with Client(endpoints(cluster)) as client:
-        client.delete_prefix("past/")  # the other client's test may have been here before
+        client.delete_prefix("past/")  # the test for the other client may have run already
         key = Key("past/1")
         first = client.txn(then=[key.put("old"), Key("past/2").put("old")]).revision
         failed = client.txn(if_=[key.version > 1], then=[key.delete()], else_=[key.get()])
@@ -271,7 +272,7 @@ def test_history_is_readable_until_compacted(cluster: Cluster) -> None:
 
 @pytest.mark.blocking
 def test_example_counter_counts_every_increment_once(cluster: Cluster) -> None:
-    """Two programs at once, a node killed meanwhile."""
+    """Two programs run concurrently while the leader is killed."""
     address = endpoints(cluster)
     with (
         Program("counter.py", address, "visits", "60") as one,
@@ -287,7 +288,6 @@ def test_example_counter_counts_every_increment_once(cluster: Cluster) -> None:
 
 @pytest.mark.blocking
 def test_example_leader_is_succeeded_by_one_with_a_higher_token(cluster: Cluster) -> None:
-    """Killed, its time runs out."""
     address = endpoints(cluster)
     with Program("leader_election.py", address, "ann") as ann:
         first = int(ann.wait_for_line("ann leads, token "))
@@ -301,7 +301,7 @@ def test_example_leader_is_succeeded_by_one_with_a_higher_token(cluster: Cluster
 
 @pytest.mark.blocking
 def test_example_registry_tracks_instances(cluster: Cluster) -> None:
-    """Who comes is told at once; who is killed, once its time is up."""
+    """A new instance appears immediately; a killed one disappears after its TTL."""
     address = endpoints(cluster)
     with Program("registry.py", address, "follow", "web", "db") as watcher:
         watcher.wait_for_line("web: nobody")
@@ -314,12 +314,11 @@ def test_example_registry_tracks_instances(cluster: Cluster) -> None:
             with Program("registry.py", address, "instances", "web") as query:
                 assert query.finish() == 0
                 assert query.lines == ["10.0.0.7:80", "10.0.0.8:80"]
-        eventually("they are gone", lambda: watcher.lines.count("web: nobody") == 2)
+        eventually("the instances expire", lambda: watcher.lines.count("web: nobody") == 2)
 
 
 @pytest.mark.blocking
 def test_example_watches_a_configuration_through_changes_and_failover(cluster: Cluster) -> None:
-    """Made, changed, spoilt, deleted; a node killed in between."""
     address = endpoints(cluster)
     with Client(address) as client, Program("watch_config.py", address, "config") as watching:
         watching.wait_for_line("there is no configuration")
@@ -331,13 +330,16 @@ def test_example_watches_a_configuration_through_changes_and_failover(cluster: C
             client.put("config", '{"workers": 5}')
             watching.wait_for_line("version 3: {'workers': 5}")
         client.delete("config")
-        eventually("it says so", lambda: watching.lines.count("there is no configuration") == 2)
+        eventually(
+            "the deletion is printed",
+            lambda: watching.lines.count("there is no configuration") == 2,
+        )
     cluster.wait_until_healthy()
 
 
 @pytest.mark.blocking
 def test_example_uses_grpc_with_generated_stubs(cluster: Cluster, tmp_path: Path) -> None:
-    """They are made and used as it says."""
+    """The test runs the commands in the example's docstring."""
     program = ROOT / "examples" / "over_grpc.py"
     shutil.copytree(ROOT / "proto", tmp_path / "proto")
     (tmp_path / "examples").mkdir()
@@ -366,7 +368,6 @@ def test_example_uses_grpc_with_generated_stubs(cluster: Cluster, tmp_path: Path
 
 @pytest.mark.blocking
 def test_bulk_load_survives_a_leader_failure(cluster: Cluster) -> None:
-    """What it was to write is there, in order, as if nothing had happened; and can be listed."""
     lines = b"".join(b'{"key":"load/%06d","value":"%d"}\n' % (i, i) for i in range(60_000))
     leader = cluster.leader()
     (witness, *_) = (node for node in cluster.nodes if node is not leader)
@@ -378,7 +379,7 @@ def test_bulk_load_survives_a_leader_failure(cluster: Cluster) -> None:
     endpoint = f"127.0.0.1:{witness.http_port}"
     with Client(endpoint, timeout=20) as client, ThreadPoolExecutor(1) as pool:
         loading = pool.submit(client.load, lines)
-        eventually("some of it is applied", lambda: applied_index() > began + 5)
+        eventually("the load has started", lambda: applied_index() > began + 5)
         with restarted(leader):
             loading.result()
             export = Request("GET", "/kv?prefix=load/", headers={"Accept": "application/x-ndjson"})

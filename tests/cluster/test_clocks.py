@@ -1,4 +1,4 @@
-"""Hosts whose clocks are wrong and jump: sessions go by nobody's wall clock."""
+"""Session expiry does not depend on the hosts' wall clocks, even if they are skewed and jump."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 
     import pytest
 
-# An end is looked for twice a second, at whole seconds of the sessions' clock.
+# Expiry is checked twice per second, at whole seconds of the session clock.
 EXPIRY_SLACK_SECONDS = 15.0
 
 
 class User:
-    """A client that uses its session all the time, through all nodes in turn."""
+    """A client that keeps using its session, through all nodes in turn."""
 
     def __init__(self, nodes: list[NodeProcess], ttl_seconds: float) -> None:
         self.nodes = nodes
@@ -37,7 +37,7 @@ class User:
         self._sequence = 0
 
     def use(self) -> None:
-        """Write; the session may have ended only if the machine was too slow to use it in time."""
+        """Write in the session. It may have expired only if the machine was too slow to use it."""
         self._sequence += 1
         node = self.nodes[self._sequence % len(self.nodes)]
         headers = {"X-Session": self._session, "X-Sequence": str(self._sequence)}
@@ -51,20 +51,20 @@ class User:
 
 
 def after(seconds: float) -> Callable[[], bool]:
-    """Whether so much time has passed from now on."""
+    """Return a predicate that becomes true after this many seconds."""
     due = time.monotonic() + seconds
     return lambda: time.monotonic() > due
 
 
 def wall_clock_of(node: NodeProcess) -> float:
-    """What a node takes for the time."""
+    """Return a node's wall-clock time, from its ``Date`` header."""
     return parsedate_to_datetime(node.request("GET", "/status")[1]["Date"]).timestamp()
 
 
 def test_sessions_expire_on_time_despite_clock_skew(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """Minutes apart and jumping, through changes of the leader and a restart."""
+    """The clocks are minutes apart and jump, during leader changes and a restart."""
     library = compile_shim("clock_jumps", tmp_path_factory.mktemp("shim"))
     chance = random.Random(1)
     cluster = Cluster(tmp_path, 3, "--snapshot-entries", "100")
@@ -94,7 +94,7 @@ def test_sessions_expire_on_time_despite_clock_skew(
         early, now, late = (wall_clock_of(node) - time.time() for node in reversed(cluster.nodes))
         assert (
             early < -MAX_SKEW_SECONDS / 2 < now < MAX_SKEW_SECONDS / 2 < late
-        )  # they are off indeed
+        )  # the skew is in effect
 
         by_key = {"Idempotency-Key": "once"}
         user = User(cluster.nodes, 3)
@@ -102,27 +102,27 @@ def test_sessions_expire_on_time_despite_clock_skew(
         opened_at = time.monotonic()
         with Stopwatch() as stopwatch:
             open_session(cluster.nodes[1], 2)
-            # On all: one that is a little behind does not know of it yet.
-            use_until("the idle one ends", lambda: sessions(cluster) == [1, 1, 1])
+            # Wait for all nodes: a lagging one may not have the session yet.
+            use_until("the idle session expires", lambda: sessions(cluster) == [1, 1, 1])
         assert time.monotonic() - opened_at >= 2
         assert stopwatch.seconds < 2 + EXPIRY_SLACK_SECONDS
 
-        for node in cluster.nodes:  # each leads, by its own clock
+        for node in cluster.nodes:  # each node leads once, with its own clock
             cluster.leader().request("POST", "/leader", b'{"id": "%s"}' % node.node_id.encode())
-            use_until("it has led for a second", after(1))
+            use_until("a second has passed", after(1))
         leader = cluster.leader()
         number = cluster.nodes.index(leader)
         leader.kill()
         clocks[number].set(-MAX_SKEW_SECONDS)
         leader.start(**environments[number])
         user.nodes = [node for node in cluster.nodes if node is not leader]
-        use_until("it is back, and has the session", lambda: sessions(cluster) == [1, 1, 1])
+        use_until("the restarted node has the session", lambda: sessions(cluster) == [1, 1, 1])
 
         with Stopwatch() as stopwatch:
-            eventually("the user's ends too", lambda: 0 in sessions(cluster))
+            eventually("the last session expires", lambda: 0 in sessions(cluster))
         assert time.monotonic() - user.used_at >= user.ttl_seconds
         assert stopwatch.seconds < user.ttl_seconds + EXPIRY_SLACK_SECONDS
-        eventually("it has ended on all", lambda: sessions(cluster) == [0, 0, 0])
+        eventually("it has expired on all nodes", lambda: sessions(cluster) == [0, 0, 0])
         for node in cluster.nodes:
             _, headers, _ = node.request("PUT", "/kv/by-key", b"x", by_key)
             assert (headers["ETag"], headers["X-Replayed"]) == (etag, "true")

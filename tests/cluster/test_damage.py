@@ -1,4 +1,4 @@
-"""Damaged data stops the node that has it, and only that node: it is never served."""
+"""Corruption stops only the affected node, and corrupt data is never served."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ if TYPE_CHECKING:
 
 
 def has_exited(node: NodeProcess) -> bool:
-    """Whether the node ended by itself."""
+    """Return whether the node's process has exited."""
     assert node.process is not None
     return node.process.poll() is not None
 
 
 def flip_a_byte(path: Path, position: int) -> None:
-    """As a disk does that forgets."""
+    """Corrupt one bit of a file."""
     content = bytearray(path.read_bytes())
     content[position] ^= 0x10
     path.write_bytes(content)
 
 
 def others_accept_writes(cluster: Cluster, damaged: NodeProcess) -> bool:
-    """Two of three are enough."""
+    """Return whether the other nodes still accept writes."""
     return all(
         node.request("PUT", "/kv/goes-on", b"x")[0] == 200
         for node in cluster.nodes
@@ -38,12 +38,12 @@ def others_accept_writes(cluster: Cluster, damaged: NodeProcess) -> bool:
 
 
 def last_line(node: NodeProcess) -> str:
-    """What the node said last."""
+    """Return the last line of the node's log."""
     return node.log_path.read_text().strip().splitlines()[-1]
 
 
 def test_node_with_a_diverged_digest_exits(tmp_path: Path) -> None:
-    """Its digest differs from the majority's: it says so and exits, the others go on."""
+    """It logs that it differs from the majority, and the other nodes continue."""
     with running_cluster(tmp_path, 3) as cluster:
         assert cluster.nodes[0].request("PUT", "/kv/k", b"v")[0] == 200
         victim = cluster.nodes[2]
@@ -59,7 +59,7 @@ def test_node_with_a_diverged_digest_exits(tmp_path: Path) -> None:
         finally:
             directory.close()
         victim.start()
-        eventually("somebody notices", lambda: write_and_check(cluster, victim))
+        eventually("the divergence is detected", lambda: write_and_check(cluster, victim))
         assert victim.process is not None
         assert victim.process.returncode == 1
         assert "differs from the majority" in last_line(victim)
@@ -68,13 +68,13 @@ def test_node_with_a_diverged_digest_exits(tmp_path: Path) -> None:
 
 
 def write_and_check(cluster: Cluster, victim: NodeProcess) -> bool:
-    """Digests are compared where something was applied since."""
+    """Write a key, which triggers a digest comparison, and return whether the victim exited."""
     assert cluster.nodes[0].request("PUT", "/kv/more", b"x")[0] == 200
     return has_exited(victim)
 
 
 def read_until_exit(node: NodeProcess) -> bool:
-    """Read everything, until the node has died of it; what is answered is right."""
+    """Read all keys, check the values that are served, and return whether the node exited."""
     for number in range(200):
         if has_exited(node):
             return True
@@ -83,15 +83,15 @@ def read_until_exit(node: NodeProcess) -> bool:
                 "GET", f"/kv/k{number}", headers={"X-Consistency": "stale"}
             )
         except OSError:
-            return False  # not up yet, or no more
+            return False  # not started yet, or already gone
         if code == 200:
             assert body == b"%d" % number * 100
     return has_exited(node)
 
 
-@pytest.mark.parametrize("look", [read_until_exit, has_exited])  # by a read, by the scrub
+@pytest.mark.parametrize("look", [read_until_exit, has_exited])  # detected by a read, or by the scrubber
 def test_corrupt_table_is_never_served(tmp_path: Path, look: Callable[[NodeProcess], bool]) -> None:
-    """Whoever meets it: one line that names the file, exit 1."""
+    """The node exits with 1 after one log line that names the file."""
     with running_cluster(tmp_path, 3) as cluster:
         for number in range(200):
             value = b"%d" % number * 100
@@ -102,7 +102,7 @@ def test_corrupt_table_is_never_served(tmp_path: Path, look: Callable[[NodeProce
         (table,) = victim.directory.glob("state/*/*.sst")
         flip_a_byte(table, table.stat().st_size // 3)
         victim.start()
-        eventually("the damage is met", lambda: look(victim))
+        eventually("the corruption is detected", lambda: look(victim))
         assert victim.process is not None
         assert victim.process.wait(READY_SECONDS) == 1
         assert table.name in last_line(victim)

@@ -1,4 +1,4 @@
-"""Disks that are full, that fail, and a quota: real processes on real, small file systems."""
+"""Full disks, failing disks and quotas, with real processes on small real file systems."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ MIB = 1 << 20
 
 @contextmanager
 def mounted(path: Path, *options: str) -> Iterator[None]:
-    """Make ``path`` a file system of its own; the test is skipped where that may not be done."""
+    """Mount a file system at ``path``. Skip the test if that is not permitted."""
     path.mkdir()
     mount = ["mount", *options, str(path)]
     if shutil.which("mount") is None or subprocess.run(mount, check=False).returncode:
-        pytest.skip("may not mount a file system here")
+        pytest.skip("no permission to mount a file system")
     try:
         yield
     finally:
@@ -39,12 +39,12 @@ def mounted(path: Path, *options: str) -> Iterator[None]:
 
 
 def small_disk(path: Path, size_mib: int) -> AbstractContextManager[None]:
-    """Make ``path`` a file system in memory, without a limit if its size is 0."""
+    """Mount a tmpfs at ``path``. A size of 0 means no limit."""
     return mounted(path, "-t", "tmpfs", "-o", f"size={size_mib}m", "tmpfs")
 
 
 def fill(node: NodeProcess) -> Path:
-    """Use up all that is left of a node's disk, as another program would."""
+    """Fill the rest of a node's disk, as another program might, and return the filler file."""
     path = node.directory / "filling"
     with path.open("wb", buffering=0) as file:
         try:
@@ -55,25 +55,25 @@ def fill(node: NodeProcess) -> Path:
 
 
 def outcome_of(node: NodeProcess, method: str, path: str, **headers: str) -> tuple[int, str]:
-    """The status and, of an error, its code."""
+    """Send a request and return its status and error code."""
     status, _, body = node.request(method, path, b"v" if method == "PUT" else None, headers)
     return status, json.loads(body)["code"] if status >= 400 else ""
 
 
 def is_deleted(node: NodeProcess, key: str) -> bool:
-    """Delete it; whether that was done."""
+    """Delete a key and return whether that succeeded."""
     return outcome_of(node, "DELETE", key) == (200, "")
 
 
 def status_of(node: NodeProcess) -> dict[str, Any]:
-    """What it says of itself."""
-    return eventually("it answers", node.status)
+    """Wait for the node to respond and return its status."""
+    return eventually("the node responds", node.status)
 
 
 def test_leader_with_a_full_disk_transfers_leadership_and_recovers(
     tmp_path: Path,
 ) -> None:
-    """507 for writes, stale reads as ever, a vote when it is needed, and all by itself."""
+    """It returns 507 for writes, serves stale reads, still votes, and recovers automatically."""
     cluster = Cluster(tmp_path, 3)
     with ExitStack() as disks:
         for node in cluster.nodes:
@@ -83,10 +83,10 @@ def test_leader_with_a_full_disk_transfers_leadership_and_recovers(
         full = cluster.leader()
         assert outcome_of(full, "PUT", "/kv/k") == (200, "")
         cluster.wait_until_caught_up()
-        eventually("all have kept room for votes", lambda: all(map(has_ballast, cluster.nodes)))
+        eventually("all nodes have a ballast file", lambda: all(map(has_ballast, cluster.nodes)))
         filler = fill(full)
-        eventually("it is full, and another leads", lambda: has_transferred_leadership(full))
-        eventually("it knows how full", lambda: is_out_of_space(full))
+        eventually("the full node transfers leadership", lambda: has_transferred_leadership(full))
+        eventually("the node sees that no space is left", lambda: is_out_of_space(full))
         code, headers, body = full.request("PUT", "/kv/k", b"v")
         problem = json.loads(body)
         assert (code, problem["code"], problem["retryable"]) == (507, "disk_full", True)
@@ -94,38 +94,38 @@ def test_leader_with_a_full_disk_transfers_leadership_and_recovers(
         other = cluster.leader()
         assert outcome_of(other, "PUT", "/kv/k2") == (200, "")
         assert outcome_of(full, "GET", "/kv/k", **{"X-Consistency": "stale"}) == (200, "")
-        # It has not got k2 and cannot: it says so rather than answer without it.
+        # It cannot store k2, so it returns an error instead of a stale result.
         assert outcome_of(full, "GET", "/kv/k2") == (503, "overloaded")
         assert outcome_of(full, "GET", "/watch?key=k2&since=1") == (503, "overloaded")
-        # Its vote is one of the two that a new leader needs.
+        # A new leader needs its vote.
         other.kill()
         third = next(node for node in cluster.nodes if node not in {full, other})
-        eventually("its vote elects", lambda: status_of(third)["role"] == "leader")
-        eventually("it follows", lambda: status_of(full)["leader_id"] == third.node_id)
+        eventually("the third node is elected", lambda: status_of(third)["role"] == "leader")
+        eventually("the full node follows", lambda: status_of(full)["leader_id"] == third.node_id)
         other.start()
         filler.unlink()
         cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
-        eventually("it takes values again", lambda: outcome_of(full, "PUT", "/kv/k3") == (200, ""))
+        eventually("writes succeed again", lambda: outcome_of(full, "PUT", "/kv/k3") == (200, ""))
         assert outcome_of(full, "GET", "/kv/k2") == (200, "")
 
 
 def has_ballast(node: NodeProcess) -> bool:
-    """Whether it has kept room for itself. The file is there before it has its size."""
+    """Return whether the ballast file is allocated. It is created empty first."""
     ballast = node.directory / BALLAST_FILE
     return ballast.exists() and ballast.stat().st_size > 0
 
 
 def has_transferred_leadership(node: NodeProcess) -> bool:
-    """Whether its disk is full, and another leads."""
+    """Return whether the node's disk is full and another node is the leader."""
     status = status_of(node)
     return status["disk"]["full"] and status["leader_id"] not in {None, node.node_id}
 
 
 def is_out_of_space(node: NodeProcess) -> bool:
-    """Whether it has seen that its disk has no room for a command.
+    """Return whether the node has seen that it has no space for any command.
 
-    It may look while the disk is filling up, and then has a little room until it looks again.
+    If it checks while the disk is being filled, it sees some free space until its next check.
     """
     return bool(status_of(node)["disk"]["free_bytes"] < 2 * MINIMUM_BYTES)
 
@@ -134,16 +134,16 @@ VALUE_BYTES = MIB // 2
 
 
 def write_value(node: NodeProcess, key: str) -> int:
-    """Write a large value; gives the status."""
+    """Write a large value and return the status."""
     return node.request("PUT", key, random.randbytes(VALUE_BYTES))[0]
 
 
 def fill_with_values(cluster: Cluster) -> list[str]:
-    """Write large values until nobody has room for another; gives their keys."""
+    """Write large values until every node rejects them, and return their keys."""
     keys: list[str] = []
 
     def is_full() -> bool:
-        # Each node asks its own disk first, and one may have a little more room than another.
+        # Each node checks its own disk first, and their free space can differ slightly.
         for node in cluster.nodes:
             key = f"/kv/{len(keys)}"
             if write_value(node, key) == 200:
@@ -156,7 +156,7 @@ def fill_with_values(cluster: Cluster) -> list[str]:
 
 
 def test_full_cluster_accepts_deletes_that_free_space(tmp_path: Path) -> None:
-    """All disks fill up together. Reads, too, are served on all nodes; also after a restart."""
+    """All disks fill up together. All nodes still serve reads, also after a restart."""
     cluster = Cluster(tmp_path, 3)
     with ExitStack() as disks:
         for node in cluster.nodes:
@@ -164,7 +164,7 @@ def test_full_cluster_accepts_deletes_that_free_space(tmp_path: Path) -> None:
         disks.callback(cluster.kill_all)
         cluster.start()
         keys = fill_with_values(cluster)
-        # A state can be written anew once, and the log is short: that is all that is not values.
+        # The only overhead is space for one rewrite of the state, and a short log.
         assert len(keys) * VALUE_BYTES > 25 * MIB
         for node in cluster.nodes:
             node.kill()
@@ -177,9 +177,9 @@ def test_full_cluster_accepts_deletes_that_free_space(tmp_path: Path) -> None:
                     "",
                 )
         for number, key in enumerate(keys[1::2]):
-            # Compactions may need nearly all that is left, until they end.
+            # A running compaction may temporarily use nearly all free space.
             node = cluster.nodes[number % 3]
-            eventually("it is deleted", partial(is_deleted, node, key))
+            eventually("the delete succeeds", partial(is_deleted, node, key))
         remaining = keys[1::4]
 
         def is_written() -> bool:
@@ -187,12 +187,12 @@ def test_full_cluster_accepts_deletes_that_free_space(tmp_path: Path) -> None:
                 remaining.pop()
             return not remaining
 
-        eventually("half of that is written again", is_written, 120)
+        eventually("half of the deleted values are rewritten", is_written, 120)
 
 
 @contextmanager
 def single_node_on_small_disk(tmp_path: Path, size_mib: int = 160) -> Iterator[NodeProcess]:
-    """A cluster of one node, which has the key ``k``."""
+    """Yield a single-node cluster on a small disk, with the key ``k``."""
     cluster = Cluster(tmp_path, 1)
     (node,) = cluster.nodes
     with small_disk(node.directory, size_mib), ExitStack() as stack:
@@ -204,7 +204,7 @@ def single_node_on_small_disk(tmp_path: Path, size_mib: int = 160) -> Iterator[N
 
 @contextmanager
 def reporting_disk_usage(node: NodeProcess) -> Iterator[None]:
-    """If this fails, add what the node says of its disk, and what lies on it."""
+    """Add the node's disk status and its largest files to a failed assertion."""
     try:
         yield
     except AssertionError as error:
@@ -218,9 +218,9 @@ def reporting_disk_usage(node: NodeProcess) -> Iterator[None]:
 def test_deletes_free_space_on_a_disk_that_another_program_filled(
     tmp_path: Path, left_mib: int
 ) -> None:
-    """Though there is none for all of the state once more, and the second time for no slice of it.
+    """There is no space to rewrite the whole state, or in the second case even one slice.
 
-    It may be that a compaction has run out of room then, and RocksDB has given up.
+    A compaction may have run out of space by then, leaving RocksDB in an error state.
     """
     with single_node_on_small_disk(tmp_path, 400) as node:
         keys = [f"/kv/{number}" for number in range(200)]
@@ -229,70 +229,73 @@ def test_deletes_free_space_on_a_disk_that_another_program_filled(
         with (node.directory / "filling").open("wb", buffering=0) as filler:
 
             def is_full() -> bool:
-                # Also with what the node gives back meanwhile: old snapshots, and its log.
+                # Also fill the space that the node frees meanwhile: old snapshots and its log.
                 while shutil.disk_usage(node.directory).free > left_mib * MIB:
                     filler.write(bytes(MIB))
                 return bool(status_of(node)["disk"]["full"])
 
-            eventually("it is full", is_full)
+            eventually("the disk is full", is_full)
         for key in keys[5:]:
-            # A compaction that had begun before may need nearly all that is left, until it ends.
-            eventually("it is deleted", partial(is_deleted, node, key))
+            # A running compaction may temporarily use nearly all free space.
+            eventually("the delete succeeds", partial(is_deleted, node, key))
         with reporting_disk_usage(node):
-            # What gives it back may have to rest in between, the log and the state half a minute.
-            eventually("there is room again", lambda: write_value(node, keys[5]) == 200, 120)
+            # Reclamation is rate-limited, by up to half a minute for the log and the state.
+            eventually("space is freed", lambda: write_value(node, keys[5]) == 200, 120)
 
 
 def test_single_node_with_a_full_disk_serves_reads(tmp_path: Path) -> None:
-    """There is nobody to hand over to, and what it has it can vouch for."""
+    """It stays the leader, and its state is up to date."""
     with single_node_on_small_disk(tmp_path) as node:
         filler = fill(node)
-        eventually("it notices", lambda: outcome_of(node, "PUT", "/kv/k") == (507, "disk_full"))
+        eventually(
+            "writes are rejected", lambda: outcome_of(node, "PUT", "/kv/k") == (507, "disk_full")
+        )
         for consistency in ("linearizable", "lease", "stale"):
             assert outcome_of(node, "GET", "/kv/k", **{"X-Consistency": consistency}) == (200, "")
         filler.unlink()
-        eventually("it has room again", lambda: outcome_of(node, "PUT", "/kv/k") == (200, ""))
+        eventually("writes succeed again", lambda: outcome_of(node, "PUT", "/kv/k") == (200, ""))
 
 
 def test_node_restarts_on_a_disk_that_filled_up_meanwhile(tmp_path: Path) -> None:
-    """With the room that it had kept for itself; and it takes writes once there is more."""
+    """It uses the space of its ballast file, and accepts writes once more is free."""
     with single_node_on_small_disk(tmp_path) as node:
-        eventually("it has kept room", lambda: has_ballast(node))
+        eventually("the ballast exists", lambda: has_ballast(node))
         node.kill()
         filler = fill(node)
         node.start()
         assert status_of(node)["disk"]["full"]
         assert outcome_of(node, "PUT", "/kv/k2") == (507, "disk_full")
         filler.unlink()
-        eventually("it has room again", lambda: outcome_of(node, "PUT", "/kv/k2") == (200, ""))
+        eventually("writes succeed again", lambda: outcome_of(node, "PUT", "/kv/k2") == (200, ""))
         assert outcome_of(node, "GET", "/kv/k") == (200, "")
 
 
 def test_node_waiting_for_space_starts_before_it_can_accept_writes(
     tmp_path: Path,
 ) -> None:
-    """What it has can be read, and deleted, which makes more room."""
+    """It then serves reads and deletes, which free more space."""
     with single_node_on_small_disk(tmp_path) as node:
         node.kill()
         (node.directory / BALLAST_FILE).unlink(missing_ok=True)
         filler = fill(node)
         node.start()
-        eventually("it waits", lambda: "waits until 10 MiB are free" in node.log_path.read_text())
+        eventually(
+            "the node waits", lambda: "waits until 10 MiB are free" in node.log_path.read_text()
+        )
         os.truncate(filler, filler.stat().st_size - 15 * MIB)
         status_of(node)
-        eventually("it leads", lambda: outcome_of(node, "GET", "/kv/k") == (200, ""))
+        eventually("reads succeed", lambda: outcome_of(node, "GET", "/kv/k") == (200, ""))
         assert outcome_of(node, "PUT", "/kv/k2") == (507, "disk_full")
         assert outcome_of(node, "DELETE", "/kv/k") == (200, "")
 
 
 def test_disk_of_unknown_size_is_not_considered_full(tmp_path: Path) -> None:
-    """A file system in memory without a limit says that it has no blocks at all."""
+    """A tmpfs without a limit reports zero blocks."""
     with single_node_on_small_disk(tmp_path, 0) as node:
         assert status_of(node)["disk"]["free_bytes"] > 1 << 40
 
 
 def test_quota_rejects_writes_allows_deletes_and_clears_automatically(tmp_path: Path) -> None:
-    """Long before the disk is full; ``/status`` says how things are."""
     with running_cluster(tmp_path, 1, "--quota-bytes", "4MiB") as cluster:
         (node,) = cluster.nodes
         written = 0
@@ -312,17 +315,16 @@ def test_quota_rejects_writes_allows_deletes_and_clears_automatically(tmp_path: 
         assert node.request("GET", "/kv/0")[0] == 200
         for key in range(written):
             assert node.request("DELETE", f"/kv/{key}")[0] == 200
-        eventually("it lifts", lambda: outcome_of(node, "PUT", "/kv/again") == (200, ""))
+        eventually("writes succeed again", lambda: outcome_of(node, "PUT", "/kv/again") == (200, ""))
 
 
 @pytest.fixture(scope="module")
 def fsync_faults(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A library to preload."""
     return compile_shim("fsync_faults", tmp_path_factory.mktemp("shim"))
 
 
 def test_failed_fsync_stops_the_node_with_one_log_line(tmp_path: Path, fsync_faults: Path) -> None:
-    """It is never retried: nobody knows what the disk holds. The others go on."""
+    """It is never retried, because the disk's content is unknown. The other nodes continue."""
     fault = tmp_path / "fsync-fault"
     with running_cluster(tmp_path, 3) as cluster:
         victim = cluster.leader()
@@ -332,7 +334,7 @@ def test_failed_fsync_stops_the_node_with_one_log_line(tmp_path: Path, fsync_fau
         before = len(victim.log_path.read_text().splitlines())
         fault.write_text("fail")
         other = next(node for node in cluster.nodes if node is not victim)
-        eventually("it stops", lambda: put(other) and victim.has_exited)
+        eventually("the node exits", lambda: put(other) and victim.has_exited)
         assert victim.process is not None
         assert victim.process.returncode == 1
         lines = victim.log_path.read_text().splitlines()[before:]
@@ -349,7 +351,6 @@ def test_failed_fsync_stops_the_node_with_one_log_line(tmp_path: Path, fsync_fau
 
 @pytest.fixture(scope="module")
 def poor_disk(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A library to preload."""
     return compile_shim("poor_disk", tmp_path_factory.mktemp("shim"))
 
 
@@ -357,7 +358,7 @@ def poor_disk(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_file_system_without_locks_is_rejected_with_one_log_line(
     tmp_path: Path, poor_disk: Path, kind: str
 ) -> None:
-    """Two nodes in one directory would destroy it. The second start says the same as the first."""
+    """Two nodes in one directory would corrupt it. A second start fails the same way."""
     (node,) = Cluster(tmp_path, 1).nodes
     for _ in range(2):
         node.log_path.write_text("")
@@ -373,13 +374,13 @@ def test_file_system_without_locks_is_rejected_with_one_log_line(
 
 @contextmanager
 def without_links(kind: str, path: Path, poor_disk: Path) -> Iterator[dict[str, str]]:
-    """Make ``path`` a disk without hard links; what the environment of its nodes needs."""
+    """Create a file system without hard links, and yield the environment that nodes need."""
     if kind == "preloaded":
         path.mkdir()
         yield {"LD_PRELOAD": str(poor_disk), "DISK_LACKS": "links"}
         return
     if shutil.which("mkfs.exfat") is None or shutil.which("mount.exfat-fuse") is None:
-        pytest.skip("there is no exfat-fuse, or no mkfs.exfat")
+        pytest.skip("exfat-fuse or mkfs.exfat is not installed")
     image = path.with_suffix(".image")
     with image.open("wb") as file:
         file.truncate(512 * MIB)
@@ -392,7 +393,7 @@ def without_links(kind: str, path: Path, poor_disk: Path) -> Iterator[dict[str, 
 def test_file_system_without_hard_links_is_supported(
     tmp_path: Path, poor_disk: Path, kind: str
 ) -> None:
-    """Snapshots are copies there, of which it warns once; others join by them."""
+    """Snapshots are copied instead, with one warning, and new members can install them."""
     cluster = Cluster(tmp_path / "disk", 2, "--snapshot-entries", "20")
     first, second = cluster.nodes
     flags = second._flags[2:]  # without --bootstrap-expect: the second one joins later
@@ -400,10 +401,10 @@ def test_file_system_without_hard_links_is_supported(
     with without_links(kind, tmp_path / "disk", poor_disk) as environment, ExitStack() as stack:
         stack.callback(cluster.kill_all)
         first.start(**environment)
-        eventually("it leads", lambda: (first.status() or {}).get("role") == "leader")
+        eventually("the node is the leader", lambda: (first.status() or {}).get("role") == "leader")
         for number in range(100):
             assert outcome_of(first, "PUT", f"/kv/{number}") == (200, "")
-        eventually("the log is cut", lambda: status_of(first)["first_log_index"] > 1)
+        eventually("the log is compacted", lambda: status_of(first)["first_log_index"] > 1)
         second.start(**environment)
         cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
@@ -416,13 +417,13 @@ def test_file_system_without_hard_links_is_supported(
 
 
 def put(node: NodeProcess) -> bool:
-    """Write something; whether that was done."""
+    """Write a key and return whether that succeeded."""
     return outcome_of(node, "PUT", "/kv/k") == (200, "")
 
 
 @pytest.mark.long
 def test_crash_at_a_failpoint_loses_nothing(tmp_path: Path) -> None:
-    """A slice of what ``python -m tests.cluster.crash`` does with all of them."""
+    """A short version of ``python -m tests.cluster.crash``."""
     with running_cluster(tmp_path, 3, *FLAGS) as cluster:
         campaign = CrashCampaign(cluster, random.Random(1))
         for name in ("sync.before", "background.after", "vote.after", "rename.after"):

@@ -1,4 +1,4 @@
-"""Keys that end, in a cluster that loses its leader."""
+"""Key expiry during a failover."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 TTL_SECONDS = 4
-# With an election in it.
+# Includes an election.
 EXPIRY_SLACK_SECONDS = 15.0
 
 
 def write_all(node: NodeProcess) -> None:
-    """Write keys that end by themselves, all at once."""
+    """Write keys with a TTL and keys attached to a session, in one transaction."""
     session = open_session(node, TTL_SECONDS)
     puts = [
         {"put": f"{name}/{number}", "value": "x", name: value}
@@ -31,7 +31,7 @@ def write_all(node: NodeProcess) -> None:
 
 
 def test_no_key_expires_early_when_the_leader_dies(tmp_path: Path) -> None:
-    """The next one gives each a grace period, and then all end, on all members."""
+    """The new leader grants a grace period, after which the keys expire on all members."""
     cluster = Cluster(tmp_path, 3)
     try:
         for node in cluster.nodes:
@@ -51,14 +51,14 @@ def test_no_key_expires_early_when_the_leader_dies(tmp_path: Path) -> None:
             write_all(others[0])
             return expired_count() == 0 and time.monotonic() < began + TTL_SECONDS / 4
 
-        eventually("all are there, and next to nothing of their time is over", write_quickly)
+        eventually("all keys exist with most of their TTL left", write_quickly)
         time.sleep(TTL_SECONDS - GRACE_MS / 1000)  # at most a grace period is left
         leader.kill()
         killed_at = time.monotonic()
         with Stopwatch() as stopwatch:
-            eventually("some have ended", expired_count)
+            eventually("some keys expire", expired_count)
             assert time.monotonic() - killed_at >= GRACE_MS / 1000
-            eventually("all have", lambda: expired_count() == 40)
+            eventually("all keys expire", lambda: expired_count() == 40)
         assert stopwatch.seconds < TTL_SECONDS + EXPIRY_SLACK_SECONDS
         leader.start()
         cluster.wait_until_caught_up()

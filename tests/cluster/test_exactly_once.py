@@ -1,4 +1,4 @@
-"""Writes that are sent again, in clusters to which things happen meanwhile."""
+"""Retried writes are applied once, across failovers, restores and membership changes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class RecordedWrite(NamedTuple):
-    """A write, and what was answered at first."""
+    """A write and its original response."""
 
     method: str
     key: str
@@ -35,14 +35,14 @@ class RecordedWrite(NamedTuple):
 
 
 def open_session(node: NodeProcess, ttl_seconds: float = 3600) -> str:
-    """Give the id of a new one."""
+    """Open a session and return its ID."""
     request_body = json.dumps({"ttl_seconds": ttl_seconds}).encode()
 
     def try_open() -> str | None:
         code, _, body = node.request("POST", "/sessions", request_body)
         document = json.loads(body)
         if code == 503 and document["code"] == "upgrade_in_progress":
-            return None  # it has just been founded
+            return None  # the cluster has just been bootstrapped
         assert code == 201, document
         return str(document["session"])
 
@@ -50,7 +50,7 @@ def open_session(node: NodeProcess, ttl_seconds: float = 3600) -> str:
 
 
 def write_first(node: NodeProcess, session: str) -> list[RecordedWrite]:
-    """Make writes of every kind, and one that does not happen; the session's first three."""
+    """Send successful and failing writes, with session sequence numbers 1 to 3 and with keys."""
     in_session = {"X-Session": session}
     requests: list[tuple[str, str, bytes | None, dict[str, str]]] = [
         ("PUT", "put", b"1", in_session | {"X-Sequence": "1"}),
@@ -69,7 +69,7 @@ def write_first(node: NodeProcess, session: str) -> list[RecordedWrite]:
 
 
 def check_replayed(node: NodeProcess, writes: list[RecordedWrite]) -> None:
-    """Send all of them again: each gets its first answer, and none does anything."""
+    """Resend the writes. Each must get its original response and have no effect."""
     for write in writes:
         code, response_headers, _ = node.request(
             write.method, f"/kv/{write.key}", write.body, write.headers
@@ -81,7 +81,7 @@ def check_replayed(node: NodeProcess, writes: list[RecordedWrite]) -> None:
 
 
 def has_enough_coverage(client_stats: Collection[ClientStats], faults: LeaderFaults) -> bool:
-    """Whether leaders were struck, and writes were done and sent again."""
+    """Return whether the run has had kills, pauses, acknowledged writes and retries."""
     return (
         faults.kills > 0
         and faults.pauses > 0
@@ -91,27 +91,26 @@ def has_enough_coverage(client_stats: Collection[ClientStats], faults: LeaderFau
 
 
 def test_counters_are_exact_while_leaders_are_killed_and_paused(tmp_path: Path) -> None:
-    """A slice of what ``tests.cluster.counters`` does for as long as it is told to."""
+    """A short version of ``python -m tests.cluster.counters``."""
     outcome = run(tmp_path, 5, 1, pause_seconds=0.02, is_enough=has_enough_coverage)
     assert outcome.violations == []
 
 
 def test_counter_check_detects_lost_and_duplicate_increments() -> None:
-    """So that an exact run means something."""
     writes = [(name, value, f'"{value + 5}"') for name in COUNTERS for value in (1, 2, 3)]
     exact = dict.fromkeys(COUNTERS, 3)
     assert RunResult(1, [ClientStats(writes)], {"a": exact, "b": exact}, 0, 0, {}).violations == []
     lost = exact | {COUNTERS[1]: 2}
     result = RunResult(1, [ClientStats(writes)], {"a": exact, "b": lost}, 0, 0, {})
     assert result.total_error == 1
-    assert result.violations == [f"{COUNTERS[1]} is 2 on b; 3 were answered as done"]
+    assert result.violations == [f"{COUNTERS[1]} is 2 on b; 3 were acknowledged"]
     twice = [*writes[:2], (COUNTERS[0], 2, '"9"'), *writes[3:]]
     assert len(RunResult(1, [ClientStats(twice)], {"a": exact}, 0, 0, {}).violations) == 1
 
 
 @pytest.mark.parametrize("by", ["session", "key", "nothing"])
 def test_write_with_a_lost_response_can_be_retried(cluster: Cluster, by: str) -> None:
-    """Its client hangs up before the answer. Without a session or a key it happens twice."""
+    """The client disconnects early. Without a session or a key, the retry is applied again."""
     node, other, _ = cluster.nodes
     session = open_session(node)
     headers = {
@@ -127,7 +126,7 @@ def test_write_with_a_lost_response_can_be_retried(cluster: Cluster, by: str) ->
     def current_etag() -> str | None:
         return node.request("GET", f"/kv/lost-{by}")[1].get("ETag")
 
-    etag = eventually("it has happened", current_etag)
+    etag = eventually("the write is applied", current_etag)
     code, response_headers, _ = other.request("PUT", f"/kv/lost-{by}", b"1", headers)
     assert code == 200
     if by == "nothing":
@@ -140,7 +139,7 @@ def test_write_with_a_lost_response_can_be_retried(cluster: Cluster, by: str) ->
 
 
 def test_idle_session_expires_after_its_ttl_and_rejects_writes(cluster: Cluster) -> None:
-    """Not before, soon after, on all nodes, and without anybody asking."""
+    """It expires on all nodes, not early, and without any request triggering it."""
     node = cluster.nodes[0]
     eventually("no other session is left", lambda: sessions(cluster) == [0, 0, 0])
     session, used_at = "", 0.0
@@ -149,14 +148,14 @@ def test_idle_session_expires_after_its_ttl_and_rejects_writes(cluster: Cluster)
         nonlocal session, used_at
         before, used_at = used_at, time.monotonic()
         if not session or node.request("POST", f"/sessions/{session}/keepalive")[0] != 200:
-            assert time.monotonic() > before + 3  # a busy machine did not use it in time
+            assert time.monotonic() > before + 3  # the machine was too slow to renew it
             session = open_session(node, ttl_seconds=3)
         return sessions(cluster) == [1, 1, 1]
 
-    eventually("all have it", use_until_all_have_it)
-    eventually("it has ended", lambda: 0 in sessions(cluster))
+    eventually("all nodes have the session", use_until_all_have_it)
+    eventually("the session expires", lambda: 0 in sessions(cluster))
     assert time.monotonic() - used_at >= 3
-    eventually("it has ended on all", lambda: sessions(cluster) == [0, 0, 0])
+    eventually("it has expired on all nodes", lambda: sessions(cluster) == [0, 0, 0])
     headers = {"X-Session": session, "X-Sequence": "1"}
     for each in cluster.nodes:
         code, _, body = each.request("PUT", "/kv/ended", b"1", headers)
@@ -166,14 +165,13 @@ def test_idle_session_expires_after_its_ttl_and_rejects_writes(cluster: Cluster)
 
 
 def sessions(cluster: Cluster) -> list[int]:
-    """How many each node has."""
+    """Return each node's number of sessions."""
     return [status["sessions"] for node in cluster.nodes if (status := node.status())]
 
 
 def test_write_retried_after_a_restore_gets_its_original_response(
     tmp_path: Path, cluster: Cluster
 ) -> None:
-    """In the new cluster, which was made of a backup of the old one."""
     node = cluster.nodes[1]
     session = open_session(node)
     writes = write_first(node, session)
@@ -186,17 +184,17 @@ def test_write_retried_after_a_restore_gets_its_original_response(
     )
     new.start()
     try:
-        eventually("it leads", lambda: (new.status() or {}).get("role") == "leader")
+        eventually("the node is the leader", lambda: (new.status() or {}).get("role") == "leader")
         check_replayed(new, writes)
         headers = {"X-Session": session, "X-Sequence": "4"}
-        assert new.request("PUT", "/kv/put", b"4", headers)[0] == 200  # it goes on
+        assert new.request("PUT", "/kv/put", b"4", headers)[0] == 200  # the session is still usable
     finally:
         new.kill()
     assert node.request("DELETE", f"/sessions/{session}")[0] == 200
 
 
 def run_cli(*arguments: object) -> None:
-    """Run a verb to its end."""
+    """Run a subcommand that must succeed."""
     result = subprocess.run([*command(), *map(str, arguments)], capture_output=True, check=False)
     assert result.returncode == 0, result.stderr
 
@@ -204,7 +202,7 @@ def run_cli(*arguments: object) -> None:
 def test_write_retried_after_all_members_were_replaced_gets_its_original_response(
     tmp_path: Path,
 ) -> None:
-    """All nodes are killed and started again; then they leave, one by one, and others come."""
+    """All nodes are killed and restarted, and then replaced one by one."""
     flags = ("--snapshot-entries", "50")
     with running_cluster(tmp_path, 3, *flags) as cluster:
         old = list(cluster.nodes)
@@ -225,7 +223,7 @@ def test_write_retried_after_all_members_were_replaced_gets_its_original_respons
 
 
 def compact_logs(cluster: Cluster) -> None:
-    """Write until nobody has the log of before any more, nor keeps it in memory."""
+    """Write until every node has compacted the current log."""
     before = max(status["applied_index"] for node in cluster.nodes if (status := node.status()))
     node = cluster.nodes[0]
 
@@ -234,11 +232,11 @@ def compact_logs(cluster: Cluster) -> None:
         statuses = [node.status() for node in cluster.nodes]
         return all(status and status["first_log_index"] > before for status in statuses)
 
-    eventually("the log is dropped", is_compacted)
+    eventually("the log is compacted", is_compacted)
 
 
 def replace(cluster: Cluster, leaving: NodeProcess, ports: tuple[int, int], *flags: str) -> None:
-    """Let a new node in, by a snapshot, and another one go."""
+    """Add a new node, which catches up by snapshot, and remove an old one."""
     staying = [node for node in cluster.nodes if node is not leaving]
     peers = [node.address for node in cluster.nodes]
     directory = leaving.directory.with_name(f"{leaving.node_id}-next")
@@ -246,10 +244,10 @@ def replace(cluster: Cluster, leaving: NodeProcess, ports: tuple[int, int], *fla
     new.start()
     cluster.nodes.append(new)
     cluster.wait_until_healthy()
-    assert (new.status() or {})["first_log_index"] > 1  # what is before that came as files
+    assert (new.status() or {})["first_log_index"] > 1  # earlier entries came in a snapshot
     body = json.dumps({"id": leaving.node_id}).encode()
     assert staying[0].request("POST", "/remove", body, timeout=40)[0] == 200
-    eventually("it is told", lambda: is_removed(leaving))
+    eventually("the node reports its removal", lambda: is_removed(leaving))
     leaving.kill()
     cluster.nodes.remove(leaving)
     cluster.wait_until_healthy()

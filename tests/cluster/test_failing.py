@@ -1,4 +1,4 @@
-"""What happens when nodes die: a slice of what ``tests.cluster.kill`` does for hours."""
+"""Node failures. ``python -m tests.cluster.kill`` is the long-running version."""
 
 from __future__ import annotations
 
@@ -14,9 +14,8 @@ if TYPE_CHECKING:
 
 
 def test_killing_the_leader_or_all_nodes_loses_nothing(tmp_path: Path) -> None:
-    """Kill -9 of the leader, twice, then of everybody, while clients write through all nodes."""
     chance = random.Random(1)
-    # Nobody is told that there is no leader only because the machine has others to serve, too.
+    # A long timeout avoids ``no_leader`` errors that are caused only by a busy machine.
     with running_cluster(tmp_path, 3, "--request-timeout", "30s") as cluster:
         known: list[str] = []
         for number in range(2):
@@ -26,13 +25,13 @@ def test_killing_the_leader_or_all_nodes_loses_nothing(tmp_path: Path) -> None:
             known += result.acknowledged
             gap_ended = result.killed_at + result.gap_seconds
             assert stopwatch.seconds_between(result.killed_at, gap_ended) < MAX_FAILOVER_SECONDS
-            assert result.errors == []  # whoever writes through a follower gets its real answer
+            assert result.errors == []  # writes through followers must succeed
         fresh = kill_all_once(cluster, "all")
         check_no_loss(cluster, fresh, known, chance)
 
 
 def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
-    """SIGTERM: exit 0 within 5 s, and the others need no election timeout to go on."""
+    """It exits with 0 within 5 s, and the others continue without an election timeout."""
     with running_cluster(tmp_path, 3) as cluster:
         leader = cluster.leader()
         others = [node for node in cluster.nodes if node is not leader]
@@ -44,13 +43,12 @@ def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
 
 
 def test_leader_can_be_removed_but_the_last_voter_cannot(tmp_path: Path) -> None:
-    """Down to a cluster of one, which stays."""
     with running_cluster(tmp_path, 3) as cluster:
         first = cluster.leader()
         remaining = [node for node in cluster.nodes if node is not first]
         assert remove(remaining[0], first.node_id) == 200
         assert first.status() is not None
-        eventually("the removed leader knows", lambda: role(first) == "removed")
+        eventually("the leader reports its removal", lambda: role(first) == "removed")
         assert first.request("GET", "/kv/x")[0] == 410
         small = Cluster(tmp_path, 0)
         small.nodes = remaining
@@ -63,18 +61,17 @@ def test_leader_can_be_removed_but_the_last_voter_cannot(tmp_path: Path) -> None
 
 
 def remove(via: NodeProcess, node_id: str) -> int:
-    """POST /remove through a node."""
+    """Send ``POST /remove`` to a node and return the status."""
     return via.request("POST", "/remove", f'{{"id": "{node_id}"}}'.encode())[0]
 
 
 def role(node: NodeProcess) -> str:
-    """What a node says of itself."""
+    """Return the role in a node's status."""
     status = node.status()
     return str(status["role"]) if status else ""
 
 
 def test_minority_serves_only_stale_reads(tmp_path: Path) -> None:
-    """A minority answers no write and no linearizable read; a stale read it can give."""
     flags = ("--request-timeout", "1s")
     with running_cluster(tmp_path, 3, *flags) as cluster:
         survivor = cluster.nodes[0]
@@ -82,7 +79,7 @@ def test_minority_serves_only_stale_reads(tmp_path: Path) -> None:
         cluster.wait_until_caught_up()
         for node in cluster.nodes[1:]:
             node.kill()
-        eventually("it knows that it is alone", lambda: leader_of(survivor) is None)
+        eventually("the survivor has no leader", lambda: leader_of(survivor) is None)
         code, _, body = survivor.request("PUT", "/kv/alone", b"x")
         assert code == 503
         assert b"no_leader" in body
@@ -96,7 +93,7 @@ def test_minority_serves_only_stale_reads(tmp_path: Path) -> None:
 
 
 def leader_of(node: NodeProcess) -> object:
-    """Whom a node takes for the leader."""
+    """Return the leader ID in a node's status."""
     status = node.status()
     assert status is not None
     return status["leader_id"]

@@ -1,4 +1,4 @@
-"""Two real nodes with a slow and long link between them, without which neither can do anything."""
+"""Two real nodes, both needed for a quorum, on a link with low bandwidth and high latency."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LARGE = bytes(4 * BYTES_PER_SECOND)  # takes four election timeouts
 
 @contextmanager
 def slow_link_to(port: int) -> Iterator[int]:
-    """Give the port of a relay, in a process of its own."""
+    """Start a throttling relay process and yield its port."""
     arguments = [str(port), str(BYTES_PER_SECOND), str(DELAY_SECONDS)]
     with subprocess.Popen(
         [sys.executable, "-m", "tests.transport.relay", *arguments],
@@ -39,7 +39,7 @@ def slow_link_to(port: int) -> Iterator[int]:
 
 @pytest.fixture(scope="module")
 def far_apart(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Both nodes; the second one waits for a leader for twice as long."""
+    """Yield two nodes. The second has twice the election timeout of the first."""
     cluster = Cluster(tmp_path_factory.mktemp("far-apart"), 2, "--request-timeout", "60s")
     far = cluster.nodes[1]
     with slow_link_to(far.port) as port:
@@ -53,7 +53,7 @@ def far_apart(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def test_large_value_commits_over_a_slow_link(far_apart: Cluster) -> None:
-    """At the first attempt: the leader stays, and so does its connection."""
+    """It succeeds at the first attempt, without an election or a reconnect."""
     near, far = far_apart.nodes
     before = near.status()
     assert before is not None
@@ -66,7 +66,7 @@ def test_large_value_commits_over_a_slow_link(far_apart: Cluster) -> None:
 
 
 def test_writes_are_pipelined(far_apart: Cluster) -> None:
-    """Several are in the leader's log before the first is acknowledged, an entry each."""
+    """Several entries are in the leader's log before the first one is committed."""
     near = far_apart.nodes[0]
     stopped = threading.Event()
 
@@ -79,11 +79,11 @@ def test_writes_are_pipelined(far_apart: Cluster) -> None:
         assert status is not None
         return int(status["last_log_index"]) - int(status["commit_index"])
 
-    # One may be the cluster's own: the first minute has a few of those.
+    # One entry may be internal: a new cluster writes a few of those.
     with ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, f"small{number}") for number in range(4)]
         try:
-            eventually("several are under way", lambda: in_flight() > 2)
+            eventually("several entries are in flight", lambda: in_flight() > 2)
         finally:
             stopped.set()
         for writer in writers:
@@ -91,7 +91,7 @@ def test_writes_are_pipelined(far_apart: Cluster) -> None:
 
 
 def test_nodes_warn_about_different_election_timeouts(far_apart: Cluster) -> None:
-    """Each names the flag, the other's value and its own, in its events and in its log."""
+    """Each names the flag and both values, in its events and in its log."""
     near, far = far_apart.nodes
     for node, theirs in ((near, "2s on node2 and 1s"), (far, "1s on node1 and 2s")):
         advice = f"the --election-timeout is {theirs} here: give all members the same"

@@ -1,4 +1,4 @@
-"""Clusters whose nodes have front processes: clients see what they see without."""
+"""Clusters with front-end processes behave like clusters without them."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import NodeProcess
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="front processes are Linux's")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="front-end processes require Linux")
 
 
 @pytest.fixture(scope="module", autouse=True)
 def detours() -> Iterator[None]:
-    """Have front processes serve even who is alone."""
+    """Make the front-end processes serve every connection, even with a single client."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(VARIABLE, "1")
         yield
@@ -47,13 +47,13 @@ def detours() -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with two front processes each."""
+    """Three nodes with two front-end processes each."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), 3, "--workers", "2") as running:
         yield running
 
 
 def kill_frontend(node: NodeProcess) -> None:
-    """Kill one, and wait until another has its place."""
+    """Kill one front-end process and wait for its replacement."""
     assert node.process is not None
     main_process, *frontends = children_of(node.process.pid)
     os.kill(frontends[0], signal.SIGKILL)
@@ -63,11 +63,10 @@ def kill_frontend(node: NodeProcess) -> None:
         children = children_of(node.process.pid)
         return len(children) == 3 and frontends[0] not in children and main_process in children
 
-    eventually("another has its place", is_replaced)
+    eventually("the front-end process is replaced", is_replaced)
 
 
 def test_history_is_linearizable_while_frontends_die_and_leadership_moves(cluster: Cluster) -> None:
-    """And while their node stops leading: each answer has its place in one order."""
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
     with Clients(leader, 6) as clients:
@@ -83,7 +82,6 @@ def test_history_is_linearizable_while_frontends_die_and_leadership_moves(cluste
 
 
 def test_revoked_token_is_rejected_immediately_by_all_processes(tmp_path: Path) -> None:
-    """A front process judges by what its node knows, and that by what the leader knows."""
     certificates = made_in(tmp_path / "secure", "node1", "node2", "node3")
     with running_secure_cluster(certificates, 3, "--workers", "2") as cluster:
         node, other, _ = cluster.nodes

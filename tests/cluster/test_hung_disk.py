@@ -1,4 +1,4 @@
-"""A node whose fsync hangs sends its clients elsewhere, and they lose neither events nor leases."""
+"""When a node's fsync hangs, its clients fail over and lose neither events nor leases."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def assert_stalled(status: int, problem: dict[str, Any]) -> None:
 
 
 def test_a_stalled_follower_ends_watches_and_fails_requests(cluster: Cluster) -> None:
-    """Stale reads go on, and the node recovers together with its disk."""
+    """Stale reads continue, and the node recovers together with its disk."""
     node = follower_of(cluster)
     watch = {"create_request": {"key": "aw=="}}
     with (

@@ -111,7 +111,7 @@ def test_gets_of_large_values_wait_for_memory_instead_of_failing(node: NodeProce
 
 
 def test_many_listings_of_large_values_take_the_memory_of_a_few(node: NodeProcess) -> None:
-    """Each listing pins the values that it passes over."""
+    """Each listing pins the values that it iterates over."""
     before = peak = node.memory_bytes()
     with ThreadPoolExecutor(100) as pool:
         listings = [pool.submit(_request, node, "GET", "/kv?prefix=k") for _ in range(100)]

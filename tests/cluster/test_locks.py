@@ -22,17 +22,17 @@ if TYPE_CHECKING:
     from anchor.client.core.retry import Span
     from tests.cluster.processes import Cluster
 
-__all__ = ["pytest_generate_tests", "waits"]  # both clients are under these tests
+# run each test with the blocking and the asyncio client
+__all__ = ["pytest_generate_tests", "waits"]
 
 
 def lock_queue(client: Client, name: str) -> list[bytes]:
-    """Who has the lock, and who waits, in order."""
+    """Return the values of the lock's holder and waiters, in queue order."""
     entries = sorted(client.keys(f"{name}/").entries, key=lambda each: each.create_revision)
     return [client.get(each.key) or b"" for each in entries]
 
 
 def test_lock_is_granted_in_queue_order_with_increasing_tokens(cluster: Cluster) -> None:
-    """Each with a higher token than the one before; and nobody is there at the end."""
     held: list[tuple[str, int]] = []
     with Client(endpoints(cluster)) as client, ThreadPoolExecutor(5) as pool:
 
@@ -61,7 +61,7 @@ def test_lock_is_granted_in_queue_order_with_increasing_tokens(cluster: Cluster)
 def test_uncontended_lock_takes_three_round_trips(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A session, a place in line that is the first one, and the end of the session."""
+    """Open a session, create the queue entry, and close the session."""
     requests: list[str] = []
     call = Calls.call
 
@@ -77,10 +77,10 @@ def test_uncontended_lock_takes_three_round_trips(
 
 
 def test_timed_out_waiter_learns_the_holder_and_leaves_no_entry(cluster: Cluster) -> None:
-    """And leaves nothing behind; what else lies below the name is in nobody's way."""
+    """Unrelated keys under the lock's prefix do not block anyone."""
     with Client(endpoints(cluster)) as client:
         client.put("busy/settings", "1")
-        client.put("busy/00112233aabbccdd", "0")  # called like a place in line
+        client.put("busy/00112233aabbccdd", "0")  # named like a queue entry
         with client.lock("busy", value="ann"):
             for seconds in (0, 0.2):
                 with (
@@ -98,7 +98,7 @@ def test_timed_out_waiter_learns_the_holder_and_leaves_no_entry(cluster: Cluster
 def test_waiter_that_times_out_as_the_lock_is_released_acquires_it(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It was told that it holds the lock itself, and had it no more."""
+    """It used to get an error that named itself as the holder."""
     original_first = Lines.first
 
     async def first_after_release(lines: Lines) -> Entry | None:
@@ -114,7 +114,7 @@ def test_waiter_that_times_out_as_the_lock_is_released_acquires_it(
 
 
 def test_lock_is_lost_when_its_key_is_deleted(cluster: Cluster) -> None:
-    """Whoever deletes that takes it away, and the holder learns of it at its next renewal."""
+    """The holder notices at its next renewal."""
     lost = threading.Event()
     with (
         Client(endpoints(cluster)) as client,
@@ -130,7 +130,7 @@ def test_lock_is_lost_when_its_key_is_deleted(cluster: Cluster) -> None:
 
 @pytest.mark.blocking
 def test_lock_of_a_dead_holder_is_released_after_its_ttl(cluster: Cluster) -> None:
-    """After its time. A child process holds nothing that its parent does."""
+    """A forked child does not inherit the lock."""
     with Client(endpoints(cluster)) as client:
         read_end, write_end = os.pipe()
         child = os.fork()
@@ -140,7 +140,7 @@ def test_lock_of_a_dead_holder_is_released_after_its_ttl(cluster: Cluster) -> No
             grandchild = os.fork()
             if not grandchild:
                 os.write(write_end, b"held" if not lock.lost else b"lost")
-                lock.release()  # which is nothing to its parent
+                lock.release()  # must not affect the parent
                 os._exit(0)
             os.waitpid(grandchild, 0)
             os.write(write_end, b"lost" if lock.lost else b"held")
@@ -158,13 +158,12 @@ def test_lock_of_a_dead_holder_is_released_after_its_ttl(cluster: Cluster) -> No
 def test_holder_without_a_quorum_reports_the_loss_before_the_lock_is_regranted(
     cluster: Cluster,
 ) -> None:
-    """Before the cluster can give it to the next one, which it does when it is back."""
     lost = threading.Event()
     with Client(endpoints(cluster), timeout=3) as client, ThreadPoolExecutor(1) as pool:
         with client.lock("cut off", ttl=6, on_lost=lost.set) as lock:
             other = client.lock("cut off", ttl=30)
             waiting = pool.submit(other.acquire)
-            eventually("it waits", lambda: len(lock_queue(client, "cut off")) == 2)
+            eventually("the waiter is queued", lambda: len(lock_queue(client, "cut off")) == 2)
             with paused(cluster.nodes[0]), paused(cluster.nodes[1]):
                 assert lost.wait(30)
                 assert lock.lost
@@ -175,7 +174,6 @@ def test_holder_without_a_quorum_reports_the_loss_before_the_lock_is_regranted(
 
 
 def test_election_is_observable_and_the_successor_has_a_higher_token(cluster: Cluster) -> None:
-    """Until it resigns; then the next one does, with a higher token."""
     with Client(endpoints(cluster)) as client, ThreadPoolExecutor(1) as pool:
         election, other = client.election("leader"), client.election("leader")
         assert election.leader() is None

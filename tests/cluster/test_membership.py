@@ -1,4 +1,4 @@
-"""Growing, shrinking and replacing real clusters; founding one together."""
+"""Bootstrapping real clusters, and adding, removing and replacing their members."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def post(node: NodeProcess, path: str, body: object = None) -> tuple[int, dict[str, Any]]:
-    """POST JSON; the problem, or nothing."""
+    """POST JSON and return the status and the JSON response, if any."""
     encoded = b"" if body is None else json.dumps(body).encode()
     code, headers, response = node.request("POST", path, encoded, timeout=40)
     is_json = "json" in headers.get("Content-Type", "")
@@ -25,7 +25,7 @@ def post(node: NodeProcess, path: str, body: object = None) -> tuple[int, dict[s
 
 
 def new_node(directory: Path, number: int, cluster: Cluster, *flags: str) -> NodeProcess:
-    """One node more."""
+    """Create a node that will join the cluster."""
     ports = free_ports(2)
     peers = [node.address for node in cluster.nodes]
     name = f"node{number}"
@@ -33,24 +33,25 @@ def new_node(directory: Path, number: int, cluster: Cluster, *flags: str) -> Nod
 
 
 def test_random_changes_under_load_lose_no_write_and_split_no_quorum(tmp_path: Path) -> None:
-    """A slice of what ``tests.cluster.membership`` does for hours."""
+    """A short version of ``python -m tests.cluster.membership``."""
     campaign = run(5, 3, tmp_path, "--snapshot-entries", "200")
     assert sum(campaign.change_counts.values()) == 5
 
 
 def test_member_removed_while_down_learns_of_its_removal(tmp_path: Path) -> None:
-    """It says so in its log and its status, answers 410, and stays out when started again."""
+    """It reports that in its log and status, returns 410, and stays removed after a restart."""
     with running_cluster(tmp_path, 3, "--election-timeout", "600ms") as cluster:
         leader = cluster.leader()
         stopped, other = (node for node in cluster.nodes if node is not leader)
         stopped.kill()
         assert post(other, "/remove", {"id": stopped.node_id})[0] == 200
-        assert post(leader, "/leader", {"id": other.node_id})[0] == 200  # who removed it is gone
+        # the leader that removed it is gone
+        assert post(leader, "/leader", {"id": other.node_id})[0] == 200
         leader.kill()
         leader.start()
         for _ in range(2):
             stopped.start()
-            eventually("it knows", lambda: is_removed(stopped))
+            eventually("the node reports its removal", lambda: is_removed(stopped))
             status = stopped.status()
             assert status is not None
             assert status["role"] == "removed"
@@ -61,7 +62,7 @@ def test_member_removed_while_down_learns_of_its_removal(tmp_path: Path) -> None
 
 
 def test_remove_dead_after_removes_a_dead_member(tmp_path: Path) -> None:
-    """By itself, with ``--remove-dead-after``. If it comes back it is told."""
+    """If the member returns, it learns of its removal."""
     with running_cluster(tmp_path, 3, "--remove-dead-after", "3s") as cluster:
         leader = cluster.leader()
         gone = next(node for node in cluster.nodes if node is not leader)
@@ -71,32 +72,30 @@ def test_remove_dead_after_removes_a_dead_member(tmp_path: Path) -> None:
             return set((get_json(leader, "/members") or {}).get("voters", ()))
 
         others = {node.node_id for node in cluster.nodes} - {gone.node_id}
-        eventually("it is taken out", lambda: voters() == others)
+        eventually("the member is removed", lambda: voters() == others)
         gone.start()
-        eventually("it knows", lambda: is_removed(gone))
+        eventually("the node reports its removal", lambda: is_removed(gone))
         assert voters() == others
 
 
 def test_wiped_node_is_rejected_until_started_with_replace(tmp_path: Path) -> None:
-    """In its own log too; with ``--replace`` it becomes a voter again."""
     with running_cluster(tmp_path, 3) as cluster:
         wiped = next(node for node in cluster.nodes[1:] if node is not cluster.leader())
         other = next(node for node in cluster.nodes if node is not wiped)
         assert other.request("PUT", "/kv/k", b"v")[0] == 200
         wiped.lose_disk()
         wiped.start()
-        eventually("it is told why", lambda: "could vote twice" in wiped.log_path.read_text())
+        eventually("the reason is logged", lambda: "could vote twice" in wiped.log_path.read_text())
         code, problem = post(other, "/join", {"id": wiped.node_id, "addr": wiped.address})
         assert (code, problem["code"]) == (409, "incarnation_conflict")
         wiped.kill()
-        wiped._flags += ("--replace",)  # to what starts it every day
+        wiped._flags += ("--replace",)  # in addition to its usual flags
         wiped.start()
         cluster.wait_until_healthy()
         assert wiped.request("GET", "/kv/k")[2] == b"v"
 
 
 def test_replace_lost_replaces_a_wiped_leader_without_new_flags(tmp_path: Path) -> None:
-    """With ``--replace-lost``, and though it led."""
     with running_cluster(tmp_path, 3, "--replace-lost") as cluster:
         leader = cluster.leader()
         assert leader.request("PUT", "/kv/k", b"v")[0] == 200
@@ -108,7 +107,7 @@ def test_replace_lost_replaces_a_wiped_leader_without_new_flags(tmp_path: Path) 
 
 
 def test_disks_are_replaced_in_sequence(tmp_path: Path) -> None:
-    """The second one learns of the first from a log that still speaks of the old disks."""
+    """The second replacement replays a log that still names the old incarnations."""
     with running_cluster(tmp_path, 3) as cluster:
         for number in range(3):  # more than fits into one message
             assert cluster.nodes[0].request("PUT", f"/kv/{number}", bytes(1 << 20))[0] == 200
@@ -122,20 +121,20 @@ def test_disks_are_replaced_in_sequence(tmp_path: Path) -> None:
 
 
 def test_all_members_but_one_are_replaced_at_once(tmp_path: Path) -> None:
-    """From any node; the removed ones say that they are; a second time nothing is left to do."""
+    """Any node accepts the request, the old members learn of it, and it is idempotent."""
     with running_cluster(tmp_path, 3) as cluster:
         new_nodes = [new_node(tmp_path, number, cluster, "--learner") for number in (4, 5)]
         staying = cluster.nodes[2]
-        leaving = cluster.nodes[:2]  # the leader among them: the first node founded the cluster
+        leaving = cluster.nodes[:2]  # includes the leader: the first node bootstrapped the cluster
         cluster.nodes += new_nodes  # so that they are killed at the end
         for node in new_nodes:
             node.start()
-            eventually("it is a learner", lambda node=node: _role(node) == "learner")  # type: ignore[misc]
+            eventually("the node is a learner", lambda node=node: _role(node) == "learner")  # type: ignore[misc]
         target = [{"id": n.node_id, "addr": n.address} for n in (staying, *new_nodes)]
         for _ in range(2):
             assert post(leaving[1] if _ == 0 else staying, "/members", target)[0] == 200
         for node in leaving:
-            eventually("it is told", lambda node=node: is_removed(node))  # type: ignore[misc]
+            eventually("the node is removed", lambda node=node: is_removed(node))  # type: ignore[misc]
         members = get_json(staying, "/members")
         assert members is not None
         assert members["voters"] == ["node3", "node4", "node5"]
@@ -148,20 +147,20 @@ def _role(node: NodeProcess) -> object:
 
 
 def test_learner_replicates_but_does_not_vote_until_promoted(tmp_path: Path) -> None:
-    """It stays one across a restart."""
+    """It stays a learner across a restart."""
     with running_cluster(tmp_path, 1) as cluster:
         (first,) = cluster.nodes
         learner = new_node(tmp_path, 2, cluster, "--learner")
         cluster.nodes.append(learner)
         learner.start()
-        eventually("it is a learner", lambda: _role(learner) == "learner")
+        eventually("the node is a learner", lambda: _role(learner) == "learner")
         learner.kill()
-        assert first.request("PUT", "/kv/k", b"v")[0] == 200  # nobody waits for it
+        assert first.request("PUT", "/kv/k", b"v")[0] == 200  # commits do not wait for it
         learner.start()
-        eventually("it is one again", lambda: _role(learner) == "learner")
+        eventually("the node is still a learner", lambda: _role(learner) == "learner")
         assert learner.request("GET", "/kv/k")[2] == b"v"
         assert post(learner, f"/members/{learner.node_id}/promote")[0] == 200
-        eventually("it is a voter", lambda: _role(learner) == "follower")
+        eventually("the node is a voter", lambda: _role(learner) == "follower")
         members = get_json(first, "/members")
         assert members is not None
         assert members["voters"] == ["node1", "node2"]
@@ -169,7 +168,7 @@ def test_learner_replicates_but_does_not_vote_until_promoted(tmp_path: Path) -> 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_nodes_with_the_same_flags_bootstrap_one_cluster(tmp_path: Path, seed: int) -> None:
-    """In any order, one of them killed and started again in the middle; a fourth one joins it."""
+    """They start in any order, one is killed and restarted, and a fourth joins later."""
     chance = random.Random(seed)
     ports = free_ports(8)
     addresses = [f"127.0.0.1:{port}" for port in ports[:4]]
@@ -187,7 +186,7 @@ def test_nodes_with_the_same_flags_bootstrap_one_cluster(tmp_path: Path, seed: i
         victim = chance.choice(order)
         for node in order:
             node.start()
-            eventually("it answers", lambda node=node: node.status(), 60)  # type: ignore[misc]
+            eventually("the node responds", lambda node=node: node.status(), 60)  # type: ignore[misc]
         victim.kill()
         victim.start()
         late = cluster.nodes.pop()

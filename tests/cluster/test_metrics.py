@@ -1,4 +1,4 @@
-"""Real nodes are put through what their metrics are about, and each metric has to show it."""
+"""Every metric of a real node changes when the thing that it measures changes."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB", "--request-timeout", "1s")
 LARGE = bytes(1 << 20)
-LARGE_VALUES = 18  # together more than a leader keeps in memory for members that are behind
+LARGE_VALUES = 18  # together they exceed the leader's log cache
 
-# What stays as it is while a node runs, or is somebody else's; those of a node are tried in
-# tests/node/monitoring/test_health.py.
+# Metrics that are constant while a node runs, or depend on its environment. Those that belong to
+# the node are covered by tests/node/monitoring/test_health.py.
 NOT_EXERCISED = {
     "anchor_disk_free_bytes",
     "anchor_disk_full",
@@ -43,14 +43,14 @@ NOT_EXERCISED = {
 
 
 class MetricTracker:
-    """Scrapes nodes, and remembers which families were seen to change."""
+    """Scrapes nodes and records which metric families have changed."""
 
     def __init__(self) -> None:
         self.families: set[str] = set()
         self.changed: set[str] = set()
 
     def scrape(self, node: NodeProcess) -> dict[str, float]:
-        """The samples of each family together; of a histogram, how many there were."""
+        """Return the sum of each family's samples, or the observation count of a histogram."""
         code, _, body = node.request("GET", "/metrics")
         assert code == 200
         values: dict[str, float] = {}
@@ -64,13 +64,13 @@ class MetricTracker:
 
     @contextmanager
     def rising(self, node: NodeProcess, *names: str) -> Iterator[None]:
-        """All of these are higher on the node, soon after what happens meanwhile."""
+        """Check that these metrics increase soon after the block."""
         with self._changing(node, names, 1):
             yield
 
     @contextmanager
     def falling(self, node: NodeProcess, *names: str) -> Iterator[None]:
-        """All of these are lower."""
+        """Check that these metrics decrease soon after the block."""
         with self._changing(node, names, -1):
             yield
 
@@ -90,9 +90,11 @@ class MetricTracker:
             return not waiting
 
         try:
-            eventually("they have moved", have_changed)
+            eventually("the metrics change", have_changed)
         except AssertionError:
-            raise AssertionError(f"on {node.node_id} these did not move: {waiting}") from None
+            raise AssertionError(
+                f"on {node.node_id} these metrics did not change: {waiting}"
+            ) from None
         self.changed.update(names)
 
 
@@ -103,14 +105,14 @@ def write(node: NodeProcess, count: int = 30, value: bytes = b"v") -> None:
 
 
 def status_field(node: NodeProcess, name: str) -> int:
-    """Give what ``GET /status`` says under this name."""
+    """Return a numeric field of ``GET /status``."""
     status = node.status()
     assert status is not None
     return int(status[name])
 
 
 def serve_clients(tracker: MetricTracker, leader: NodeProcess) -> None:
-    """What clients do shows on the node they do it on."""
+    """Exercise the metrics of client requests."""
     with tracker.rising(
         leader,
         "anchor_server_proposals_committed",
@@ -143,8 +145,8 @@ def serve_clients(tracker: MetricTracker, leader: NodeProcess) -> None:
         watcher.request("GET", "/watch")
         response = watcher.getresponse()
     response.close()
-    # Else its file would be counted before, and not after.
-    eventually("its end is noticed", lambda: tracker.scrape(leader)["anchor_http_connections"] == 1)
+    # Otherwise its file descriptor would be counted in the baseline below.
+    eventually("the watch is closed", lambda: tracker.scrape(leader)["anchor_http_connections"] == 1)
     last = json.loads(leader.request("GET", "/events")[2])["next"]
     listener = threading.Thread(target=leader.request, args=("GET", f"/events?wait=1&since={last}"))
     with tracker.rising(
@@ -155,7 +157,7 @@ def serve_clients(tracker: MetricTracker, leader: NodeProcess) -> None:
 
 
 def restart_member(tracker: MetricTracker, leader: NodeProcess, stopped: NodeProcess) -> None:
-    """One that is away is seen to be, and gets a snapshot when it is back."""
+    """Exercise the metrics of a member that is down and then catches up by snapshot."""
     with (
         tracker.falling(leader, "anchor_network_active_peers", "anchor_server_quorum_margin"),
         tracker.rising(leader, "anchor_network_peer_last_contact_seconds"),
@@ -175,18 +177,18 @@ def restart_member(tracker: MetricTracker, leader: NodeProcess, stopped: NodePro
         "process_virtual_memory_bytes",
     ):
         write(leader, LARGE_VALUES, LARGE)
-    # Snapshots rest in between, the longer the slower the disk is.
+    # Snapshots are rate-limited, more so on a slow disk.
     eventually("the log is compacted", lambda: status_field(leader, "first_log_index") > missed)
     with tracker.rising(leader, "anchor_network_snapshot_send_success"):
         stopped.start()
-        eventually("it is back", stopped.status)
+        eventually("the node restarts", stopped.status)
     received = "anchor_network_snapshot_receive_success"
-    eventually("it got a snapshot", lambda: tracker.scrape(stopped)[received])
+    eventually("the node receives a snapshot", lambda: tracker.scrape(stopped)[received])
     tracker.changed.add(received)
 
 
 def transfer_leadership(tracker: MetricTracker, leader: NodeProcess) -> None:
-    """Another one leads, in a term of its own."""
+    """Exercise the metrics of a leadership transfer."""
     with (
         tracker.falling(leader, "anchor_server_is_leader"),
         tracker.rising(leader, "anchor_server_term", "anchor_server_leader_changes_seen"),
@@ -195,7 +197,7 @@ def transfer_leadership(tracker: MetricTracker, leader: NodeProcess) -> None:
 
 
 def lose_the_quorum(tracker: MetricTracker, cluster: Cluster, leader: NodeProcess) -> None:
-    """A leader that is left alone leads no more, and writes fail."""
+    """Exercise the metrics of a lost quorum and failing writes."""
     others = [node for node in cluster.nodes if node is not leader]
     with (
         tracker.falling(leader, "anchor_server_has_leader", "anchor_server_ready"),
@@ -211,7 +213,7 @@ def lose_the_quorum(tracker: MetricTracker, cluster: Cluster, leader: NodeProces
 
 
 def test_every_metric_changes_with_what_it_measures(tmp_path: Path) -> None:
-    """None is a constant, and none is forgotten here."""
+    """A new metric must be exercised here or listed as untested."""
     tracker = MetricTracker()
     with running_cluster(tmp_path, 3, *FLAGS, "--workers=0") as cluster:
         leader = cluster.leader()

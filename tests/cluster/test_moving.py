@@ -1,4 +1,4 @@
-"""Members that come back at other addresses: no command is needed, and no data is lost."""
+"""Members that restart at new addresses rejoin automatically and keep their data."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def move(*nodes: NodeProcess) -> None:
-    """Give stopped nodes new ports, and tell each where all are now."""
+    """Give stopped nodes new ports and update their ``--peers``."""
     ports = free_ports(2 * len(nodes))
     for number, node in enumerate(nodes):
         node.port, node.http_port = ports[2 * number : 2 * number + 2]
@@ -23,7 +23,7 @@ def move(*nodes: NodeProcess) -> None:
 
 
 def addresses_known_to(node: NodeProcess) -> dict[str, tuple[str, str]]:
-    """Where this node knows the members, once that is committed."""
+    """Return the members' addresses as this node knows them, or nothing if uncommitted."""
     known: dict[str, Any] = json.loads(node.request("GET", "/members")[2])
     if not known["committed"]:
         return {}
@@ -31,7 +31,7 @@ def addresses_known_to(node: NodeProcess) -> dict[str, tuple[str, str]]:
 
 
 def test_all_members_change_addresses_at_once(tmp_path: Path) -> None:
-    """By their peers. All know where all are then, clients included."""
+    """They find each other through ``--peers`` and publish their new client addresses."""
     with running_cluster(tmp_path, 3) as cluster:
         assert cluster.nodes[0].request("PUT", "/kv/k", b"v")[0] == 200
         for node in cluster.nodes:
@@ -42,12 +42,12 @@ def test_all_members_change_addresses_at_once(tmp_path: Path) -> None:
         cluster.wait_until_healthy()
         expected = {n.node_id: (n.address, f"{n.host}:{n.http_port}") for n in cluster.nodes}
         for node in cluster.nodes:
-            eventually("it knows", lambda node=node: addresses_known_to(node) == expected)  # type: ignore[misc]
+            eventually("addresses are updated", lambda node=node: addresses_known_to(node) == expected)  # type: ignore[misc]
             assert node.request("GET", "/kv/k")[2] == b"v"
 
 
 def test_member_changes_address_but_a_copy_of_it_cannot_start(tmp_path: Path) -> None:
-    """It tells the others, which it finds where they were. Both would vote with one voice."""
+    """Two running copies of one member could vote twice."""
     with running_cluster(tmp_path, 3) as cluster:
         moved, other = cluster.nodes[1], cluster.nodes[2]
         assert moved.stop() == 0
@@ -57,7 +57,7 @@ def test_member_changes_address_but_a_copy_of_it_cannot_start(tmp_path: Path) ->
         cluster.wait_until_healthy()
         new_addresses = (moved.address, f"{moved.host}:{moved.http_port}")
         eventually(
-            "others know", lambda: addresses_known_to(other).get(moved.node_id) == new_addresses
+            "the address is updated", lambda: addresses_known_to(other).get(moved.node_id) == new_addresses
         )
         ports = free_ports(2)
         peers = [node.address for node in cluster.nodes]
@@ -65,5 +65,5 @@ def test_member_changes_address_but_a_copy_of_it_cannot_start(tmp_path: Path) ->
         copy.log_path = tmp_path / "copy.log"
         cluster.nodes.append(copy)
         copy.start()
-        eventually("it has ended", lambda: copy.has_exited)
+        eventually("the copy exits", lambda: copy.has_exited)
         assert f"runs at {moved.address} already" in copy.log_path.read_text()

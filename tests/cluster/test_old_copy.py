@@ -1,4 +1,4 @@
-"""An older copy of a data directory is put back, as machines' snapshots and file backups do."""
+"""A data directory is rolled back, as by restoring a VM snapshot or a file-level backup."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def rolled_back(node: NodeProcess, copies: Path) -> Iterator[None]:
-    """Copy a node's directory, and put the copy back after what happens meanwhile."""
+    """Copy a node's directory before the block, and restore the copy after it."""
     copy = copies / f"copy of {node.node_id}"
     assert node.stop() == 0
     shutil.copytree(node.directory, copy)
@@ -39,9 +39,9 @@ def write(node: NodeProcess, value: bytes) -> None:
 
 
 def refuses_to_start(node: NodeProcess) -> str:
-    """Start a node that stops by itself; gives its last line."""
+    """Start a node that must exit with 1, and return its last log line."""
     node.start()
-    eventually("it has ended", lambda: node.has_exited)
+    eventually("the node exits", lambda: node.has_exited)
     assert node.process is not None
     assert node.process.returncode == 1
     node.process = None
@@ -51,7 +51,7 @@ def refuses_to_start(node: NodeProcess) -> str:
 def test_rolled_back_node_exits_until_started_with_replace(
     tmp_path: Path,
 ) -> None:
-    """It says who remembers what, each time; with ``--replace`` it catches up, and votes again."""
+    """Each attempt logs the evidence. With ``--replace``, the node catches up and votes again."""
     with running_cluster(tmp_path, 3) as cluster:
         leader = cluster.leader()
         victim = next(node for node in cluster.nodes[1:] if node is not leader)
@@ -60,7 +60,7 @@ def test_rolled_back_node_exits_until_started_with_replace(
         with rolled_back(victim, tmp_path):
             cluster.wait_until_healthy()
             write(leader, b"new")
-            cluster.wait_until_caught_up()  # it has confirmed all of it
+            cluster.wait_until_caught_up()  # the victim has acknowledged every entry
         for _ in range(2):
             line = refuses_to_start(victim)
             assert f"remembers that {victim.node_id} had entry" in line
@@ -78,7 +78,7 @@ def test_rolled_back_node_exits_until_started_with_replace(
 
 @pytest.mark.parametrize("led", [False, True], ids=["a follower's disk", "the leader's disk"])
 def test_follower_detects_a_rollback_when_the_leader_is_down(tmp_path: Path, *, led: bool) -> None:
-    """Whoever leads tells the others whose disks have what, its own among them."""
+    """The leader tells the followers how far each disk is, including its own."""
     with running_cluster(tmp_path, 3) as cluster:
         victim, leader, witness = cluster.nodes
         with rolled_back(victim, tmp_path):
@@ -92,7 +92,7 @@ def test_follower_detects_a_rollback_when_the_leader_is_down(tmp_path: Path, *, 
             assert status is not None
             incarnation = examine(tmp_path / f"copy of {victim.node_id}").identity.incarnation
             eventually(
-                "the leader has told the others",
+                "the witness knows the victim's progress",
                 lambda: known_index(witness, incarnation) >= status["applied_index"],
             )
         if not led:
@@ -102,8 +102,9 @@ def test_follower_detects_a_rollback_when_the_leader_is_down(tmp_path: Path, *, 
 
 
 def known_index(node: NodeProcess, incarnation: int) -> int:
-    """The last committed entry that a node knows to be on this disk."""
-    gevent.get_hub().loop.update_now()  # it has stood still, and the call would be late at once
+    """Return the last committed index that a node knows this incarnation to have."""
+    # the loop's cached time is stale, so the call would time out
+    gevent.get_hub().loop.update_now()
     transport = Transport(LocalMember("nobody", incarnation), "", PeerHandler())
     try:
         return transport.identify(node.address, 5.0).remembered.committed_index

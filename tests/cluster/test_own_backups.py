@@ -1,4 +1,4 @@
-"""A cluster that makes its backups by itself, while nodes come and go."""
+"""Scheduled backups continue when the node that makes them fails."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ INTERVAL_SECONDS = 5
 
 
 def age_seconds(node: NodeProcess) -> float | None:
-    """How old the newest is, as the node says."""
+    """Return the age of the newest backup, from the node's status."""
     status = node.status()
     age: float | None = status["backup"]["age_seconds"] if status else None
     return age
 
 
 def test_another_node_takes_over_scheduled_backups(tmp_path: Path) -> None:
-    """All see them in the folder that they share; the command takes each elsewhere.
+    """All nodes see the backups in the shared directory, and ``--backup-then`` runs for each.
 
-    On a busy machine a backup's process, of the lowest priority, may get nothing done for long, and
-    another node rightly steps in: so what is asked is that none does before two are due.
+    The backup process has the lowest priority, so on a busy machine it can stall and another node
+    correctly takes over. The test only requires that none does so within two intervals.
     """
     directory, copies = tmp_path / "backups", tmp_path / "elsewhere"
     directory.mkdir()
@@ -38,15 +38,17 @@ def test_another_node_takes_over_scheduled_backups(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, *flags, f"--backup-then=ln -t '{copies}'") as cluster:
         first, *others = cluster.nodes
         assert first.request("PUT", "/kv/key", b"value")[0] == 200
-        cluster_id = eventually("it tells its status", first.status)["cluster_id"]
+        cluster_id = eventually("the node responds", first.status)["cluster_id"]
 
         def backups_in(path: Path) -> tuple[BackupFile, ...]:
             return list_backups(path, cluster_id, "", time.time()).files
 
         eventually(
-            "it has made two", lambda: sum(f.node_id == "node1" for f in backups_in(copies)) > 1
+            "node1 has made two", lambda: sum(f.node_id == "node1" for f in backups_in(copies)) > 1
         )
-        eventually("others see them", lambda: all(age_seconds(node) is not None for node in others))
+        eventually(
+            "all nodes see them", lambda: all(age_seconds(node) is not None for node in others)
+        )
         oldest, *later = backups_in(directory)
         early = [
             file for file in later if file.started_at < oldest.started_at + 2 * INTERVAL_SECONDS
@@ -56,7 +58,7 @@ def test_another_node_takes_over_scheduled_backups(tmp_path: Path) -> None:
         first.kill()
         killed_at = time.time()
         newest, *_ = eventually(
-            "another one makes them",
+            "another node makes a backup",
             lambda: [file.path for file in backups_in(copies) if file.started_at > killed_at],
         )
         with newest.open("rb") as file:

@@ -1,6 +1,6 @@
-"""Sessions, leases and idempotency keys of one user, and what others can do with them: nothing.
+"""Sessions, leases and idempotency keys belong to one user and are off limits to others.
 
-On a real cluster, by every door: HTTP, etcd's JSON gateway and gRPC, on whichever node.
+This is tested on every node of a real cluster, over HTTP, etcd's JSON gateway and gRPC.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ if TYPE_CHECKING:
 
 
 class User(NamedTuple):
-    """One who may read and write all that begins with ``app/``."""
+    """A user who may read and write the prefix ``app/``."""
 
     name: str
     token: str
 
 
 class UserPair(NamedTuple):
-    """Two users who have nothing yet, and the number of a lease that nobody has."""
+    """Two new users and an unused lease ID."""
 
     owner: User
     other: User
@@ -52,13 +52,13 @@ PUT = {"put": "app/k", "value": "x"}
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Give the certificates of three nodes."""
+    """Return the directory with the certificates of three nodes."""
     return made_in(tmp_path_factory.mktemp("owners") / "s", "node1", "node2", "node3")
 
 
 @pytest.fixture(scope="module")
 def cluster(folder: Path) -> Iterator[Cluster]:
-    """Give three nodes whose log soon begins later."""
+    """Yield three secure nodes that compact their logs early."""
     with running_secure_cluster(folder, 3, "--snapshot-entries=10") as running:
         yield running
 
@@ -68,7 +68,7 @@ _NUMBERS = itertools.count(1)
 
 @pytest.fixture
 def pair(cluster: Cluster) -> UserPair:
-    """Give two whom no other test knows: what those have left is not theirs."""
+    """Return two users that no other test uses."""
     number = next(_NUMBERS)
     owner, other = (
         User(name, new_token(cluster.nodes[0], name, "app/")["token"])
@@ -78,7 +78,7 @@ def pair(cluster: Cluster) -> UserPair:
 
 
 def etcd(node: NodeProcess, user: User, call: str, **fields: object) -> dict[str, Any]:
-    """Ask by etcd's JSON gateway; gives the answer, or its ``code``."""
+    """Send a request to etcd's JSON gateway and return the response or error document."""
     body = json.dumps(fields).encode()
     response = node.request("POST", f"/v3/{call}", body, {"Authorization": user.token})[2]
     document: dict[str, Any] = json.loads(response)
@@ -91,7 +91,7 @@ DENIED = 7
 def test_session_ownership_is_enforced_immediately_on_every_node(
     cluster: Cluster, pair: UserPair
 ) -> None:
-    """Also on one that has not heard of it yet."""
+    """This includes a node that has not applied the session's creation yet."""
     for number in range(9):
         first, second, third = cluster.nodes[number % 3 :] + cluster.nodes[: number % 3]
         by_owner = {"Authorization": f"Bearer {pair.owner.token}"}
@@ -109,7 +109,7 @@ def test_session_ownership_is_enforced_immediately_on_every_node(
 def test_lease_ownership_is_enforced_immediately_on_every_node(
     cluster: Cluster, pair: UserPair
 ) -> None:
-    """Though its number is known; the number may be another's the next time."""
+    """Knowing the ID is not enough. After a revoke, another user can reuse the ID."""
     own, others, lease = pair
     for number in range(9):
         first, second, third = cluster.nodes[number % 3 :] + cluster.nodes[: number % 3]
@@ -133,7 +133,6 @@ def test_lease_ownership_is_enforced_immediately_on_every_node(
 def test_other_user_cannot_keep_a_dead_holders_lock_alive(
     cluster: Cluster, folder: Path, pair: UserPair
 ) -> None:
-    """By gRPC, for as long as he likes: its holder is dead, and the next one gets it."""
     node = cluster.nodes[0]
     endpoint, ca_file = f"https://localhost:{node.http_port}", folder / "ca.crt"
     credentials = grpc.ssl_channel_credentials(ca_file.read_bytes())
@@ -156,7 +155,7 @@ def test_other_user_cannot_keep_a_dead_holders_lock_alive(
         def requests() -> Iterator[pb.LeaseKeepAliveRequest]:
             while True:
                 yield pb.LeaseKeepAliveRequest(ID=int(session[:16], 16))
-                time.sleep(0.2)  # it is renewed as a client does: again and again
+                time.sleep(0.2)  # a client's keep-alive interval
 
         renew = channel.stream_stream(
             "/etcdserverpb.Lease/LeaseKeepAlive",
@@ -173,7 +172,7 @@ def test_other_user_cannot_keep_a_dead_holders_lock_alive(
 
 
 def test_etcdctl_lock_belongs_to_its_user(cluster: Cluster, folder: Path, pair: UserPair) -> None:
-    """It keeps a session of etcd's Go client. Others can wait for its end, and not bring it on."""
+    """It uses a session of etcd's Go client. Other users can wait for it but not revoke it."""
     owner, other, _ = pair
     endpoint = f"https://localhost:{cluster.nodes[0].http_port}"
     base_command = program("etcdctl"), f"--cacert={folder / 'ca.crt'}", f"--endpoints={endpoint}"
@@ -210,7 +209,7 @@ def test_etcdctl_lock_belongs_to_its_user(cluster: Cluster, folder: Path, pair: 
 def test_client_continues_after_switching_to_another_users_token(
     cluster: Cluster, folder: Path, pair: UserPair, tmp_path: Path
 ) -> None:
-    """It brings it on its next connection. Its sessions were the first one's: it opens others."""
+    """It uses the new token on its next connection, and opens new sessions for the new user."""
     file = tmp_path / "token"
     file.write_text(pair.owner.token)
     node = cluster.nodes[0]
@@ -227,7 +226,7 @@ def test_client_continues_after_switching_to_another_users_token(
 
 
 def test_idempotency_keys_are_scoped_to_their_user(cluster: Cluster, pair: UserPair) -> None:
-    """Who calls his request the same has it done, and learns nothing of the other."""
+    """Another user's request with the same key is applied and reveals nothing."""
     owner, other, _ = pair
 
     def write(node: NodeProcess, user: User, key: str) -> str:
@@ -245,7 +244,7 @@ def test_idempotency_keys_are_scoped_to_their_user(cluster: Cluster, pair: UserP
 
 
 def is_still_owned(node: NodeProcess, pair: UserPair) -> bool:
-    """Whether the lease is there, and its owner's alone."""
+    """Return whether the lease exists and only its owner can use it."""
     owner, other, lease = pair
     assert "TTL" not in etcd(node, other, "lease/keepalive", ID=lease)["result"]
     assert etcd(node, other, "lease/revoke", ID=lease)["code"] == DENIED
@@ -256,7 +255,6 @@ def is_still_owned(node: NodeProcess, pair: UserPair) -> bool:
 def test_lease_ownership_survives_restarts_snapshots_and_backups(
     cluster: Cluster, folder: Path, pair: UserPair, tmp_path: Path
 ) -> None:
-    """It is in all of them."""
     leader = cluster.leader()
     assert "code" not in etcd(leader, pair.owner, "lease/grant", ID=pair.lease, TTL=600)
     wiped = next(node for node in cluster.nodes if node is not leader)
@@ -269,7 +267,7 @@ def test_lease_ownership_survives_restarts_snapshots_and_backups(
     cluster.wait_until_healthy()
     assert is_still_owned(wiped, pair)
     leader.stop()
-    eventually("another one leads", lambda: cluster.leader() is not leader)
+    eventually("a new leader is elected", lambda: cluster.leader() is not leader)
     assert is_still_owned(wiped, pair)
     leader.start()
     cluster.wait_until_healthy()
@@ -283,7 +281,7 @@ def test_lease_ownership_survives_restarts_snapshots_and_backups(
 
 @contextmanager
 def restored_node(original: NodeProcess, folder: Path, file: Path) -> Iterator[NodeProcess]:
-    """Run a cluster of one from a backup, with a node's certificate, beside that node."""
+    """Restore a backup as a separate single-node cluster with this node's certificate."""
     directory = file.with_name("restored")
     secure = f"--secure={folder / original.node_id}"
     port, http_port = free_ports(2)
@@ -302,7 +300,7 @@ def restored_node(original: NodeProcess, folder: Path, file: Path) -> Iterator[N
     assert run_cli("snapshot", "restore", file, *target_flags).returncode == 0
     node.start()
     try:
-        eventually("it leads", lambda: (node.status() or {}).get("role") == "leader")
+        eventually("the node is the leader", lambda: (node.status() or {}).get("role") == "leader")
         yield node
     finally:
         node.kill()

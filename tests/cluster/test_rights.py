@@ -1,4 +1,4 @@
-"""Rights on a real cluster: the same on every node, at once, and after restarts."""
+"""Permissions on a real cluster apply immediately on every node and survive restarts."""
 
 from __future__ import annotations
 
@@ -25,19 +25,18 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Give the place where the certificates of three nodes will be."""
+    """Return the directory that will hold the certificates of three nodes."""
     return tmp_path_factory.mktemp("rights") / "secure"
 
 
 @pytest.fixture(scope="module")
 def cluster(folder: Path) -> Iterator[Cluster]:
-    """Give three nodes that were never open, asked by the administrator."""
+    """Yield three secure nodes, set up with the manual's commands."""
     with cluster_from_manual(folder.parent, "--snapshot-entries=10") as running:
         yield running
 
 
 def test_token_creation_and_revocation_apply_immediately_on_every_node(cluster: Cluster) -> None:
-    """However far the others have got by then."""
     for number in range(10):
         first, second, third = cluster.nodes[number % 3 :] + cluster.nodes[: number % 3]
         created = new_token(first, f"user{number}", "app/")
@@ -52,12 +51,11 @@ def test_token_creation_and_revocation_apply_immediately_on_every_node(cluster: 
 
 
 def test_permissions_survive_failover_and_restart(cluster: Cluster) -> None:
-    """A request that waits for the next one is judged by what there is then."""
     token = new_token(cluster.nodes[0], "lasting", "app/")["token"]
     leader = cluster.leader()
     leader.stop()
     other = next(node for node in cluster.nodes if node is not leader)
-    eventually("a write is done", lambda: request_as(other, token, "PUT", "/kv/app/k", "z") == 200)
+    eventually("a write succeeds", lambda: request_as(other, token, "PUT", "/kv/app/k", "z") == 200)
     assert request_as(other, token, "PUT", "/kv/k", "z") == 403
     leader.start()
     cluster.wait_until_healthy()
@@ -67,17 +65,17 @@ def test_permissions_survive_failover_and_restart(cluster: Cluster) -> None:
 
 
 def test_admin_token_can_be_reset_with_access_to_one_node(cluster: Cluster, folder: Path) -> None:
-    """With a new token in the folder of one node, while all run; the old one may be taken back."""
+    """A new token in one node's directory takes effect while the cluster is running."""
     replace_administrator(folder / "node2")
     token = (folder / "node2" / "admin.token").read_text().strip()
     for node in cluster.nodes:
-        eventually("it is known", lambda: request_as(node, token, "GET", "/users") == 200)  # noqa: B023
+        eventually("the token is accepted", lambda: request_as(node, token, "GET", "/users") == 200)  # noqa: B023
 
 
 def test_authenticated_client_discovers_members_and_fails_over(
     cluster: Cluster, folder: Path
 ) -> None:
-    """Encrypted, with a token, to members that it was not told of; it sees the state, or not."""
+    """This works with and without the permission to read the cluster's state."""
     leader = cluster.leader()
     endpoint = f"https://localhost:{leader.http_port}"
     with ExitStack() as stack:
@@ -98,7 +96,7 @@ def test_authenticated_client_discovers_members_and_fails_over(
 
 
 def test_revocation_during_an_election_applies_to_a_pending_write(cluster: Cluster) -> None:
-    """Its write is done before that, or not at all; and it may be that nobody can tell."""
+    """The write is applied before the revocation or not at all. Its outcome may be unknown."""
     created = new_token(cluster.nodes[0], "waiting", "app/")
     leader = cluster.leader()
     one, other = (node for node in cluster.nodes if node is not leader)
@@ -107,7 +105,9 @@ def test_revocation_during_an_election_applies_to_a_pending_write(cluster: Clust
         with ThreadPoolExecutor() as pool:
             waiting = pool.submit(request_as, one, created["token"], "PUT", "/kv/app/waits", "x")
             path = f"/tokens/{created['id']}"
-            eventually("it is taken", lambda: other.request("DELETE", path)[0] in {200, 404})
+            eventually(
+                "the token is revoked", lambda: other.request("DELETE", path)[0] in {200, 404}
+            )
             assert request_as(one, created["token"], "PUT", "/kv/app/later", "x") == 401
             was_applied = one.request("GET", "/kv/app/waits")[0] == 200
             assert waiting.result() in ({200, 504} if was_applied else {401, 504})
@@ -119,7 +119,7 @@ def test_revocation_during_an_election_applies_to_a_pending_write(cluster: Clust
 def test_permissions_survive_restore_and_recovery(
     cluster: Cluster, folder: Path, tmp_path: Path
 ) -> None:
-    """As they were when the backup was made; who brings nothing is let in at no time."""
+    """They revert to the time of the backup, and anonymous requests are never accepted."""
     first = cluster.nodes[0]
     kept, revoked = (new_token(first, name, "app/") for name in ("kept", "taken"))
     assert request_as(first, kept["token"], "PUT", "/kv/app/k", "saved") == 200
@@ -148,7 +148,9 @@ def test_permissions_survive_restore_and_recovery(
         assert (result or run_cli(*recovery)).returncode == 0
         node.start()
         try:
-            eventually("it leads", lambda: (node.status() or {}).get("role") == "leader")
+            eventually(
+                "the node is the leader", lambda: (node.status() or {}).get("role") == "leader"
+            )
             statuses = {
                 token: request_as(node, token, "GET", "/kv/app/k") for token in ("", "wrong")
             }
@@ -162,7 +164,6 @@ def test_permissions_survive_restore_and_recovery(
 
 
 def test_replaced_member_receives_permissions_in_its_snapshot(cluster: Cluster) -> None:
-    """They are in the snapshot that it gets."""
     token = new_token(cluster.nodes[0], "known", "app/")["token"]
     wiped = next(node for node in cluster.nodes if node is not cluster.leader())
     wiped.lose_disk()

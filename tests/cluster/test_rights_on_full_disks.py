@@ -1,4 +1,4 @@
-"""Rights where the disk is full: they bind as ever, and whoever is to lose one loses it."""
+"""Permissions are enforced, and can be revoked, when the disk is full."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def secure_on_small_disks(tmp_path: Path, count: int) -> Iterator[Cluster]:
-    """Run nodes that are asked by the administrator."""
+    """Yield a secure cluster whose nodes have small disks."""
     names = [f"node{number + 1}" for number in range(count)]
     certificates = made_in(tmp_path / "s", *names)
     cluster = Cluster(tmp_path, count)
@@ -37,12 +37,12 @@ def secure_on_small_disks(tmp_path: Path, count: int) -> Iterator[Cluster]:
 
 
 def change_permissions(node: NodeProcess, name: str, **changes: object) -> int:
-    """Have the administrator change a user's rights; gives the status."""
+    """Change a user's permissions as the administrator and return the status."""
     return node.request("POST", f"/users/{name}", json.dumps(changes).encode())[0]
 
 
 def test_permissions_are_enforced_and_changeable_when_only_deletes_fit(tmp_path: Path) -> None:
-    """Who may not write is told that, and not that there is no room."""
+    """An unauthorized write gets 403 rather than 507."""
     with secure_on_small_disks(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         billing = new_token(node, "billing", "app/")["token"]
@@ -52,7 +52,7 @@ def test_permissions_are_enforced_and_changeable_when_only_deletes_fit(tmp_path:
             assert node.request("PUT", f"/kv/{key}", b"v")[0] == 200
         filler = fill(node)
         os.truncate(filler, filler.stat().st_size - 15 * MIB)
-        eventually("it is full", lambda: request_as(node, billing, "PUT", "/kv/app/a", "v") == 507)
+        eventually("the disk is full", lambda: request_as(node, billing, "PUT", "/kv/app/a", "v") == 507)
 
         def statuses(token: str) -> list[int]:
             requests = (
@@ -79,14 +79,14 @@ def test_permissions_are_enforced_and_changeable_when_only_deletes_fit(tmp_path:
         assert request_as(node, billing, "DELETE", "/kv/app/b") == 403
         assert request_as(node, billing, "PUT", "/kv/app/b", "v") == 403
         assert request_as(node, billing, "GET", "/kv/app/b") == 200
-        # Somebody has to be let in who makes room.
+        # Granting must work too, so that a user can be allowed to free space.
         assert change_permissions(node, "billing", grant={"write": [{"prefix": "app/b"}]}) == 200
         assert request_as(node, billing, "DELETE", "/kv/app/b") == 200
         assert request_as(node, new_token(node, "cleaning", "")["token"], "DELETE", "/kv/b") == 200
 
         node.kill()
         node.start()
-        eventually("it leads", lambda: status_of(node)["role"] == "leader")
+        eventually("the node is the leader", lambda: status_of(node)["role"] == "leader")
         assert statuses(deploy["token"]) == [401, 401, 401, 401]
         assert request_as(node, billing, "PUT", "/kv/app/c", "v") == 403
         assert node.request("DELETE", "/users/billing")[0] == 200
@@ -94,7 +94,7 @@ def test_permissions_are_enforced_and_changeable_when_only_deletes_fit(tmp_path:
 
 
 def test_node_without_any_space_does_not_serve_a_revoked_token(tmp_path: Path) -> None:
-    """It cannot hear of that, but knows that it has not heard all; with room again it says so."""
+    """It cannot store the revocation, but knows that it is behind. It catches up later."""
     with secure_on_small_disks(tmp_path, 3) as cluster:
         other = cluster.leader()
         full = next(node for node in cluster.nodes if node is not other)
@@ -102,21 +102,25 @@ def test_node_without_any_space_does_not_serve_a_revoked_token(tmp_path: Path) -
         assert request_as(full, billing["token"], "PUT", "/kv/app/k", "v") == 200
         assert request_as(full, deploy["token"], "GET", "/kv/app/k") == 200
         filler = fill(full)
-        eventually("it says so", lambda: "next to nothing is left" in full.log_path.read_text())
+        eventually("the node warns", lambda: "next to nothing is left" in full.log_path.read_text())
         stale_headers = {"Authorization": f"Bearer {deploy['token']}", "X-Consistency": "stale"}
         assert full.request("GET", "/kv/app/k", None, stale_headers)[0] == 200
-        # Before it refuses anybody it waits for what is new; and there may be what it cannot have.
+        # A denial is confirmed against the latest state first, which this node may be unable to
+        # apply.
         assert request_as(full, "wrong", "GET", "/kv/app/k") in {401, 503, 504}
         assert request_as(full, deploy["token"], "DELETE", "/kv/k") in {403, 503, 504}
         assert full.request("DELETE", f"/tokens/{deploy['id']}")[0] in {503, 504, 507}
         eventually(
-            "it is gone", lambda: other.request("DELETE", f"/tokens/{deploy['id']}")[0] < 500
+            "the token is revoked",
+            lambda: other.request("DELETE", f"/tokens/{deploy['id']}")[0] < 500,
         )
         assert request_as(other, deploy["token"], "GET", "/kv/app/k") == 401
         assert request_as(full, deploy["token"], "GET", "/kv/app/k") in {401, 503, 504}
         assert request_as(full, deploy["token"], "DELETE", "/kv/app/k") in {401, 503, 504, 507}
         filler.unlink()
-        eventually("it hears", lambda: request_as(full, deploy["token"], "GET", "/kv/app/k") == 401)
         eventually(
-            "it serves", lambda: request_as(full, billing["token"], "GET", "/kv/app/k") == 200
+            "the revocation arrives", lambda: request_as(full, deploy["token"], "GET", "/kv/app/k") == 401
+        )
+        eventually(
+            "the node serves", lambda: request_as(full, billing["token"], "GET", "/kv/app/k") == 200
         )

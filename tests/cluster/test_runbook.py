@@ -1,4 +1,4 @@
-"""The manual's runbook for a quorum that is lost for good, followed word for word."""
+"""Runs the manual's disaster recovery procedure for a permanently lost quorum."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ KEYS = 50
 
 
 def runbook() -> dict[str, list[str]]:
-    """Give the commands of each step, as they stand in the manual."""
+    """Return the commands of each step in the manual."""
     page = (ROOT / "anchor/manual/backups.md").read_text()
     blocks = re.findall(
         r"^ *<!-- runbook: (\w+) -->\n *```sh\n(.*?)\n *```$", page, re.MULTILINE | re.DOTALL
@@ -31,10 +31,7 @@ def runbook() -> dict[str, list[str]]:
 
 
 class Operator:
-    """Sits in a directory with ``./anchor.pyz`` and ``./data``, and types what the manual says.
-
-    Only the ports are others than those in the manual: nothing here has fixed ones.
-    """
+    """Runs the manual's commands, with free ports, next to ``./anchor.pyz`` and ``./data``."""
 
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         self._cluster = cluster
@@ -45,7 +42,7 @@ class Operator:
         self._environ = {**os.environ, "PYTHONPATH": str(ROOT)}
 
     def run_step(self, step: str) -> str:
-        """Do all of a step; give what it printed."""
+        """Run all commands of a step and return their output."""
         output = ""
         for line in map(self._with_our_ports, runbook()[step]):
             if line.startswith("./anchor.pyz --id"):
@@ -61,7 +58,7 @@ class Operator:
         return line
 
     def _start_node(self, line: str) -> None:
-        """In a terminal of its own, so to say."""
+        """Start a node in the background."""
         node = self._cluster.nodes[int(line.split()[2].removeprefix("node")) - 1]
         with node.log_path.open("ab") as log:
             node.process = subprocess.Popen(
@@ -74,7 +71,7 @@ class Operator:
             )
 
     def _run_on_terminal(self, line: str) -> str:
-        """Type a line on a terminal, and the node's id when it is asked for."""
+        """Run a command on a terminal, and enter the node's ID at the confirmation prompt."""
         terminal, child_side = pty.openpty()
         with subprocess.Popen(
             ["sh", "-c", line],
@@ -89,7 +86,7 @@ class Operator:
             while True:
                 try:
                     output += os.read(terminal, 1 << 16)
-                except OSError:  # nobody has the other end any more
+                except OSError:  # the command has closed the terminal
                     break
                 if output.endswith(b"to go on: "):
                     os.write(terminal, b"node1\n")
@@ -99,12 +96,12 @@ class Operator:
 
 
 def put(cluster: Cluster, index: int, key: str, value: str) -> bool:
-    """Write through a node; whether it was answered OK."""
+    """Write through a node and return whether that succeeded."""
     return cluster.nodes[index].request("PUT", f"/kv/{key}", value.encode())[0] == 200
 
 
 def role_of(cluster: Cluster, index: int) -> Callable[[], str | None]:
-    """Make a question to a node: what it is by now."""
+    """Return a function that polls a node's role until it is leader or follower."""
 
     def poll_role() -> str | None:
         status = cluster.nodes[index].status()
@@ -115,7 +112,7 @@ def role_of(cluster: Cluster, index: int) -> Callable[[], str | None]:
 
 
 def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path) -> None:
-    """All that was written is there, writes are taken again, and the others have rejoined."""
+    """No data is lost, writes succeed again, and the other nodes rejoin."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 3) as cluster:
         for number in range(KEYS):
@@ -127,9 +124,9 @@ def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path)
         for node in cluster.nodes[1:]:
             shutil.rmtree(node.directory)
 
-        # By itself it does not come back.
+        # The survivor does not recover automatically.
         cluster.nodes[0].start()
-        eventually("it runs", cluster.nodes[0].status)
+        eventually("the node responds", cluster.nodes[0].status)
         headers = {"X-Consistency": "linearizable"}
         assert cluster.nodes[0].request("GET", "/kv/k0", headers=headers)[0] == 503
         assert cluster.nodes[0].stop() == 0
@@ -143,13 +140,13 @@ def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path)
         assert "Type node1 to go on: " in prompt
         assert (tmp_path / "data" / "node1.before").is_dir()
         operator.run_step("start")
-        eventually("it leads", lambda: role_of(cluster, 0)() == "leader")
+        eventually("node1 is the leader", lambda: role_of(cluster, 0)() == "leader")
         for number in range(KEYS):
             code, _, body = cluster.nodes[0].request("GET", f"/kv/k{number}")
             assert (code, body) == (200, b"v%d" % number)
         assert put(cluster, 0, "after", "1")
         operator.run_step("node2")
-        eventually("node2 is in", role_of(cluster, 1))
+        eventually("node2 has joined", role_of(cluster, 1))
         operator.run_step("node3")
         cluster.wait_until_healthy()
         listed = operator.run_step("check")
@@ -163,13 +160,12 @@ def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path)
             status = node.status()
             assert status is not None
             assert status["cluster_id"] != before["cluster_id"]
-        # It has quorums again: it can do without any one of them.
+        # The cluster tolerates the loss of one node again.
         cluster.nodes[0].kill()
-        eventually("the others go on", lambda: put(cluster, 1, "after", "3"))
+        eventually("the others accept writes", lambda: put(cluster, 1, "after", "3"))
 
 
 def test_member_of_the_old_cluster_is_rejected_by_the_recovered_one(tmp_path: Path) -> None:
-    """Started again with its old data, it is refused by the new cluster, and leads nobody."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 3) as cluster:
         assert put(cluster, 0, "k", "old")
@@ -178,11 +174,11 @@ def test_member_of_the_old_cluster_is_rejected_by_the_recovered_one(tmp_path: Pa
         operator = Operator(cluster, tmp_path)
         operator.run_step("recover")
         operator.run_step("start")
-        eventually("it leads", lambda: role_of(cluster, 0)() == "leader")
+        eventually("node1 is the leader", lambda: role_of(cluster, 0)() == "leader")
         assert put(cluster, 0, "k", "new")
         cluster.nodes[1].start()
         eventually(
-            "somebody says why",
+            "a node logs the rejection",
             lambda: (
                 "cluster" in rejections(cluster.nodes[0].log_path)
                 or "cluster" in rejections(cluster.nodes[1].log_path)
@@ -198,22 +194,22 @@ def test_member_of_the_old_cluster_is_rejected_by_the_recovered_one(tmp_path: Pa
 
 
 def test_runbook_works_with_a_compacted_log(tmp_path: Path) -> None:
-    """Who joins gets a snapshot of the new cluster: those of the old one are gone."""
+    """New members get a snapshot of the recovered cluster; the old snapshots are deleted."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 3, "--snapshot-entries", "20") as cluster:
         for number in range(4 * KEYS):
             assert put(cluster, number % 3, f"k{number}", f"v{number}")
         cluster.wait_until_caught_up()
-        eventually("its log was compacted", lambda: has_compacted(cluster, 0))
+        eventually("the log is compacted", lambda: has_compacted(cluster, 0))
         cluster.kill_all()
         for node in cluster.nodes[1:]:
             shutil.rmtree(node.directory)
         operator = Operator(cluster, tmp_path)
         for step in ("look", "recover", "start"):
             operator.run_step(step)
-        eventually("it leads", lambda: role_of(cluster, 0)() == "leader")
+        eventually("node1 is the leader", lambda: role_of(cluster, 0)() == "leader")
         operator.run_step("node2")
-        eventually("node2 is in", role_of(cluster, 1))
+        eventually("node2 has joined", role_of(cluster, 1))
         operator.run_step("node3")
         cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
@@ -222,13 +218,13 @@ def test_runbook_works_with_a_compacted_log(tmp_path: Path) -> None:
 
 
 def has_compacted(cluster: Cluster, index: int) -> bool:
-    """Whether a node has dropped the beginning of its log."""
+    """Return whether a node has compacted its log."""
     status = cluster.nodes[index].status()
     return status is not None and status["first_log_index"] > 1
 
 
 def test_recovery_with_several_survivors_keeps_their_data(tmp_path: Path) -> None:
-    """One is recovered with another's name; that one follows it with its own data, as it is."""
+    """``recover`` runs on one node and lists the other, which restarts unchanged."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 4) as cluster:
         for number in range(KEYS):
@@ -257,6 +253,6 @@ def test_recovery_with_several_survivors_keeps_their_data(tmp_path: Path) -> Non
 
 
 def rejections(log_path: Path) -> str:
-    """Give the lines of a log that warn."""
+    """Return the warnings about rejected peers in a log."""
     lines = log_path.read_text().splitlines()
     return "\n".join(line for line in lines if '"warning"' in line and "refus" in line)

@@ -1,4 +1,4 @@
-"""A cluster whose connections are encrypted, all of them."""
+"""Enabling TLS and authorization on a running cluster."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 def restart(cluster: Cluster, node: NodeProcess, *flags: str) -> None:
-    """Start it again with other flags, and wait until the cluster is whole."""
+    """Restart a node with other flags and wait until the cluster is healthy."""
     node.stop()
     node._flags = flags
     node.start()
@@ -36,15 +36,15 @@ DENIALS = {"unauthenticated", "forbidden"}
 
 @contextmanager
 def under_load(cluster: Cluster, prefix: str, certificates: Path | None = None) -> Iterator[None]:
-    """Have clients write through all nodes meanwhile; nobody is refused, and nothing is lost.
+    """Write through all nodes during the block, and check that no write is denied or lost.
 
-    With the ``folder`` of ``secure new`` they encrypt, and bring the administrator's token.
+    With the ``certificates`` of ``secure new``, clients use TLS and the administrator's token.
     """
     trust, token = client_credentials(certificates) if certificates else (None, "")
     with Writers(cluster, 2, prefix, tls_context=trust, token=token) as writers:
         yield
         before = len(writers.acknowledged)
-        eventually("they go on", lambda: len(writers.acknowledged) > before + 5)
+        eventually("writes continue", lambda: len(writers.acknowledged) > before + 5)
     assert DENIALS.isdisjoint(error.code for error in writers.errors)
     as_lines = {"Accept": "application/x-ndjson"}
     lines = (
@@ -54,16 +54,16 @@ def under_load(cluster: Cluster, prefix: str, certificates: Path | None = None) 
 
 
 def client_credentials(certificates: Path) -> tuple[ssl.SSLContext, str]:
-    """What the folder of ``secure new`` has for clients."""
+    """Return the client TLS context and the administrator's token from ``secure new``."""
     trust = ssl.create_default_context(cafile=certificates / "ca.crt")
     return trust, (certificates / "admin.token").read_text().strip()
 
 
 def test_running_cluster_becomes_secure_without_downtime(tmp_path: Path) -> None:
-    """Node by node: first each takes both kinds of connections, then only encrypted ones.
+    """A rolling restart switches to permissive mode, and a second one to TLS only.
 
-    Rights bind while no node takes both; else whoever brings no token does what he always did. A
-    session from before goes on, and a write that is sent again is known.
+    Authorization is enforced only while no node is permissive. An existing session stays valid, and
+    a retried write is still deduplicated.
     """
     certificates = made_in(tmp_path / "s", "node1", "node2", "node3")
     trust, token = client_credentials(certificates)
@@ -76,16 +76,17 @@ def test_running_cluster_becomes_secure_without_downtime(tmp_path: Path) -> None
             for node in cluster.nodes:
                 secure = f"--secure={certificates / node.node_id}"
                 restart(cluster, node, secure, "--secure-mode=permissive")
-        for warning in ("does not encrypt yet", "brings no token yet"):  # of the clients until then
+        # warnings about the earlier clients
+        for warning in ("does not encrypt yet", "brings no token yet"):
             assert f"127.0.0.1 {warning}" in node.log_path.read_text()
         with under_load(cluster, "encrypted", certificates):
             for node in cluster.nodes:
-                assert anonymous_read(node) == 404  # also where only encrypted ones are
+                assert anonymous_read(node) == 404  # even while other nodes already require TLS
                 node.tls_context, node.token = trust, token
                 restart(cluster, node, f"--secure={certificates / node.node_id}")
         assert node.request("PUT", "/kv/a", b"x")[0] == 200
         for node in cluster.nodes:
-            eventually("rights bind", lambda: anonymous_read(node) == 401)  # noqa: B023
+            eventually("a token is required", lambda: anonymous_read(node) == 401)  # noqa: B023
         node.token = new_token(node, "billing", "order")["token"]
         assert node.request("POST", f"/sessions/{session}/keepalive")[0] == 200
         assert node.request("PUT", path, b"paid", by_key)[1]["X-Replayed"] == "true"
@@ -94,18 +95,18 @@ def test_running_cluster_becomes_secure_without_downtime(tmp_path: Path) -> None
         secure = f"--secure={certificates / node.node_id}"
         restart(cluster, node, secure, "--secure-mode=permissive")
         for node in cluster.nodes:
-            eventually("rights cease", lambda: anonymous_read(node) == 200)  # noqa: B023
+            eventually("no token is required", lambda: anonymous_read(node) == 200)  # noqa: B023
 
 
 def anonymous_read(node: NodeProcess) -> int:
-    """Read a key without a token; gives the status."""
+    """Read a key without a token and return the status."""
     with closing(node.connection(10.0)) as connection:
         connection.request("GET", "/kv/a")
         return connection.getresponse().status
 
 
 def check_grpc_access(node: NodeProcess, certificates: Path, token: str) -> None:
-    """With grpcio as the client; who brings no token is not."""
+    """Check that a gRPC client is served with a token and rejected without one."""
     trust = grpc.ssl_channel_credentials((certificates / "ca.crt").read_bytes())
     with grpc.secure_channel(f"localhost:{node.http_port}", trust) as channel:
         call = channel.unary_unary(

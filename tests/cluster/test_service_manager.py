@@ -1,4 +1,4 @@
-"""A node as a service of ``Type=notify``."""
+"""A node as a systemd service of ``Type=notify``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def test_node_sends_ready_watchdog_and_stopping_notifications(tmp_path: Path) -> None:
-    """The process that serves says so, and no other; it waits for no host that is not up yet."""
+    """Only the main process notifies, and it does not wait for peers that are down."""
     http_port, port, *others = free_ports(4)
     peers = [f"127.0.0.1:{other}" for other in others]
     node = NodeProcess(

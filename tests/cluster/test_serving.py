@@ -1,4 +1,4 @@
-"""Every node is a front door: what a client sees of a whole cluster."""
+"""The HTTP API of a healthy cluster. Every node accepts every request."""
 
 from __future__ import annotations
 
@@ -30,7 +30,6 @@ ODD_KEYS = [
 
 @pytest.mark.parametrize("writer", range(3))
 def test_write_through_any_node_is_readable_on_every_other(cluster: Cluster, writer: int) -> None:
-    """A linearizable read that starts after the answer sees the write, wherever it is asked."""
     for round_ in range(10):
         value = f"{writer}-{round_}".encode()
         assert cluster.nodes[writer].request("PUT", "/kv/everywhere", value)[0] == 200
@@ -45,7 +44,6 @@ def test_write_through_any_node_is_readable_on_every_other(cluster: Cluster, wri
 
 @pytest.mark.parametrize("key", ODD_KEYS)
 def test_keys_round_trip_byte_for_byte(cluster: Cluster, key: bytes) -> None:
-    """Whatever bytes a key has, it is that key and no other."""
     path = "/kv/" + quote(key, safe="")
     assert cluster.nodes[0].request("POST", path, key)[0] == 200
     assert cluster.nodes[1].request("GET", path)[2] == key
@@ -54,12 +52,12 @@ def test_keys_round_trip_byte_for_byte(cluster: Cluster, key: bytes) -> None:
 
 
 def test_deleting_a_missing_key_succeeds(cluster: Cluster) -> None:
-    """So that a delete can be sent again."""
+    """This makes a delete safe to retry."""
     assert cluster.nodes[1].request("DELETE", "/kv/never-was")[0] == 200
 
 
 def test_etag_is_the_index_of_the_last_write(cluster: Cluster) -> None:
-    """It rises with every write of the key, and reads agree with writes."""
+    """It increases with every write, and reads return the same value."""
     _, first, _ = cluster.nodes[0].request("PUT", "/kv/etag", b"1")
     _, second, _ = cluster.nodes[1].request("PUT", "/kv/etag", b"2")
     _, read, _ = cluster.nodes[2].request("GET", "/kv/etag")
@@ -70,7 +68,6 @@ def test_etag_is_the_index_of_the_last_write(cluster: Cluster) -> None:
 
 
 def test_largest_value_is_forwarded_by_a_follower(cluster: Cluster) -> None:
-    """The largest value allowed, by way of the forward stream."""
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
     value = bytes(range(256)) * (MAX_VALUE_BYTES // 256)
@@ -80,12 +77,11 @@ def test_largest_value_is_forwarded_by_a_follower(cluster: Cluster) -> None:
 
 
 def test_status_reports_the_leader_and_replication_progress(cluster: Cluster) -> None:
-    """On the leader and on the others."""
     cluster.nodes[0].request("PUT", "/kv/status", b"x")
     leader = cluster.leader()
 
     def is_caught_up() -> bool:
-        # The cluster writes something of its own now and then.
+        # The cluster occasionally writes internal entries.
         status = leader.status()
         assert status is not None
         last, peers = status["last_log_index"], status["peers"]
@@ -95,7 +91,7 @@ def test_status_reports_the_leader_and_replication_progress(cluster: Cluster) ->
             and all(peer["match_index"] == last for peer in peers)
         )
 
-    eventually("everybody has all", is_caught_up)
+    eventually("all nodes have caught up", is_caught_up)
     for node in cluster.nodes:
         status = node.status()
         assert status is not None
@@ -110,7 +106,7 @@ def test_status_reports_the_leader_and_replication_progress(cluster: Cluster) ->
 
 
 def test_manual_documents_exactly_the_status_fields(cluster: Cluster) -> None:
-    """Those of the parts, too."""
+    """This includes nested fields."""
     status = cluster.leader().status()
     assert status is not None
     parts = (status, status["peers"][0], status["disk"], status["backup"], status["requests"])
@@ -122,25 +118,24 @@ def test_manual_documents_exactly_the_status_fields(cluster: Cluster) -> None:
 
 
 def error_of(response: tuple[int, dict[str, str], bytes]) -> tuple[int, str]:
-    """The status and the code of an error."""
+    """Return the status and the error code of a response."""
     return response[0], json.loads(response[2])["code"]
 
 
 def post(cluster: Cluster, path: str, **body: object) -> tuple[int, dict[str, str], bytes]:
-    """POST a JSON object to a follower, which has to ask the leader."""
+    """POST a JSON object to a follower, which must forward it to the leader."""
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
     return follower.request("POST", path, json.dumps(body).encode())
 
 
 def test_joining_is_idempotent(cluster: Cluster) -> None:
-    """A member that is told to join is one already."""
     node = cluster.nodes[2]
     assert post(cluster, "/join", id=node.node_id, addr=node.address)[0] == 200
 
 
 def test_unreachable_node_cannot_join(cluster: Cluster) -> None:
-    """It is dialed first, and the configuration stays as it was."""
+    """The leader dials it first, so the configuration does not change."""
     before = cluster.nodes[0].status()
     response = post(cluster, "/join", id="node9", addr="127.0.0.1:1")
     assert error_of(response) == (422, "unreachable")
@@ -152,15 +147,14 @@ def test_unreachable_node_cannot_join(cluster: Cluster) -> None:
 
 
 def test_id_in_use_cannot_join_from_another_address(cluster: Cluster) -> None:
-    """Two nodes under one id would be one member that votes twice."""
+    """Two nodes with one ID could vote twice."""
     assert post(cluster, "/join", id="node2", addr="127.0.0.1:1")[0] == 409
 
 
 def test_address_in_use_cannot_join_under_another_id(cluster: Cluster) -> None:
-    """Its address is another's."""
     assert post(cluster, "/join", id="node9", addr=cluster.nodes[1].address)[0] == 409
 
 
 def test_removing_an_unknown_member_succeeds(cluster: Cluster) -> None:
-    """So that a removal can be sent again."""
+    """This makes a removal safe to retry."""
     assert post(cluster, "/remove", id="node9")[0] == 200

@@ -1,4 +1,4 @@
-"""Real nodes with short logs: who is behind the log gets the state, while writes go on."""
+"""Members that are behind the compacted log catch up by snapshot while writes continue."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB")
 VALUE_BYTES = 64 << 10
-# More than a core keeps in memory of a log that is compacted on the disk.
+# More than the Raft core's log cache holds.
 VALUES = 400
 
 
 def fill(cluster: Cluster, prefix: str) -> dict[str, bytes]:
-    """Write so much that a member that misses it needs a snapshot."""
+    """Write enough that a member that misses it needs a snapshot."""
     chance = random.Random(prefix)
     values = {f"{prefix}/{number}": chance.randbytes(VALUE_BYTES) for number in range(VALUES)}
     leader = cluster.leader()
@@ -32,21 +32,21 @@ def fill(cluster: Cluster, prefix: str) -> dict[str, bytes]:
 
 
 def has_installed(node: NodeProcess) -> bool:
-    """Whether it says that it got a snapshot."""
+    """Return whether the node has logged a snapshot installation."""
     return "has the state as of entry" in node.log_path.read_text()
 
 
 def assert_holds(node: NodeProcess, values: dict[str, bytes]) -> None:
-    """It serves them from its own state."""
+    """Check that the node serves these values from its local state."""
     for key, value in values.items():
         code, _, body = node.request("GET", f"/kv/{key}", headers={"X-Consistency": "stale"})
         assert (code, body) == (200, value), key
 
 
 def disk_bytes(directory: Path) -> int:
-    """How much a node takes on its disk, but for its ballast: snapshots share files with states."""
+    """Return a node's disk usage without the ballast, counting hard-linked files once."""
     sizes: dict[int, int] = {}
-    for parent, _, names in os.walk(directory):  # passes over what goes meanwhile
+    for parent, _, names in os.walk(directory):  # ignores directories that are deleted meanwhile
         for name in names:
             with suppress(FileNotFoundError):
                 if name != "ballast":
@@ -56,13 +56,13 @@ def disk_bytes(directory: Path) -> int:
 
 
 def has_no_leftovers(directory: Path) -> bool:
-    """Whether there is one state, and one snapshot or two: others go when a newer one is there."""
+    """Return whether only one state and one or two snapshots remain."""
     snapshots = len(list((directory / "snapshots").glob("[0-9]*")))
     return len(list((directory / "state").iterdir())) == 1 and 1 <= snapshots <= 2
 
 
 def await_short_log(node: NodeProcess) -> None:
-    """Wait until it has a snapshot and not much more of the log than lies between two."""
+    """Wait until the node has a snapshot and a log of at most two snapshot intervals."""
 
     def is_short() -> bool:
         status = node.status()
@@ -76,7 +76,7 @@ def await_short_log(node: NodeProcess) -> None:
 def test_lagging_member_catches_up_by_snapshot_under_load(
     tmp_path: Path,
 ) -> None:
-    """Nothing acknowledged is missing on it afterwards, though it is killed on its way."""
+    """No acknowledged write is missing afterwards, although it is killed while catching up."""
     with running_cluster(tmp_path, 3, *FLAGS) as cluster:
         leader = cluster.leader()
         lagging = next(node for node in cluster.nodes if node is not leader)
@@ -85,19 +85,19 @@ def test_lagging_member_catches_up_by_snapshot_under_load(
         with Writers(cluster, 2, "meanwhile") as writers:
             for _ in range(2):
                 lagging.start()
-                eventually("it is back", lagging.status)
+                eventually("the node restarts", lagging.status)
                 lagging.kill()
             lagging.start()
-            eventually("it has got a snapshot", lambda: has_installed(lagging))
-            eventually("it serves again", lagging.status)
+            eventually("a snapshot is installed", lambda: has_installed(lagging))
+            eventually("the node responds", lagging.status)
             before = len(writers.acknowledged)
-            eventually("writes go on", lambda: len(writers.acknowledged) > before + 20)
+            eventually("writes continue", lambda: len(writers.acknowledged) > before + 20)
         cluster.wait_until_caught_up()
         assert_holds(lagging, values)
         assert missing_keys(lagging, writers.acknowledged) == []
         for node in cluster.nodes:
             await_short_log(node)
-            eventually("it keeps no more than it should", lambda: has_no_leftovers(node.directory))  # noqa: B023
+            eventually("old snapshots are deleted", lambda: has_no_leftovers(node.directory))  # noqa: B023
             assert "Traceback" not in node.log_path.read_text()
         lagging.kill()
         lagging.start()
@@ -106,7 +106,7 @@ def test_lagging_member_catches_up_by_snapshot_under_load(
 
 
 def test_new_members_install_a_snapshot_and_continue_from_the_log(tmp_path: Path) -> None:
-    """Two at once; each is promoted, and has what was written before and while it joined."""
+    """Two join at once. Both are promoted and have the writes from before and during the join."""
     with running_cluster(tmp_path, 1, *FLAGS) as cluster:
         values = fill(cluster, "before")
         with Writers(cluster, 2, "meanwhile") as writers:
@@ -127,7 +127,7 @@ def test_new_members_install_a_snapshot_and_continue_from_the_log(tmp_path: Path
 
 
 def test_disk_usage_is_bounded_under_continuous_overwrites(tmp_path: Path) -> None:
-    """Twenty times what is kept was written, and a restart has little to replay."""
+    """A restart also has little log to replay."""
     with running_cluster(tmp_path, 1, *FLAGS, "--history-bytes", "1MiB") as cluster:
         (node,) = cluster.nodes
         value = random.Random(1).randbytes(VALUE_BYTES)
@@ -135,17 +135,17 @@ def test_disk_usage_is_bounded_under_continuous_overwrites(tmp_path: Path) -> No
             assert node.request("PUT", f"/kv/{number % 10}", value)[0] == 200
 
         await_short_log(node)
-        # State, two snapshots, and a log of twice 256 KiB with what RocksDB has not merged yet: six
-        # times the ten values, as a rule. Were anything kept for ever, it would be all 60.
+        # The state, two snapshots, a log of twice 256 KiB and RocksDB's unmerged files usually take
+        # 6 times the size of the ten values. A leak would take 60 times.
         bound = 15 * 10 * VALUE_BYTES
 
         def is_reclaimed() -> bool:
-            # A snapshot may be of a time when less was; the next ones take its place.
+            # An old snapshot may still be large; further writes replace it.
             assert node.request("PUT", "/kv/0", value)[0] == 200
             return disk_bytes(node.directory) < bound
 
-        eventually("space has been given back", is_reclaimed)
+        eventually("space is reclaimed", is_reclaimed)
         node.kill()
         node.start()
-        status = eventually("it is back", node.status)
+        status = eventually("the node restarts", node.status)
         assert status["first_log_index"] > 500

@@ -1,4 +1,4 @@
-"""What a real node tells those who may not ask, and those whom it does not know."""
+"""What a real node reveals to unauthorized and unauthenticated clients."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ if TYPE_CHECKING:
 
 
 class SecureNode(NamedTuple):
-    """A node, and what its cluster's certificates lie in."""
+    """A secure node and the directory with its cluster's certificates."""
 
     node: NodeProcess
     certificates: Path
 
     def tls_context(self, certificate: str = "") -> ssl.SSLContext:
-        """Know the node, and come with the certificate in this folder, if it is one."""
+        """Return a context that trusts the CA and presents the named certificate, if any."""
         context = ssl.create_default_context(cafile=self.certificates / "ca.crt")
         if certificate:
             files = USER_FILES if certificate.startswith("user-") else NODE_FILES
@@ -41,14 +41,14 @@ class SecureNode(NamedTuple):
         return context
 
     def connect(self, certificate: str) -> HTTPConnection:
-        """Connect with it."""
+        """Return a connection that presents the named certificate."""
         where = self.node.host, self.node.http_port
         return HTTPSConnection(*where, timeout=60, context=self.tls_context(certificate))
 
 
 @pytest.fixture(scope="module")
 def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureNode]:
-    """Run one that is alone."""
+    """Run a secure single-node cluster."""
     directory = tmp_path_factory.mktemp("strangers")
     certificates = made_in(directory / "s", "node1", "node2", users=("reader",))
     cluster = Cluster(directory, 1, f"--secure={certificates / 'node1'}")
@@ -66,7 +66,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureNode]:
 
 
 def new_token(node: NodeProcess, name: str) -> str:
-    """Have one made for a user of this kind."""
+    """Create a token for one of the predefined users."""
     body = json.dumps(describe_permissions(USERS[name])).encode()
     status, _, response = node.request("POST", f"/users/{name}/tokens", body)
     assert status == 201, response
@@ -76,7 +76,7 @@ def new_token(node: NodeProcess, name: str) -> str:
 def request_as(
     connection: HTTPConnection, token: str | None, request: tuple[str, str, str, dict[str, str]]
 ) -> int:
-    """Ask as whoever has this token; gives the status."""
+    """Send a request with this token and return the status."""
     method, path, body, fields = request
     fields = {name.replace("_", "-"): value for name, value in fields.items()}
     if token is not None:
@@ -87,7 +87,8 @@ def request_as(
     return response.status
 
 
-# Who asks, and which certificate it has, in place of a token. That of a node is no client's.
+# Each caller's user, and the certificate that it presents instead of a token. A node's certificate
+# does not authenticate a client.
 KINDS: list[tuple[str | None, str]] = [
     (None, ""),
     (None, "node2"),
@@ -101,7 +102,7 @@ KINDS: list[tuple[str | None, str]] = [
 def test_each_kind_of_caller_is_denied_on_every_forbidden_route(
     place: SecureNode, user: str | None, certificate: str
 ) -> None:
-    """By every route, and nothing has happened."""
+    """The state must not change either."""
     node = place.node
     token = new_token(node, user) if user in USERS else user
     if certificate:
@@ -119,18 +120,18 @@ def test_each_kind_of_caller_is_denied_on_every_forbidden_route(
 
 
 HOST = "Host: localhost"
-LONG = "x" * 200_000  # more than is read at once
+LONG = "x" * 200_000  # more than one socket read
 PREFLIGHT = "Access-Control-Request-Method: PUT"
 FOREIGN = "Origin: https://a.example"
 
 
 def encode_request(line: str, *fields: str, body: str = "") -> bytes:
-    """Write a request that is the last one of its connection."""
+    """Encode a request with ``Connection: close``."""
     return "\r\n".join([f"{line} HTTP/1.1", *fields, "Connection: close", "", body]).encode()
 
 
 def encode_post(path: str, body: str = "{}") -> bytes:
-    """Write one that has a body."""
+    """Encode a POST request with a body."""
     return encode_request(f"POST {path}", HOST, f"Content-Length: {len(body)}", body=body)
 
 
@@ -141,13 +142,13 @@ REQUESTS = {
         encode_request("GET /nothing", HOST, "Authorization: x"),
     ),
     "no such path, only its head": (404, encode_request("HEAD /nothing", HOST)),
-    "no such verb": (405, encode_request("PATCH /status", HOST)),
-    "no such verb of a key": (405, encode_request("PATCH /kv/app/k", HOST)),
+    "no such method": (405, encode_request("PATCH /status", HOST)),
+    "no such method of a key": (405, encode_request("PATCH /kv/app/k", HOST)),
     "options": (405, encode_request("OPTIONS /kv/app/k", HOST)),
     "options of all": (405, encode_request("OPTIONS *", HOST)),
     "a tunnel": (405, encode_request("CONNECT h:1", HOST)),
     "a key": (401, encode_request("GET /kv/app/k", HOST)),
-    "a key, with what else there is": (401, encode_request("GET /kv/app/k", HOST, "TE: trailers")),
+    "a key, with an unusual header": (401, encode_request("GET /kv/app/k", HOST, "TE: trailers")),
     "a key that is too long": (401, encode_request(f"GET /kv/{LONG[:9000]}", HOST)),
     "no host": (400, encode_request("GET /kv/app/k", "X: y")),
     "a path that is too long": (414, encode_request(f"GET /{LONG}", HOST)),
@@ -164,30 +165,30 @@ REQUESTS = {
     "an expectation": (417, encode_request("GET /kv/app/k", HOST, "Expect: more")),
     "a web socket": (401, encode_request("GET /watch", HOST, "Upgrade: websocket")),
     "another web page": (403, encode_request("GET /status", HOST, FOREIGN)),
-    "what another web page may": (
+    "a CORS preflight": (
         403,
         encode_request("OPTIONS /kv/app/k", HOST, FOREIGN, PREFLIGHT),
     ),
-    "whether it lives": (200, encode_request("GET /livez?verbose", HOST)),
-    "whether it is ready": (200, encode_request("GET /readyz", HOST)),
-    "whether it is ready, and why": (200, encode_request("GET /readyz?verbose", HOST)),
-    "whether it is well": (200, encode_request("GET /health", HOST)),
-    "its version": (200, encode_request("GET /version", HOST)),
-    "no such verb of a probe": (405, encode_post("/livez")),
+    "liveness": (200, encode_request("GET /livez?verbose", HOST)),
+    "readiness": (200, encode_request("GET /readyz", HOST)),
+    "verbose readiness": (200, encode_request("GET /readyz?verbose", HOST)),
+    "health": (200, encode_request("GET /health", HOST)),
+    "version": (200, encode_request("GET /version", HOST)),
+    "no such method of a probe": (405, encode_post("/livez")),
     "etcd: a key": (400, encode_post("/v3/kv/range")),
     "etcd: no such call": (404, encode_post("/v3/nothing")),
-    "etcd: a call that is missing": (501, encode_post("/v3/maintenance/snapshot")),
-    "etcd: no such verb": (405, encode_request("GET /v3/kv/range", HOST)),
-    "etcd: changes": (200, encode_post("/v3/watch", '{"create_request": {"key": "YQ=="}}')),
+    "etcd: an unimplemented call": (501, encode_post("/v3/maintenance/snapshot")),
+    "etcd: no such method": (405, encode_request("GET /v3/kv/range", HOST)),
+    "etcd: watch": (200, encode_post("/v3/watch", '{"create_request": {"key": "YQ=="}}')),
     "etcd: members": (400, encode_post("/v3/cluster/member/list")),
-    "etcd: whether one has to log in": (200, encode_post("/v3/auth/status")),
-    "etcd: nobody logs in": (400, encode_post("/v3/auth/authenticate")),
-    "etcd: somebody logs in": (400, encode_post("/v3/auth/authenticate", '{"name": "admin"}')),
+    "etcd: auth status": (200, encode_post("/v3/auth/status")),
+    "etcd: login without a name": (400, encode_post("/v3/auth/authenticate")),
+    "etcd: login without a password": (400, encode_post("/v3/auth/authenticate", '{"name": "admin"}')),
 }
 
 
 def check_reveals_nothing(node: NodeProcess, response: bytes) -> None:
-    """See that no member, and no state of the cluster, is in an answer."""
+    """Check that a response reveals no member and no cluster state."""
     status = node.status()
     assert status is not None
     secrets = b"x-raft-", b"x-revision", b"x-applied", b"revision", b"node1", b"app/k"
@@ -200,7 +201,7 @@ def check_reveals_nothing(node: NodeProcess, response: bytes) -> None:
 def test_unauthenticated_client_learns_nothing_about_the_cluster(
     place: SecureNode, what: str, *, is_first: bool
 ) -> None:
-    """Whatever is wrong; nor after somebody who is known, as behind a proxy."""
+    """This holds for any error, also after an authenticated request on the same connection."""
     node, (status, request) = place.node, REQUESTS[what]
     address = "127.0.0.1", node.http_port
     with place.tls_context().wrap_socket(
@@ -211,7 +212,8 @@ def test_unauthenticated_client_learns_nothing_about_the_cluster(
             client.sendall(f"HEAD /kv/app/k HTTP/1.1\r\n{HOST}\r\n{token}\r\n\r\n".encode())
             assert b"X-Raft-Leader: node1" in client.recv(1 << 16)
         response = b""
-        with suppress(ConnectionError, ssl.SSLError):  # it does not hear out who says too much
+        # the node may close before it has read an oversized request
+        with suppress(ConnectionError, ssl.SSLError):
             client.sendall(request)
         with suppress(ConnectionError):
             while piece := client.recv(1 << 16):
@@ -221,7 +223,6 @@ def test_unauthenticated_client_learns_nothing_about_the_cluster(
 
 
 def test_unauthenticated_grpc_client_learns_nothing(place: SecureNode) -> None:
-    """Over gRPC, also of a call that is not there."""
     credentials = grpc.ssl_channel_credentials((place.certificates / "ca.crt").read_bytes())
     calls = {
         path: call for path, call in {**METHODS, **AUTH_METHODS}.items() if not call.is_streaming

@@ -1,4 +1,4 @@
-"""A cluster that goes back in time more than once: who followed any of its lives is told."""
+"""After repeated restores or recoveries, watchers from any earlier timeline get an error."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TIMELINES = 3
 
 
 def save_backup(node: NodeProcess, file: Path) -> Callable[[Path], None]:
-    """Save a backup; give how to make a directory of it."""
+    """Save a backup and return a function that restores it into a directory."""
     endpoint = f"127.0.0.1:{node.http_port}"
     assert run_cli("snapshot", "save", file, "--endpoints", endpoint).returncode == 0
     identity_flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
@@ -32,7 +32,7 @@ def save_backup(node: NodeProcess, file: Path) -> Callable[[Path], None]:
 
 
 def copy_disk(node: NodeProcess, copy: Path) -> Callable[[Path], None]:
-    """Keep a copy of the disk; give how to recover the node from another one of that."""
+    """Copy the data directory and return a function that recovers a node from the copy."""
     node.stop()
     shutil.copytree(node.directory, copy, ignore=shutil.ignore_patterns("ballast"))
     node.start()
@@ -47,14 +47,14 @@ def copy_disk(node: NodeProcess, copy: Path) -> Callable[[Path], None]:
 
 
 def write(client: Client, count: int) -> int:
-    """Change a key so many times; the last revision."""
+    """Write a key ``count`` times and return the last revision."""
     for number in range(count):
         client.put("k", f"{number}")
     return client.keys("k").revision
 
 
 def check_watch_fails(client: Client, revision: int) -> None:
-    """Whoever knows all up to there is not told of what came after it in another life."""
+    """Check that a watch from a revision of an earlier timeline fails as compacted."""
     with pytest.raises(Compacted) as compacted, client.watch("k", since=revision) as watch:
         next(watch)
     assert compacted.value.oldest_revision > revision
@@ -64,7 +64,7 @@ def check_watch_fails(client: Client, revision: int) -> None:
 def test_watch_from_an_earlier_timeline_fails_in_all_later_ones(
     tmp_path: Path, keep: Callable[[NodeProcess, Path], Callable[[Path], None]]
 ) -> None:
-    """The same backup, or the same disk, is brought back again and again, and more is done."""
+    """The same backup or disk is restored repeatedly, with more writes each time."""
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         with Client(endpoints(cluster), timeout=READY_SECONDS) as client:

@@ -1,72 +1,49 @@
-"""A whole cluster in one thread: simulated network, disks and clocks, one seed for everything.
+"""Deterministic simulation of a whole cluster in one thread: network, disks and clocks.
 
-``python -m tests.simulation --seeds 0:1000`` runs random worlds. One that fails is made smaller and
-tells its story: what was violated, how little trouble it takes, the command that runs just that,
-and its last moments as a space-time diagram, as text and as a drawing.
+``python -m tests.simulation --seeds 0:1000`` runs random simulations. A failing run is shrunk and
+reported with the violated invariant, the minimal set of faults, the command that replays it, and a
+space-time diagram of its last events (text and SVG).
 
 Theory of operation
 ===================
 
-Everything that happens is planned on one :class:`~tests.simulation.agenda.Agenda`, the only clock
-there is; everybody who leaves something to chance has a ``random.Random`` of his own, made from the
-run's seed and his name. So a seed is a history, on any machine, and taking one fault or one client
-away leaves the chance of all others as it was. The last line of a run has a checksum of all that
-happened: it is the same for the same seeds in any process, and on any Python that
-``python3.x -m tests --environment`` makes an environment for.
+Every event is scheduled on one ``Scheduler``, which is the only clock. Each actor has its own
+``random.Random``, seeded from the run's seed and the actor's name. A seed therefore determines the
+history on any machine, and removing one fault or client does not change the random choices of the
+others. The last output line has a checksum of all events. It is the same for the same seeds in any
+process, and on any Python that ``python3.x -m tests --environment`` supports.
 
-Real are: the core (``anchor.raft``), the state machine (``anchor.fsm``), and of ``anchor.node`` all
-that stands between core, log, network and clients: the replica, the queues of writes and reads, the
-leader's clock, forwarding, promotion, when to take a snapshot. Simulated is what blocks or takes
-time: syncs, the network, transfers of snapshots, the greenlets that wake all of it up.
+The simulation runs the real Raft core (``anchor.raft``), the real state machine (``anchor.fsm``),
+and the real code between core, log, network and clients: the replica, the write and read queues,
+the leader's clock, forwarding, promotion and the snapshot policy. It simulates whatever blocks or
+takes time: fsync, the network, snapshot transfers, and the greenlets that drive the node.
 
-A run has a time of trouble, in which the faults of its :class:`~tests.simulation.plan.Plan` strike
-while clients write and read; then everything is healed, and within bounded time there has to be one
-leader, the same log and state everywhere, and an answer for every client.
+A run starts with a fault phase, in which the faults of its ``Plan`` are injected while clients read
+and write. Then all faults are healed. Within bounded time the cluster must have one leader, the
+same log and state on every member, and a response for every client.
 
-At every step it is checked that there is one leader a term, that leaders only append, that logs
-match, that nothing committed is lost or replaced, that no promise leaves before it is durable, that
-terms, votes and commit indexes never go back, that one configuration follows another as it may, and
-that state machines agree at each index, by their digests.
+These properties are checked:
 
-A plain model works out what the committed log makes of the keys. Revisions, the past at each of
-them, and what those are told who follow changes have to be the model's.
+- After every step: one leader per term, leaders only append, logs match, no committed entry is lost
+  or replaced, no vote or acknowledgement is sent before it is durable, terms, votes and commit
+  indexes never regress, configuration changes are legal, and state machine digests agree at each
+  index.
+- A reference model applies the committed log. Revisions, historical reads, watch events and the
+  ranges returned to etcd clients must match the model.
+- Locks are acquired with the real client code. They are mutually exclusive and fair, and every
+  waiter eventually acquires the lock.
+- At the end, the history of all clients must be linearizable across all keys: no acknowledged write
+  is lost or applied twice, no read is stale, and no transaction is partially visible.
 
-Some clients ask as etcd's do, and each range that they are told is compared with the model's.
+Layout
+======
 
-Locks are taken by the client's own code. No two may have one at the same time, nor anybody out of
-turn; and whoever waits gets it.
-
-At the end the history of all clients has to be linearizable, on all keys together: no acknowledged
-write lost, none done twice, no stale read, no transaction seen halfway.
-
-===================  ============================================================================
-``plan.py``          what a run is made of; drawn from its seed
-``faults.py``        what goes wrong
-``lost_disks.py``    one of those things, and what is done about it; ``old_copies.py``: another
-``operators.py``     what is asked of the cluster meanwhile: other members, another leader
-``moments.py``       when any of it is worst
-``simulation.py``    one run; ``seeds.py``: many, on all processors
-``cluster.py``       nodes, the network, and the checkers that look on
-``checkers.py``      those that see more than one core
-``node.py``          one node: the product's own parts
-``machine.py``       what it runs on: power, a clock
-``state.py``         its disk
-``recalling.py``     what it remembers of the others' disks, and is told of its own
-``identity.py``      who it is to the others, by its disk
-``network.py``       messages that get lost; streams that break
-``clients.py``       who asks, and writes down what he was told; ``requests.py``: what he asks for
-``strangers.py``     who asks by etcd's API; ``lessees.py``: who has keys with a lease there
-``foreign.py``       the service that they ask, on a simulated node
-``watching.py``      who follows changes
-``chronicle.py``     what they have to be told, and all others who ask for the past
-``ending.py``        when keys have to end, and clients whose keys they are
-``locking.py``       clients that want one lock, and what it guards
-``process.py``       what they run on: the client's own code, and a clock
-``exchanges.py``     their requests, which get lost; ``serving.py``: what nodes answer
-``trace.py``         what happened
-``shrinking.py``     makes the plan of a failing run smaller
-``scene.py``         what matters of its last moments; ``diagram.py`` and ``drawing.py`` show it
-``explaining.py``    all of that together
-``story.py``         runs that are told step by step: the named scenarios, ``test_scenarios_*``
-===================  ============================================================================
+- ``plan.py`` draws a run from a seed, ``simulation.py`` executes it, and ``runner.py`` runs many
+  seeds in parallel.
+- ``world/`` has the simulated nodes, disks, clocks and network.
+- ``faults/`` has the injected faults and administrative operations.
+- ``workloads/`` has the clients: key-value, etcd, watch, TTL and lock clients.
+- ``checkers.py`` and ``reference.py`` check cluster-wide invariants and the reference model.
+- ``report/`` shrinks a failing plan and draws its diagram.
+- ``scenarios/`` has scripted runs for situations that random runs rarely reach.
 """

@@ -1,6 +1,6 @@
-"""``python -m tests.simulation --seeds 0:1000``: random worlds, on all processors.
+"""``python -m tests.simulation --seeds 0:1000``: run random simulations on all cores.
 
-A seed that fails is made smaller and tells its story, with the command that runs it again.
+A failing seed is shrunk and reported with the command that replays it.
 """
 
 from __future__ import annotations
@@ -20,36 +20,36 @@ from tests.simulation.shrinking import Reduction
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-MAX_FAILURES = 5  # then it gives up
+MAX_FAILURES = 5  # the run stops after this many failures
 
 
 def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """Read the command line."""
+    """Parse the command line."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.simulation",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--seeds", default="0:200", help="from:to, the last one not included")
+    parser.add_argument("--seeds", default="0:200", help="FROM:TO, excluding TO")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--checksums", action="store_true", help="print each run's checksum")
     parser.add_argument(
-        "--brief", action="store_true", help="only say which seeds fail, and what they violate"
+        "--brief", action="store_true", help="print only failing seeds and their violations"
     )
-    reductions = parser.add_argument_group("less than what the seed draws")
-    reductions.add_argument("--only", metavar="PLACES", help="only these faults: 3,5 or none")
+    reductions = parser.add_argument_group("options that reduce the generated plan")
+    reductions.add_argument("--only", metavar="INDEXES", help="inject only these faults: 3,5 or none")
     reductions.add_argument("--clients", type=int)
     reductions.add_argument("--keys", type=int)
-    reductions.add_argument("--trouble-ms", type=float, help="heal everything after this time")
+    reductions.add_argument("--trouble-ms", type=float, help="heal all faults after this time")
     reductions.add_argument(
-        "--calm", action="store_true", help="a network that loses and delays nothing"
+        "--calm", action="store_true", help="disable packet loss and delay"
     )
-    reductions.add_argument("--steady", action="store_true", help="clocks that do not drift")
+    reductions.add_argument("--steady", action="store_true", help="disable clock drift")
     return parser.parse_args(argv)
 
 
 def reduction_of(arguments: argparse.Namespace) -> Reduction:
-    """Give what the command line leaves of a plan."""
+    """Return the plan reduction that the command line specifies."""
     only = None
     if arguments.only is not None:
         only = tuple(int(index) for index in arguments.only.split(",") if index != "none")
@@ -64,9 +64,9 @@ def reduction_of(arguments: argparse.Namespace) -> Reduction:
 
 
 def main() -> int:
-    """Run the seeds asked for, and print what was seen."""
+    """Run the requested seeds and print event counts."""
     arguments = parse_arguments()
-    # Whoever ends this process ends the others, too.
+    # Treat SIGTERM like Ctrl-C, so that the worker processes are stopped too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     seeds = range(*map(int, arguments.seeds.split(":")))
     run = partial(run_seeds, reduction=reduction_of(arguments), brief=arguments.brief)
@@ -88,8 +88,8 @@ def main() -> int:
     print(", ".join(f"{event} {count}" for event, count in sorted(counts.items())))
     print(
         f"{done} seeds, {failed} failed; {simulated_ms / 1000:.0f} simulated seconds, "
-        f"{simulated_ms / 1000 / max(cpu_seconds, 0.001):.0f} a second of one processor; "
-        f"checksum of all: {checksum:08x}"
+        f"{simulated_ms / 1000 / max(cpu_seconds, 0.001):.0f} per CPU second; "
+        f"overall checksum: {checksum:08x}"
     )
     return 1 if failed else 0
 
@@ -98,4 +98,4 @@ if __name__ == "__main__":
     try:
         sys.exit(main())
     except KeyboardInterrupt:
-        sys.exit("ended before it was done")
+        sys.exit("interrupted")

@@ -1,4 +1,4 @@
-"""Virtual time: what is to happen, in the order in which it is due."""
+"""Virtual time: an event scheduler, and values that faults override temporarily."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ T = TypeVar("T")
 
 
 class Scheduler:
-    """The one clock of a simulated world. Nothing takes time but what is put here for later.
+    """The only clock of a simulation. Time passes only between scheduled events.
 
-    What is due at one instant happens in the order in which it was planned, so the same calls
-    always lead to the same history.
+    Events that are due at the same instant run in the order in which they were scheduled, so the
+    same calls always produce the same history.
     """
 
     def __init__(self) -> None:
@@ -24,17 +24,17 @@ class Scheduler:
         self._sequence = 0
 
     def after(self, delay_ms: float, action: Callable[..., object], *arguments: object) -> None:
-        """Let ``action(*arguments)`` happen so much later."""
+        """Schedule ``action(*arguments)`` to run after ``delay_ms``."""
         self._sequence += 1
         heapq.heappush(self._queue, (self.now_ms + delay_ms, self._sequence, action, arguments))
 
     def run_next(self) -> None:
-        """Let the next thing happen that is due."""
+        """Run the next event."""
         self.now_ms, _, action, arguments = heapq.heappop(self._queue)
         action(*arguments)
 
     def run_until(self, end_ms: float) -> None:
-        """Let happen what is due by then."""
+        """Run all events that are due by ``end_ms``."""
         queue = self._queue
         while queue and queue[0][0] <= end_ms:
             self.now_ms, _, action, arguments = heapq.heappop(queue)
@@ -43,16 +43,16 @@ class Scheduler:
 
 
 class Overridable(Generic[T]):
-    """Something that is otherwise for a while: of several changes, the newest that lasts counts."""
+    """A value with temporary overrides. The newest active override wins."""
 
     def __init__(self, default: T) -> None:
-        self.current = default  # how it is: looked at with nearly everything that happens
+        self.current = default  # a plain attribute, because nearly every event reads it
         self._default = default
         self._overrides: list[tuple[object, T]] = []
 
     @property
     def default(self) -> T:
-        """How it is as a rule."""
+        """The value when no override is active."""
         return self._default
 
     @default.setter
@@ -64,7 +64,7 @@ class Overridable(Generic[T]):
         self.current = self._overrides[-1][1] if self._overrides else self._default
 
     def override(self, value: T) -> Callable[[], None]:
-        """Let it be otherwise until what this gives is called."""
+        """Override the value and return a function that ends the override."""
         override = (object(), value)
         self._overrides.append(override)
         self._update()
@@ -77,6 +77,6 @@ class Overridable(Generic[T]):
         return end
 
     def reset(self) -> None:
-        """Let it be as usual."""
+        """End all overrides."""
         self._overrides.clear()
         self._update()

@@ -1,4 +1,4 @@
-"""Checkers of more than one core; those of the core alone are in ``tests.raft.invariants``."""
+"""Invariants that involve more than the Raft core. See also ``tests.raft.invariants``."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ if TYPE_CHECKING:
     from tests.raft.server import Server
     from tests.simulation.node import Node
 
-MAX_PROMOTION_LAG = 100  # entries; the product waits until it is less
+MAX_PROMOTION_LAG = 100  # entries; the product promotes a learner only when its lag is smaller
 
 
 class LeaseSafety(Checker):
-    """Thesis §6.4.1: once a leader has committed anything, no earlier one answers by its lease.
+    """Thesis §6.4.1: once a leader has committed an entry, no earlier leader has a valid lease.
 
-    Only where clocks may be trusted. It sees what clients would have to ask for at that moment.
+    This holds only when clocks are reliable. The check does not depend on a client reading at the
+    critical instant.
     """
 
     def __init__(self, nodes: Mapping[str, Node]) -> None:
@@ -27,7 +28,7 @@ class LeaseSafety(Checker):
         self._newest_term = 0
 
     def changed(self, server: Server) -> None:
-        """Look for leases whenever a leader has committed the first entry of its term."""
+        """Check for stale leases when a leader commits the first entry of its term."""
         term, node = server.raft.term, self._nodes[server.id]
         if term <= self._newest_term or not node.is_leader:
             return
@@ -39,14 +40,14 @@ class LeaseSafety(Checker):
 
 
 class PromotionSafety(Checker):
-    """Thesis §4.2.1: who joins gets its vote once it has caught up: commits have to wait for it."""
+    """Thesis §4.2.1: a learner is promoted only after it has caught up, or commits would stall."""
 
     def __init__(self, nodes: Mapping[str, Node]) -> None:
         self._nodes = nodes
         self._before: dict[str, Configuration] = {}
 
     def changed(self, server: Server) -> None:
-        """Look at the logs of those whom a leader has just given a vote."""
+        """Check the lag of the learners that a leader has just promoted."""
         raft = server.raft
         before = self._before.get(server.id, raft.configuration)
         self._before[server.id] = raft.configuration
@@ -55,4 +56,4 @@ class PromotionSafety(Checker):
         for learner in before.learners & raft.configuration.voters:
             if before.members[learner].promote:
                 lag = raft.commit_index - self._nodes[learner].disk.written.last_index
-                require(lag <= MAX_PROMOTION_LAG, "a vote for who is far behind", learner, lag)
+                require(lag <= MAX_PROMOTION_LAG, "lagging learner promoted", learner, lag)

@@ -1,9 +1,8 @@
-"""What the committed log says of revisions and of the past, worked out anew by a plain model.
+"""Recomputes revisions and MVCC history from the committed log with a reference model.
 
-Which commands took effect is what the state machines say: their digests show that they agree on it,
-and the history of all clients that it is right. What the keys were then at each revision is the
-model's, and every node has to tell the same: now, when it is asked for the past, and to whoever
-follows its changes.
+The state machines decide which commands took effect: their digests show that they agree, and the
+linearizability check shows that they are right. The model computes the keys at each revision. Every
+node must match it in current reads, historical reads and watch events.
 """
 
 from __future__ import annotations
@@ -25,25 +24,25 @@ if TYPE_CHECKING:
 
     from anchor.fsm import AppliedEntry, BatchOutcome, StateMachine
 
-HISTORICAL_READ_PROBABILITY = 0.1  # of all moments at which a node has applied something
+HISTORICAL_READ_PROBABILITY = 0.1  # probability of checking a historical read after a node applies entries
 
-_TOOK_EFFECT = (Status.DONE, Status.ABORTED)  # the latter at least looked at the keys
+_TOOK_EFFECT = (Status.DONE, Status.ABORTED)  # IMPOSSIBLE has at least read the keys
 
 
 class Reference:
-    """The history of one world. Whoever is first to apply an entry has it written down."""
+    """The expected history of one run. An entry is recorded when the first node applies it."""
 
     def __init__(self, chance: random.Random) -> None:
         self.model = Model()
         self.expiry = ExpiryModel(self.model)
         self._chance = chance
-        self._revisions = [0]  # after each entry
-        self._compacted: list[tuple[int, int]] = []  # after some, in order
+        self._revisions = [0]  # the revision after each entry
+        self._compacted: list[tuple[int, int]] = []  # (index, compacted revision), sorted by index
 
     def record_applied(
         self, entries: Sequence[AppliedEntry], outcomes: Sequence[BatchOutcome | None]
     ) -> None:
-        """A node has applied these: write down what is new."""
+        """Record the entries that no node has applied before."""
         for entry, outcome in zip(entries, outcomes, strict=True):
             if entry.index == len(self._revisions):
                 self.model.index = entry.index
@@ -65,33 +64,39 @@ class Reference:
         for command, result in zip(commands, outcome.results, strict=True):
             self.expiry.observe(command, result)
             if isinstance(command, Write) and result.status is Status.ABORTED:
-                continue  # what its key was to end with is not there
+                continue  # the session that the key was to be attached to does not exist
             if not isinstance(result, Result) or result.replayed:
                 continue
             if not self.model.revision:
-                require(isinstance(command, Write), "too early for that", command)
+                require(isinstance(command, Write), "command needs revisions", command)
                 if result.status is Status.DONE:
                     self.model.write_uncounted([command])
             elif isinstance(command, Write | Transaction) and result.status in _TOOK_EFFECT:
                 expected = self.model.do(command)
-                require(result == expected, "not what it does", entry.index, result, expected)
+                require(
+                    result == expected,
+                    "result differs from the model",
+                    entry.index,
+                    result,
+                    expected,
+                )
             elif isinstance(command, Compact):
                 self.model.do(command)
 
     def initial_state(self) -> Point:
-        """Give what there was when changes began to be counted."""
+        """Return the state at the first revision."""
         first = min(self.model.states, default=1)
         keys = self.model.states.get(first, {})
         values = {key.decode(): (each.value.decode(), each.mod_index) for key, each in keys.items()}
         return Point(first, values, frozenset())
 
     def values_at(self, revision: int) -> dict[str, str]:
-        """Give what the keys held."""
+        """Return the values of all keys at a revision."""
         keys = self.model.states.get(revision, {})
         return {key.decode(): each.value.decode() for key, each in keys.items()}
 
     def check(self, node_id: str, machine: StateMachine) -> None:
-        """A node has applied something: it is to be as all others are at this entry."""
+        """Check a node's state machine against the model and the other nodes at its index."""
         index, revision, compacted = machine.applied_index, machine.revision, machine.compacted
         expected = self._revisions[index]
         require(revision == expected, "revisions differ", node_id, index, revision, expected)
@@ -101,14 +106,14 @@ class Reference:
             neighbors = self._compacted[max(0, position - 1) : position + 2]
             is_ordered = [at for at, _ in neighbors] == sorted({at for at, _ in neighbors})
             is_ordered &= neighbors == sorted(neighbors, key=lambda each: each[1])
-            require(is_ordered, "what is forgotten differs, or comes back", node_id, *neighbors)
+            require(is_ordered, "compacted revision differs or regresses", node_id, *neighbors)
         if revision and self._chance.random() < HISTORICAL_READ_PROBABILITY:
             self._check_historical_read(node_id, machine)
 
     def _check_historical_read(self, node_id: str, machine: StateMachine) -> None:
-        """Ask a node for a key as it was at any revision that is not forgotten."""
+        """Check a read of a random key at a random uncompacted revision."""
         revision = self._chance.randint(machine.compacted, machine.revision)
         key = self._chance.choice([*self.model.keys, b"k0"])
         actual, expected = machine.get_as_of(key, revision), self.model.states[revision].get(key)
         is_same = without_queue_position(actual) == without_queue_position(expected)
-        require(is_same, "not what it was", node_id, revision, key, actual, expected)
+        require(is_same, "wrong historical read", node_id, revision, key, actual, expected)

@@ -1,8 +1,8 @@
-"""Clients of a simulated cluster, who write down what they did and what they were told.
+"""Key-value clients that record their operations for the linearizability check.
 
-Each has one request under way at a time. A request in a session, or with an idempotency key, is
-sent again until there is an answer, through other nodes too; a plain write without an answer stays
-*unknown*, and its client goes on under a new name.
+Each client has one request in flight. A request with a session or an idempotency key is retried, on
+other nodes too, until it gets a response. A plain write without a response is recorded as
+*unknown*, and its client continues under a new name.
 """
 
 from __future__ import annotations
@@ -34,24 +34,24 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.plan import Plan
 
-REQUEST_TIMEOUT_MS = 2500.0  # of the nodes
-CLIENT_TIMEOUTS_MS = (400.0, 1500.0, 4000.0)  # of clients: some ask again before the node gave up
+REQUEST_TIMEOUT_MS = 2500.0  # server side
+CLIENT_TIMEOUTS_MS = (400.0, 1500.0, 4000.0)  # some clients retry before the node times out
 RETRY_DELAY_MS = 30.0
 
 
 class Attempt:
-    """One copy of a request at one node."""
+    """One attempt of a request at one node."""
 
     def __init__(self, client: Client, node: Node, request: object) -> None:
         self.deadline = (node.clock_ms() + REQUEST_TIMEOUT_MS) / 1000
         self.client = client
         self.node = node
         self.request = request
-        self.committed_index = node.committed_index  # when it was asked
+        self.committed_index = node.committed_index  # at the time of the request
         self._resolved = False
 
     def resolve(self, outcome: object) -> None:
-        """Let the client hear it, None if the connection broke."""
+        """Deliver the outcome to the client. None for a write means that the connection broke."""
         if not self._resolved:
             self._resolved = True
             self.node.remove_pending(self)
@@ -59,7 +59,7 @@ class Attempt:
 
 
 class Client:
-    """One client. What it does, and how often, is in the plan."""
+    """A client whose request mix and rate come from the plan."""
 
     timeouts_ms: tuple[float, ...] = CLIENT_TIMEOUTS_MS
 
@@ -82,9 +82,9 @@ class Client:
         self._session_requested_ms = self._session_used_ms = 0.0
         self._known_indexes: dict[
             str, int
-        ] = {}  # the mod_index last seen, by key; 0: it was not there
+        ] = {}  # last seen mod_index by key; 0 if the key was absent
         self._node = chance.choice(sorted(cluster.nodes))
-        self._sequence = 0  # of the last write: in its session, or of its key
+        self._sequence = 0  # sequence number of the last write, for the session or idempotency key
         self._value_count = 0
         self._rename_count = 0
         self._attempt: Attempt | None = None
@@ -92,15 +92,15 @@ class Client:
         self._after(chance.random() * plan.think_ms, self._next_request)
 
     def stop(self) -> None:
-        """Ask for nothing new. What is under way is seen to its end."""
+        """Send no new requests, but finish the one in flight."""
         self._stopping = True
 
     @property
     def pending_operations(self) -> list[Operation]:
-        """What it waits for, as far as that can be written down yet."""
+        """The operations of the request in flight, as far as they are known."""
         return [] if self.request is None else self._with_client_name(self.request.operations())
 
-    # ----------------------------------------------------------------- asking
+    # ----------------------------------------------------------------- requests
 
     def _after(self, delay_ms: float, action: Callable[[], None]) -> None:
         self._cluster.agenda.after(delay_ms, action)
@@ -115,7 +115,7 @@ class Client:
         self._send()
 
     def _draw(self) -> PendingRequest:
-        """Choose what to ask for next."""
+        """Choose the next request."""
         return self._draw_native_request()
 
     def _draw_native_request(self) -> KeyRequest | TransactionRequest:
@@ -143,7 +143,7 @@ class Client:
         return Part(Kind.PUT, key, f"{self.name}.{self._value_count}", expected)
 
     def _draw_transaction(self, now_ms: float) -> TransactionRequest:
-        """Draw a transaction on some keys: some write, some read; or delete all there is."""
+        """Draw a transaction that reads and writes some keys, or deletes all keys."""
         chance, keys = self._chance, self._plan.key_names
         self._sequence += 1
         if chance.random() < 0.1:
@@ -171,7 +171,7 @@ class Client:
         self._send_attempt(request, lambda node, attempt: request.send(node, attempt, caller))
 
     def _send_attempt(self, request: object, submit: Callable[[Node, Attempt], None]) -> None:
-        """Send one copy to the node that this client talks to."""
+        """Send one attempt to the client's current node."""
         node = self._cluster.nodes[self._node]
         attempt = self._attempt = Attempt(self, node, request)
 
@@ -188,10 +188,10 @@ class Client:
         if self._attempt is attempt:
             self._on_response(attempt, None)
 
-    # ----------------------------------------------------------------- being told
+    # ----------------------------------------------------------------- responses
 
     def on_outcome(self, attempt: Attempt, outcome: object) -> None:
-        """A node decides a copy; its answer takes a moment. What is read, it reads at once."""
+        """Build the response now, while the node's state matches it, and deliver it with a delay."""
         if isinstance(attempt.request, PendingRequest):
             outcome = attempt.request.build_response(attempt.node, attempt.committed_index, outcome)
         self._after(
@@ -201,7 +201,7 @@ class Client:
 
     def _on_response(self, attempt: Attempt, outcome: object) -> None:
         if self._attempt is not attempt:
-            return  # it gave up on that one
+            return  # the client has given up on this attempt
         self._attempt = None
         if isinstance(attempt.request, PendingRequest):
             self._handle_outcome(attempt.request, outcome)
@@ -226,12 +226,12 @@ class Client:
         else:
             not_applied = isinstance(outcome, NodeError | ConnectionRefusedError)
             request.maybe_applied |= not not_applied or isinstance(outcome, CommitUnknown)
-            event = "no answer" if outcome is None else type(outcome).__name__
+            event = "no response" if outcome is None else type(outcome).__name__
             self._cluster.trace.count(event)
             self._handle_failure(request)
 
     def _handle_response(self, request: PendingRequest, response: Response) -> None:
-        """Take in what became of it."""
+        """Record a successful response."""
         if response.result is not None:
             self._session_used_ms = request.began_ms
             if response.result.replayed:
@@ -239,20 +239,20 @@ class Client:
         self._record(request, request.completed_operations(response))
 
     def _handle_rejection(self, request: PendingRequest, result: Result) -> None:
-        """The state machine did not do it, and this copy did not change that."""
-        require(result.status is Status.NO_SESSION, "refused", request, result)
-        self._cluster.trace.count("session ended")
+        """Handle a rejection by the state machine. This attempt had no effect."""
+        require(result.status is Status.NO_SESSION, "unexpected rejection", request, result)
+        self._cluster.trace.count("session expired")
         self.session = None
         unused_ms = self._cluster.agenda.now_ms - self._session_used_ms
         min_lifetime_ms = self._plan.min_session_lifetime_ms
-        require(unused_ms >= min_lifetime_ms, "a session ended early", self.name, unused_ms)
+        require(unused_ms >= min_lifetime_ms, "session expired early", self.name, unused_ms)
         if request.maybe_applied:
             self._record_unknown(request)
         else:
             self._think()
 
     def _handle_failure(self, request: PendingRequest) -> None:
-        """There was no answer, or none that says what became of it."""
+        """Handle an attempt that timed out or failed, by retrying or giving up."""
         self._switch_node()
         if request.is_read or (
             self.deduplication is Deduplication.NONE and not request.maybe_applied
@@ -264,12 +264,12 @@ class Client:
             self._after(RETRY_DELAY_MS * self._chance.random(), self._send)
 
     def _switch_node(self) -> None:
-        """Ask somebody else. At the end in turn: who was removed while away answers nobody."""
+        """Switch nodes. After healing, go round-robin: a removed node may never respond."""
         nodes = sorted(self._cluster.nodes)
         chosen = self._chance.choice(nodes)
         self._node = nodes[nodes.index(self._node) - 1] if self._stopping else chosen
 
-    # ----------------------------------------------------------------- writing it down
+    # ----------------------------------------------------------------- history
 
     def _record_unknown(self, request: PendingRequest) -> None:
         self._record(request, request.operations())
@@ -290,7 +290,7 @@ class Client:
         self._think()
 
     def _with_client_name(self, operations: list[Operation]) -> list[Operation]:
-        """Write one's name below."""
+        """Set the client name on the operations."""
         return [
             each._replace(
                 client=self.name, together=each.together and f"{self.name} {each.together}"

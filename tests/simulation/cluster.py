@@ -1,4 +1,4 @@
-"""Simulated nodes, the network between them, and who looks on all the time."""
+"""The simulated cluster: nodes, network, and the checkers that run after every step."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from tests.simulation.moments import Trigger
 
 
 class Cluster:
-    """All there is in one world. ``voters`` are a cluster already; ``spares`` are empty nodes."""
+    """One simulated world. ``voters`` nodes form the initial cluster; ``spares`` start empty."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class Cluster:
         self.options = options
         self.is_on_one_machine = is_on_one_machine
         self.healed = False
-        self.node_awaiting_disk: Node | None = None  # until another disk has taken its place
+        self.node_awaiting_disk: Node | None = None  # the node whose lost disk has not been replaced yet
         self._triggers: list[tuple[Callable[[Node], bool], Callable[[Node], None]]] = []
         self.agenda = Scheduler()
         self.trace = Trace(self.agenda)
@@ -58,14 +58,15 @@ class Cluster:
         self.nodes: dict[str, Node] = {}
         self.network = Network(self.agenda, make_rng(seed, "network"), self.nodes, self.trace)
         self._digests: dict[int, bytes] = {}  # digests, by index
-        self._checked_indexes: dict[tuple[str, int], int] = {}  # by node and life: up to this index
-        # They were made for the servers of tests.raft, which look the same from here.
+        # last checked index, by node and start count
+        self._checked_indexes: dict[tuple[str, int], int] = {}
+        # The checkers are written for the servers of tests.raft; Node has the same interface.
         servers: dict[str, Node] = self.nodes
         committed = CommittedEntries(servers)  # type: ignore[arg-type]
         self.committed = committed
         self._monotonicity = NeverBack()
         self._matches = MatchesAreReal(servers)  # type: ignore[arg-type]
-        self._checked: dict[str, tuple[object, ...]] = {}  # how each node was when last looked at
+        self._checked: dict[str, tuple[object, ...]] = {}  # each node's state at its last check
         self.checkers: list[Checker] = [
             ElectionSafety(),
             LeaderAppendOnly(),
@@ -89,27 +90,27 @@ class Cluster:
         for node in self.nodes.values():
             node.start()
             for _ in range(options.election_timeout_ticks - 1):
-                node.raft.tick()  # they have waited nearly long enough for a first leader
+                node.raft.tick()  # shorten the wait for the first election
 
     # ----------------------------------------------------------------- views
 
     def leader(self) -> Node | None:
-        """Who leads the newest term, if anybody does."""
+        """Return the leader with the highest term, if any."""
         leaders = [node for node in self.nodes.values() if node.is_leader]
         return max(leaders, key=lambda node: node.raft.term, default=None)
 
     def members(self) -> list[Node]:
-        """The nodes of the newest committed configuration that anybody knows."""
+        """Return the members of the newest committed configuration on any running node."""
         up = [node for node in self.nodes.values() if node.up]
         newest = max(up, key=lambda node: (node.raft.commit_index, node.id), default=None)
         if newest is None:
             return []
         return [self.nodes[i] for i in sorted(newest.raft.committed_configuration.members)]
 
-    # ----------------------------------------------------------------- trouble
+    # ----------------------------------------------------------------- faults
 
     def later(self, delay_ms: float, action: Callable[..., object], *arguments: object) -> None:
-        """Plan a part of some trouble: once all is healed, it does not happen any more."""
+        """Schedule a step of a fault. The step is skipped if the cluster is healed by then."""
         self.agenda.after(delay_ms, self._unless_healed, action, arguments)
 
     def _unless_healed(self, action: Callable[..., object], arguments: tuple[object, ...]) -> None:
@@ -117,7 +118,7 @@ class Cluster:
             action(*arguments)
 
     def wait_for(self, trigger: Trigger, action: Callable[[Node], None]) -> None:
-        """Let this happen as soon as a node comes to such a moment, before anything else does."""
+        """Run ``action`` as soon as a node reaches the trigger state, before any other event."""
         self._triggers.append((predicate_for(trigger), action))
 
     def _fire_triggers(self, node: Node) -> None:
@@ -126,56 +127,56 @@ class Cluster:
             self._triggers.remove(each)
             self.later(0.0, each[1], node)
 
-    # ----------------------------------------------------------------- who looks on
+    # ----------------------------------------------------------------- invariant checks
 
     def ready(self, node: Node, ready: Ready) -> None:
-        """A core has handed this out, and nothing was done about it yet."""
+        """Check a ``Ready`` before the node acts on it."""
         if ready.entries and not node.identity.is_in_other_cluster:
             self._log_matching.ready(node, ready)  # type: ignore[arg-type]
 
     def before_send(self, node: Node, messages: Sequence[Message]) -> None:
-        """These are about to leave a node."""
+        """Check messages before a node sends them."""
         self._durability.before_send(node, messages)  # type: ignore[arg-type]
 
     def changed(self, node: Node) -> None:
-        """A node has done something, and is at rest again."""
+        """Check the invariants after a node has finished a step."""
         if node.identity.is_in_other_cluster:
-            return  # what its clients are told is judged all the same
+            return  # its responses are still checked for linearizability
         state = checked_state(node)
         if state != self._checked.get(node.id):
             self._checked[node.id] = state
             for checker in self.checkers:
                 checker.changed(node)  # type: ignore[arg-type]
             self._check_applied(node)
-        else:  # it has spoken or listened: a leader may have learned something
+        else:  # only messages were exchanged, which can advance a leader's match indexes
             self._matches.changed(node)  # type: ignore[arg-type]
         if self._triggers:
             self._fire_triggers(node)
 
     def _check_applied(self, node: Node) -> None:
-        """§5.4.3: state machines agree at each index, sessions included: the digest covers all."""
+        """§5.4.3: state machines agree at each index. The digest covers sessions too."""
         machine = node.replica.machine
         process, last = (node.id, node.start_count), machine.applied_index
         before = self._checked_indexes.get(process, last - 1)
         if last == before:
             return
-        require(last > before, "the applied index fell", node.id, before, last)
+        require(last > before, "applied index regressed", node.id, before, last)
         require(last <= node.raft.commit_index, "applied before it was committed", node.id, last)
         for index in range(before + 1, last + 1):
             digest = machine.digest_at(index)
-            if digest is not None:  # else it came with a snapshot
+            if digest is not None:  # None if the entry came with a snapshot
                 expected = self._digests.setdefault(index, digest)
                 require(expected == digest, "state machines differ", node.id, index)
         self._checked_indexes[process] = last
         self.reference.check(node.id, machine)
 
     def reset_node(self, node: Node) -> None:
-        """It has lost its disk, and is somebody else."""
+        """Reset what is tracked for a node whose disk was lost or replaced."""
         self.network.drop_in_flight(node.id)
         self._monotonicity.forget(node.id)
 
     def process_ended(self, node: Node) -> None:
-        """Its connections break, which others hear soon."""
+        """Break a dead node's connections. Its peers notice after a short delay."""
         self.network.process_ended(node.id)
         for other in self.nodes.values():
             if other is not node:
@@ -183,9 +184,9 @@ class Cluster:
 
 
 def checked_state(node: Node) -> tuple[object, ...]:
-    """Give what decides all that is checked of a node at rest, but for what a leader has learned.
+    """Return everything that the checkers depend on, except a leader's match indexes.
 
-    Most of what happens is a heartbeat, after which nothing of this is another.
+    Most events are heartbeats, which change none of this, so the checks can be skipped.
     """
     raft, log, disk = node.raft, node.raft.log, node.disk
     return (
@@ -205,17 +206,17 @@ def checked_state(node: Node) -> tuple[object, ...]:
 
 
 def disconnection(node: Node, member_id: str) -> Callable[[], None]:
-    """The stream from a node to this member breaks."""
+    """Return an action that tells a node that its stream to a member broke."""
     return lambda: node.raft.disconnected(member_id)
 
 
 def make_rng(seed: int, actor: str) -> random.Random:
-    """Give everybody chance of their own: what one does not draw changes nothing for the others."""
+    """Return a named actor's own generator, so that actors do not affect each other's draws."""
     return random.Random(f"{seed} {actor}")
 
 
 def bootstrap_entry(nodes: Iterable[Node], protocol_version: int) -> Entry:
-    """The first entry of a cluster of these voters."""
+    """Return the first log entry of a cluster with these voters."""
     members = {node.id: node.identity.member() for node in nodes}
     configuration = Configuration(
         members=members, voters=frozenset(members), protocol_version=protocol_version

@@ -1,4 +1,4 @@
-"""A run's last moments as a space-time diagram in plain text.
+"""Renders the last events of a run as a space-time diagram in plain text.
 
 ::
 
@@ -6,10 +6,9 @@
      3120.4  ●────▶│────✗│     append 17, lost
      3122.0  ◀────●│     │     has 17
      3122.0  ┃     │     │     n1 commits 17
-     3122.3  ┃     │     │     c1: k0 put c1.4 → done @17 (asked at 3119.8)
+     3122.3  ┃     │     │     c1: k0 put c1.4 → done @17 (sent at 3119.8)
 
-A column is a node: ``┃`` leads, ``│`` follows, ``┊`` asks for votes, ``░`` is paused, and one that
-is down has none.
+Each column is a node: ``┃`` leader, ``│`` follower, ``┊`` candidate, ``░`` paused, blank if down.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
     from tests.simulation.scene import Arrow, Timeline
 
 COLUMN_WIDTH = 7
-LATE_MS = 100.0  # a message that takes longer gets a line where it arrives, too
+LATE_MS = 100.0  # a slower message gets a second line at its arrival time
 LANES = {
     NodeState.FOLLOWER: "│",
     NodeState.CANDIDATE: "┊",
@@ -39,16 +38,16 @@ LANES = {
 
 
 class DiagramLine(NamedTuple):
-    """One line: a message to some, or a remark."""
+    """One line of the diagram: a message to one or more nodes, or an annotation."""
 
     at_ms: float
     text: str
     sender: str = ""
-    heads: dict[str, str] = {}  # noqa: RUF012 - nobody changes it; how the message ends, by recipient
+    heads: dict[str, str] = {}  # noqa: RUF012 - arrow head by recipient; never mutated
 
 
 def render_text(timeline: Timeline) -> str:
-    """Draw it."""
+    """Render a timeline as text."""
     lines = sorted(
         [*message_lines(timeline.arrows), *other_lines(timeline)], key=lambda line: line.at_ms
     )
@@ -60,7 +59,7 @@ def render_text(timeline: Timeline) -> str:
 
 
 def message_lines(arrows: Sequence[Arrow]) -> Iterator[DiagramLine]:
-    """One line for what is said to several at once, and one where it arrives late."""
+    """Yield one line per broadcast, and one more for each late arrival."""
 
     def broadcast_key(arrow: Arrow) -> tuple[float, str, str]:
         return arrow.sent_ms, arrow.message.sender, arrow.text
@@ -82,20 +81,20 @@ def message_lines(arrows: Sequence[Arrow]) -> Iterator[DiagramLine]:
 
 
 def other_lines(timeline: Timeline) -> Iterator[DiagramLine]:
-    """What is no message: remarks, and what clients were told."""
+    """Yield the lines for annotations and client operations."""
     for annotation in timeline.notes:
         yield DiagramLine(annotation.at_ms, f"{annotation.node_id} {annotation.text}".strip())
     for operation in timeline.operations:
         what = f"{operation.client}: {operation.key} {asked(operation)}"
         if operation.ended <= timeline.ended_ms:
-            since = f"(asked at {operation.began:.1f})"
+            since = f"(sent at {operation.began:.1f})"
             yield DiagramLine(operation.ended, f"{what} → {told(operation)} {since}")
         else:
             yield DiagramLine(max(operation.began, timeline.began_ms), f"{what} …")
 
 
 def render_line(line: DiagramLine, nodes: Sequence[str], timeline: Timeline) -> str:
-    """Draw one line."""
+    """Render one line."""
     cells = list(" " * COLUMN_WIDTH * len(nodes))
     columns = {node_id: COLUMN_WIDTH * number for number, node_id in enumerate(nodes)}
     for node_id, column in columns.items():
@@ -108,7 +107,7 @@ def render_line(line: DiagramLine, nodes: Sequence[str], timeline: Timeline) -> 
 
 
 def _draw_message(cells: list[str], start: int, heads: dict[int, str]) -> None:
-    """Draw a line from a column to others, with a head at each that it is meant for."""
+    """Draw a line from the sender's column, with an arrow head at each recipient."""
     for column, head in heads.items():
         step = 1 if column > start else -1
         for cell in range(start + step, column, step):

@@ -1,8 +1,8 @@
-"""A run's last moments as a space-time diagram in SVG, for light and dark screens.
+"""Renders the last events of a run as a space-time diagram in SVG, for light and dark themes.
 
-Time goes down, and not to scale: each thing that happens gets a row of its own, so that nothing is
-written over anything else, and what took long is a little longer. A lane is a node; bars beside
-them are what clients waited for.
+Time runs downwards and is not to scale: each event has its own row so that labels do not overlap,
+and long gaps are only slightly taller. Each lane is a node. The bars beside the lanes are client
+requests.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ if TYPE_CHECKING:
     from tests.simulation.scene import Annotation, Arrow, Timeline
 
 # All in pixels.
-MARGIN = 80  # for the times
-LANE = 180  # from one node to the next
-CLIENT = 12  # from one client to the next
-TEXT = 480  # for what clients asked and were told
+MARGIN = 80  # for the time labels
+LANE = 180  # distance between nodes
+CLIENT = 12  # distance between clients
+TEXT = 480  # for the client operations' text
 
 TERM_COLOURS = 6
 
@@ -90,7 +90,7 @@ text.wrong { fill: var(--wrong); font-weight: 600; }
 
 
 class Drawing(NamedTuple):
-    """What all parts of a drawing go by."""
+    """The layout that all parts of a drawing share."""
 
     timeline: Timeline
     rows: Rows
@@ -99,7 +99,7 @@ class Drawing(NamedTuple):
 
 
 def render_svg(timeline: Timeline, title: str) -> str:
-    """Draw it, as the text of an SVG file."""
+    """Render a timeline as an SVG document."""
     lanes = {node_id: MARGIN + LANE * (n + 0.5) for n, node_id in enumerate(timeline.periods)}
     clients_x = MARGIN + LANE * (len(lanes) - 0.15)
     names = dict.fromkeys(operation.client for operation in timeline.operations)
@@ -127,14 +127,14 @@ def render_svg(timeline: Timeline, title: str) -> str:
 
 
 def draw_times(drawing: Drawing, width: float) -> Iterator[str]:
-    """Draw a scale that is none."""
+    """Draw the time labels and grid lines."""
     for at_ms, y in drawing.rows.times():
         yield f'<text class="time" x="{MARGIN - 12}" y="{y:.1f}">{at_ms:.1f} ms</text>'
         yield f'<line class="grid" x1="{MARGIN}" x2="{width}" y1="{y:.1f}" y2="{y:.1f}"/>'
 
 
 def draw_lanes(drawing: Drawing) -> Iterator[str]:
-    """Draw how each node was, and when."""
+    """Draw each node's state over time."""
     timeline, rows = drawing.timeline, drawing.rows
     for node_id, x in drawing.lanes.items():
         yield f'<text class="name" x="{x}" y="{TOP - 28}">{escape(node_id)}</text>'
@@ -171,7 +171,7 @@ _RESPONSES = (AppendEntriesResponse, RequestVoteResponse, InstallSnapshotRespons
 
 
 def draw_message(drawing: Drawing, arrow: Arrow) -> str:
-    """Draw an arrow from one lane to another; one that is lost ends before, at a cross."""
+    """Draw an arrow between two lanes. A lost message ends early, at a cross."""
     (x1, y1), (x2, y2) = endpoints_of(drawing, arrow)
     css_class = _KINDS[type(arrow.message)]
     if arrow.is_lost:
@@ -185,7 +185,7 @@ def draw_message(drawing: Drawing, arrow: Arrow) -> str:
 
 
 def endpoints_of(drawing: Drawing, arrow: Arrow) -> tuple[tuple[float, float], tuple[float, float]]:
-    """Where an arrow begins, and where it ends."""
+    """Return the start and end points of an arrow."""
     message, rows = arrow.message, drawing.rows
     x1, x2 = drawing.lanes[message.sender], drawing.lanes[message.recipient]
     has_ended = arrow.ended_ms <= drawing.timeline.ended_ms
@@ -196,9 +196,9 @@ def endpoints_of(drawing: Drawing, arrow: Arrow) -> tuple[tuple[float, float], t
 
 
 def draw_message_label(drawing: Drawing, arrow: Arrow, labels: Labels) -> str:
-    """Write what is said on the arrow, by the node that is not in the middle of it all."""
+    """Label an arrow near the follower's lane, because the leader's lane is crowded."""
     (x1, y1), (x2, y2) = endpoints_of(drawing, arrow)
-    lane = min(1.0, LANE / abs(x2 - x1))  # as a part of the way
+    lane = min(1.0, LANE / abs(x2 - x1))  # as a fraction of the arrow's length
     is_response = isinstance(arrow.message, _RESPONSES)
     fractions = (
         lane * position if is_response else 1 - lane * position for position in (0.5, 0.4, 0.6, 0.3)
@@ -209,7 +209,7 @@ def draw_message_label(drawing: Drawing, arrow: Arrow, labels: Labels) -> str:
 
 
 def draw_label(text: str, x: float, y: float, css_class: str = "") -> str:
-    """Write something in the middle of what is drawn there already."""
+    """Draw a centered label on an opaque background."""
     width = CHARACTER_WIDTH * len(text) + 4
     return (
         f'<rect class="paper" x="{x - width / 2:.1f}" y="{y - 6:.1f}" width="{width:.1f}" '
@@ -217,11 +217,11 @@ def draw_label(text: str, x: float, y: float, css_class: str = "") -> str:
     )
 
 
-# --------------------------------------------------------------------- what else happens
+# --------------------------------------------------------------------- other events
 
 
 def draw_annotation(drawing: Drawing, annotation: Annotation) -> str:
-    """Write it on the node's lane, or beside all if it is long or about none."""
+    """Draw an annotation on its node's lane, or beside the lanes if it describes a fault."""
     y = drawing.rows.y_of(annotation.at_ms, id(annotation))
     if annotation.kind is EventKind.FAULT:
         prefix = f"{annotation.node_id}: " if annotation.node_id else ""
@@ -231,13 +231,13 @@ def draw_annotation(drawing: Drawing, annotation: Annotation) -> str:
 
 
 def draw_side_text(drawing: Drawing, y: float, text: str, css_class: str = "") -> str:
-    """Write a line beside all lanes."""
+    """Draw a line of text beside the lanes."""
     x = max([*drawing.lanes.values(), *drawing.clients.values()]) + 2 * CLIENT
     return f'<text class="{css_class}" x="{x:.1f}" y="{y:.1f}">{escape(shorten(text))}</text>'
 
 
 def draw_clients(drawing: Drawing) -> Iterator[str]:
-    """Draw how long each client waited, and what for."""
+    """Draw each client operation as a bar with a description."""
     timeline, rows = drawing.timeline, drawing.rows
     for operation in timeline.operations:
         x, top = drawing.clients[operation.client], rows.y_at(operation.began)

@@ -1,6 +1,6 @@
-"""Keys that end: when they have to by the log, and clients whose keys they are.
+"""Key expiry: a model of when keys must expire, and clients that keep keys alive.
 
-What may never be: a key that ends before its time, or one that stays for ever.
+A key must never expire before its TTL, and must expire eventually once it is no longer renewed.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 SECOND_MS = 1000
 GRACE_MS = 3000
-CLIENT_KEY_PREFIX = b"k"  # so they begin, and no others
+CLIENT_KEY_PREFIX = b"k"  # the prefix of the keys that key-value clients use
 REQUEST_TIMEOUT_MS = 2500.0
 _NON_RENEWING_STATUSES = (
     Status.NO_SESSION, Status.SEQUENCE_GAP, Status.SEQUENCE_TOO_OLD, Status.REUSED,
@@ -46,28 +46,28 @@ _NON_RENEWING_STATUSES = (
 
 
 def without_queue_position(stored: KeyValue | None) -> KeyValue | None:
-    """Leave out where it stands in line: that changes, and nobody is told."""
+    """Clear the key's position in the expiry queue, which is internal and changes silently."""
     if stored is None or stored.expiry is None:
         return stored
     return stored._replace(expiry=stored.expiry._replace(due_ms=0))
 
 
 class ExpiryModel:
-    """What ends by the time that is in the log, and the terms."""
+    """Computes which keys and sessions expire, from the clock and the terms in the log."""
 
     def __init__(self, model: Model) -> None:
         self.holders: dict[bytes, TtlHolder] = {}
         self._model = model
-        self._sessions: dict[bytes, tuple[int, int]] = {}  # their ttl, and when they were used
+        self._sessions: dict[bytes, tuple[int, int]] = {}  # (TTL, time of last use) by session
         self._term = self._restarted_ms = self._elected_ms = 0
         self.limits_grace = False
 
     def keys(self) -> list[bytes]:
-        """All there are that end."""
+        """Return all keys that have a TTL or a session."""
         return [key for key, stored in self._model.keys.items() if stored.expiry is not None]
 
     def operations(self) -> list[Operation]:
-        """What became of keys that no client writes, for who looks at all revisions."""
+        """Return the changes to keys of TTL and lock clients, for the check across revisions."""
         return [
             Operation(
                 "others",
@@ -97,7 +97,7 @@ class ExpiryModel:
         return min(max(deadline_ms, elected_ms + grace_ms), deadline_ms + grace_ms)
 
     def advance_clock(self, clock_ms: int) -> None:
-        """End what is due."""
+        """Advance the clock and expire the sessions and keys that are due."""
         model = self._model
         before_ms, model.clock_ms = model.clock_ms, max(model.clock_ms, clock_ms)
         due_ms = model.clock_ms // SECOND_MS * SECOND_MS
@@ -136,7 +136,7 @@ class ExpiryModel:
                 self.holders[key].on_expired()
 
     def observe(self, command: Command, result: Result | SessionResult) -> None:
-        """Know of the sessions that there are, and when they were used."""
+        """Track which sessions exist and when they were last used."""
         now_ms = self._model.clock_ms
         if isinstance(result, SessionResult):
             if result.status is not Status.DONE:
@@ -157,15 +157,15 @@ class ExpiryModel:
             renews = not result.replayed and result.status not in _NON_RENEWING_STATUSES
             if (
                 renews and session in self._sessions
-            ):  # others see to it that none is used that ended
+            ):  # other checks cover expired sessions
                 self._sessions[session] = self._sessions[session][0], now_ms
 
 
 class TtlHolder:
-    """A client that has a key as long as it renews it, or the session that holds it.
+    """A client that keeps a key alive by renewing its TTL or its session.
 
-    Now and then it forgets to. It asks one node after the other, and never twice for the same. Of
-    half its sessions it chooses the number, and knows nothing else of them, as etcd's clients do.
+    It occasionally skips renewals. It sends each request to a random node and never retries. For
+    half of its sessions it chooses the ID and uses no token, as etcd clients do.
     """
 
     def __init__(self, number: int, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
@@ -176,22 +176,22 @@ class TtlHolder:
         self._chance = chance
         self._ttl_ms = plan.key_ttl_ms
         self._min_lifetime_ms = plan.min_lifetime_ms(plan.key_ttl_ms)
-        self._renewed_ms: float | None = None  # when it asked for what was done last
+        self._renewed_ms: float | None = None  # send time of the last successful renewal
         self._is_stopping = False
         cluster.reference.expiry.holders[self._key] = self
         cluster.agenda.after(self._ttl_ms * chance.random(), self._step)
 
     def stop(self) -> None:
-        """Renew nothing more."""
+        """Stop renewing."""
         self._is_stopping = True
 
     def on_expired(self) -> None:
-        """The key has ended, by what a member has just applied."""
-        self._cluster.trace.count("key ended")
+        """Check the key's lifetime when a member has just applied its expiry."""
+        self._cluster.trace.count("key expired")
         if self._renewed_ms is not None:
             lifetime_ms = self._cluster.agenda.now_ms - self._renewed_ms
             require(
-                lifetime_ms >= self._min_lifetime_ms, "a key ended early", self._key, lifetime_ms
+                lifetime_ms >= self._min_lifetime_ms, "key expired early", self._key, lifetime_ms
             )
         self._renewed_ms = self._session = None
 
@@ -199,7 +199,7 @@ class TtlHolder:
         if self._is_stopping:
             return
         node = self._chance.choice(list(self._cluster.nodes.values()))
-        # Before all members know of it, the API refuses to write such a key.
+        # The API rejects TTLs until all members support them.
         if node.up and node.replica.machine.revision:
             self._renew(node)
         skips = self._chance.random() < 0.1
@@ -217,7 +217,7 @@ class TtlHolder:
             def attach_key(result: Result | SessionResult) -> None:
                 assert isinstance(result, SessionResult)
                 if self._session is not None:
-                    return  # of another question, which was answered sooner: the key is of that
+                    return  # an earlier response has already set the key's session
                 self._session = result.number, 0 if chosen else token
                 ends = Lifetime(session=session_id(*self._session))
                 self._write(node, ends, lambda: self._renewed(began_ms))
@@ -237,7 +237,7 @@ class TtlHolder:
 
 
 class SuccessCallback:
-    """Waits for an answer, and tells it if it was done."""
+    """A pending request that calls a callback if it succeeds."""
 
     def __init__(self, node: Node, on_success: Callable[[Result | SessionResult], None]) -> None:
         self.deadline = (node.clock_ms() + REQUEST_TIMEOUT_MS) / 1000
@@ -245,7 +245,6 @@ class SuccessCallback:
         self._on_success: Callable[[Result | SessionResult], None] | None = on_success
 
     def resolve(self, outcome: object) -> None:
-        """Be told."""
         on_success, self._on_success = self._on_success, None
         if on_success is None:
             return

@@ -1,7 +1,7 @@
-"""Requests over HTTP to simulated nodes, which get lost, or come late, as their answers do.
+"""Simulated HTTP transport that loses and delays requests and responses.
 
-:class:`SimulatedConnections` takes the place of :class:`anchor.client.connections.Connections`: what is sent
-again, where and how often, is up to the client's own code.
+:class:`SimulatedConnections` replaces the client's connection pool, so retries and failover are
+decided by the real client code.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.process import Process
 
-LOSS_PROBABILITY = 0.02  # of requests, and of answers
+LOSS_PROBABILITY = 0.02  # for each request and each response
 DELAY_PROBABILITY = 0.03
 MAX_DELAY_MS = 1500.0
 
 
 class SimulatedConnections:
-    """Those of one process."""
+    """The connections of one client process."""
 
     def __init__(self, process: Process, cluster: Cluster, chance: random.Random) -> None:
         self._process = process
@@ -40,7 +40,7 @@ class SimulatedConnections:
 
     @property
     def open_sessions(self) -> set[str]:
-        """The sessions that it wrote in, was not told to be over, and has not tried to end."""
+        """The sessions that the client used, has not tried to close, and believes to be alive."""
         return self._used - self._closed
 
     def _track_session(self, request: Request) -> None:
@@ -53,11 +53,11 @@ class SimulatedConnections:
         self,
         endpoint: str,
         request: Request,
-        timeout: float,  # noqa: ASYNC109 - as the product has it
+        timeout: float,  # noqa: ASYNC109 - matches the product's signature
         _connect_timeout: float,
         when_silent: Callable[[], Awaitable[None]] | None = None,
     ) -> Answer:
-        """Do what ``Connections.exchange`` does."""
+        """Send a request and wait for the response, like ``Connections.exchange``."""
         self._process.check_alive()
         self._track_session(request)
         deadline = clock() + timeout
@@ -70,7 +70,7 @@ class SimulatedConnections:
                 await when_silent()
         response = response or await response_signal.wait(deadline - clock())
         if response is None:
-            raise Broken(f"{endpoint} did not answer in time")
+            raise Broken(f"{endpoint} did not respond in time")
         if isinstance(response, ExchangeError):
             raise response
         if 400 <= response.status < 500:
@@ -78,7 +78,7 @@ class SimulatedConnections:
         return response
 
     def _deliver(self, action: Callable[..., None], *arguments: object) -> None:
-        """Bring something to the other side, if nothing happens to it."""
+        """Deliver a request or response after a delay, unless it is lost."""
         delay_ms, draw = LOCAL_LATENCY_MS * (0.5 + self._chance.random()), self._chance.random()
         if not self._cluster.healed:
             if draw < LOSS_PROBABILITY:
@@ -99,4 +99,4 @@ class SimulatedConnections:
             )
             handler.handle()
         else:
-            response_signal.send(NotSent(f"{node.id} is not there"))
+            response_signal.send(NotSent(f"{node.id} is down"))

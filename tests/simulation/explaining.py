@@ -1,4 +1,4 @@
-"""A failing run explains itself: what was violated, how little it takes, and how it came to it."""
+"""Reports a failing run: the violation, the minimal plan, and the events that led to it."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ DIAGRAM_DIRECTORY = Path(".cache/simulation")
 
 
 def explain(plan: Plan, failure: SimulationFailed) -> str:
-    """Make the plan smaller and tell its story."""
+    """Shrink the plan and return the failure report."""
     reduction = Shrinker(plan, failure.claim).run()
     return report_run(plan, reduction)
 
 
 def report_run(plan: Plan, reduction: Reduction) -> str:
-    """Run what is left of a plan again, and tell what happens in it."""
+    """Run the reduced plan and return its report."""
     simulation = Simulation(reduction.apply(plan))
     failure = failure_of(simulation)
     return "\n".join(
         [
-            f"{failure or 'it does not fail'}",
+            f"{failure or 'the run does not fail'}",
             "",
             *describe_plan(simulation.plan),
             f"replay: {replay_command(plan.seed, reduction)}",
@@ -41,26 +41,26 @@ def report_run(plan: Plan, reduction: Reduction) -> str:
 
 
 def render_diagrams(simulation: Simulation, claim: str) -> list[str]:
-    """Show the last moments of a run as text, and say where the drawing of them is."""
+    """Write the SVG diagram, and return the text diagram and the SVG's path."""
     timeline = timeline_of(simulation, claim)
     DIAGRAM_DIRECTORY.mkdir(parents=True, exist_ok=True)
     file = DIAGRAM_DIRECTORY / f"seed-{simulation.plan.seed}.svg"
     file.write_text(
-        render_svg(timeline, f"seed {simulation.plan.seed}: {claim or 'its end'}"), encoding="utf-8"
+        render_svg(timeline, f"seed {simulation.plan.seed}: {claim or 'end of run'}"), encoding="utf-8"
     )
-    return [render_text(timeline), f"drawn in {file}"]
+    return [render_text(timeline), f"diagram: {file}"]
 
 
 def replay_command(seed: int, reduction: Reduction | None = None) -> str:
-    """Give the command that runs this again."""
+    """Return the command that replays a run."""
     return f"python -m tests.simulation --seeds {seed}:{seed + 1} {reduction or ''}".rstrip()
 
 
 def describe_plan(plan: Plan) -> list[str]:
-    """Put a plan into words."""
+    """Describe a plan in lines of text."""
     return [
         f"{plan.voters} voters, {plan.spares} spares; {plan.clients} clients, {plan.keys} keys",
-        f"{plan.network}, {plan.distance_ms:g} ms more; clocks drift by {plan.drift:.0%}",
-        f"trouble for {plan.fault_phase_ms:.0f} ms:",
+        f"{plan.network}, {plan.distance_ms:g} ms extra latency; clocks drift by {plan.drift:.0%}",
+        f"faults for {plan.fault_phase_ms:.0f} ms:",
         *(f"  {fault}" for fault in plan.faults),
     ]

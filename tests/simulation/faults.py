@@ -1,11 +1,11 @@
-"""What goes wrong in a simulated world. Each fault begins at a time of its own and ends by itself.
+"""Process, network, disk and clock faults. Each has a start time and heals automatically.
 
-It strikes at ``at_ms``, or as soon after it as a node comes to the ``moment`` that it waits for.
-``whom`` is a node's id, ``leader``, ``follower`` or ``any``, found when it strikes; or ``it``: the
-node that the moment is about.
+A fault is injected at ``at_ms``, or when a node next reaches the ``trigger`` state after that time.
+``target`` is a node ID, or ``leader``, ``follower`` or ``any`` (resolved at injection), or
+``triggering``: the node that reached the trigger state.
 
-A fault draws from chance of its own, so taking others away changes nothing about it; that is what
-lets ``tests.simulation.shrinking`` find those that matter.
+Each fault has its own random generator, so removing other faults does not change it. Shrinking
+depends on this.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ if TYPE_CHECKING:
 
 Links: TypeAlias = "list[tuple[str, str]]"
 
-LEADER, FOLLOWER, ANY, TRIGGERING = "leader", "follower", "any", "it"
+LEADER, FOLLOWER, ANY, TRIGGERING = "leader", "follower", "any", "triggering"
 
-_TARGET_NAMES = {LEADER: "the leader", FOLLOWER: "a follower", ANY: "any node"}
-_BASE_FIELDS = {"at_ms", "whom", "lasts_ms", "moment"}  # what all faults have
+_TARGET_NAMES = {LEADER: "the leader", FOLLOWER: "a follower", ANY: "any node", IT: "the triggering node"}
+_BASE_FIELDS = {"at_ms", "whom", "lasts_ms", "moment"}  # the fields of the base class
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Something that goes wrong for a while."""
+    """A temporary fault."""
 
     at_ms: float
     target: str = ANY
@@ -42,14 +42,14 @@ class Fault:
     trigger: Trigger = field(default=Trigger.ANY, kw_only=True)
 
     name: ClassVar[str] = "nothing"
-    is_cluster_wide: ClassVar[bool] = False  # then ``whom`` means nothing
+    is_cluster_wide: ClassVar[bool] = False  # if True, ``target`` is ignored
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Let it happen, and plan its end."""
+        """Inject the fault and schedule its end."""
         raise NotImplementedError
 
     def __str__(self) -> str:
-        """Say what is planned: ``at 1200 ms: crash of the leader for 300 ms``."""
+        """Describe the fault: ``at 1200 ms: crash of the leader for 300 ms``."""
         text = f"at {self.at_ms:.0f} ms: {self.name}"
         if not self.is_cluster_wide:
             text += f" of {_TARGET_NAMES.get(self.target, self.target)}"
@@ -63,7 +63,7 @@ class Fault:
         )
 
     def find_target(self, cluster: Cluster, chance: random.Random) -> Node:
-        """Whom it strikes."""
+        """Return the node that the fault applies to."""
         if self.target in cluster.nodes:
             return cluster.nodes[self.target]
         leader = cluster.leader()
@@ -75,12 +75,12 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Crash(Fault):
-    """Power is lost. Of the writes that were not synced, the oldest few may be there afterwards."""
+    """Power loss on one node. A prefix of the unsynced writes may survive."""
 
     name: ClassVar[str] = "crash"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Lose power; the state may have been flushed a moment ago, or long ago."""
+        """Crash the node, sometimes right after a flush of its state."""
         node = self.find_target(cluster, chance)
         if node.up and chance.random() < 0.3:
             node.disk.flush()
@@ -90,13 +90,12 @@ class Crash(Fault):
 
 @dataclass(frozen=True, slots=True)
 class CrashAll(Fault):
-    """The power of the whole site is lost. Nodes come back one after the other."""
+    """Power loss on all nodes, which then restart at different times."""
 
     name: ClassVar[str] = "crash of all"
     is_cluster_wide: ClassVar[bool] = True
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Lose power everywhere."""
         for node in cluster.nodes.values():
             node.crash(keep=chance.choice((0, 1, 3)))
             cluster.later(self.duration_ms * (0.5 + chance.random()), node.start)
@@ -104,12 +103,11 @@ class CrashAll(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Pause(Fault):
-    """A process stops where it is, and does not know it afterwards."""
+    """A process is suspended, as by SIGSTOP and SIGCONT."""
 
     name: ClassVar[str] = "pause"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """SIGSTOP, and SIGCONT."""
         node = self.find_target(cluster, chance)
         node.pause()
         cluster.later(self.duration_ms, node.resume)
@@ -117,10 +115,10 @@ class Pause(Fault):
 
 @dataclass(frozen=True, slots=True)
 class LinkFault(Fault):
-    """Links that carry nothing. Which ones, the kinds of cuts decide."""
+    """Base class for faults that drop all traffic on some links."""
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Cut them, and mend them."""
+        """Cut the links and schedule their restoration."""
         description, links = self.choose_links(cluster, chance)
         cluster.trace.fault("", description)
         for link in links:
@@ -128,25 +126,25 @@ class LinkFault(Fault):
         cluster.later(self.duration_ms, self._restore, cluster, description, links)
 
     def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
-        """Choose pairs of a sender and a recipient, and say in words what that means."""
+        """Return a description and the (sender, recipient) pairs to cut."""
         raise NotImplementedError
 
     @staticmethod
     def _restore(cluster: Cluster, description: str, links: Links) -> None:
-        cluster.trace.fault("", f"no more: {description}")
+        cluster.trace.fault("", f"healed: {description}")
         for link in links:
             cluster.network.restore(*link)
 
 
 @dataclass(frozen=True, slots=True)
 class Partition(LinkFault):
-    """One node and ``companions`` others on one side, all others on the other."""
+    """Separates the target and ``companions`` other nodes from the rest."""
 
     companions: int = 0
     name: ClassVar[str] = "partition"
 
     def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
-        """All links between the sides."""
+        """Choose all links between the two sides."""
         node = self.find_target(cluster, chance)
         others = [i for i in cluster.nodes if i != node.id]
         side = {node.id, *chance.sample(others, min(self.companions, len(others)))}
@@ -155,28 +153,28 @@ class Partition(LinkFault):
 
 @dataclass(frozen=True, slots=True)
 class OneWayPartition(LinkFault):
-    """A node that hears everybody and is heard by nobody; or, ``deaf``, the other way round."""
+    """Drops all traffic from a node, or all traffic to it if ``inbound``."""
 
     inbound: bool = False
     name: ClassVar[str] = "one-way cut"
 
     def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
-        """All links in one direction."""
+        """Choose all of the node's links in one direction."""
         node = self.find_target(cluster, chance)
         others = [i for i in cluster.nodes if i != node.id]
         if self.inbound:
-            return f"{node.id} hears nobody", [(i, node.id) for i in others]
-        return f"nobody hears {node.id}", [(node.id, i) for i in others]
+            return f"traffic to {node.id} is dropped", [(i, node.id) for i in others]
+        return f"traffic from {node.id} is dropped", [(node.id, i) for i in others]
 
 
 @dataclass(frozen=True, slots=True)
 class BridgePartition(LinkFault):
-    """Two sides that only one node is in touch with."""
+    """A partition in which one node can still reach both sides."""
 
     name: ClassVar[str] = "bridge"
 
     def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
-        """All links between the sides but for those of the bridge."""
+        """Choose all links between the two sides, except those of the bridge node."""
         bridge = self.find_target(cluster, chance).id
         others = [i for i in cluster.nodes if i != bridge]
         chance.shuffle(others)
@@ -186,13 +184,12 @@ class BridgePartition(LinkFault):
 
 @dataclass(frozen=True, slots=True)
 class Flapping(Fault):
-    """A node's links that come and go."""
+    """A node is repeatedly partitioned and reconnected."""
 
     interval_ms: float = 150.0
     name: ClassVar[str] = "flapping"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Cut them again and again."""
         node = self.find_target(cluster, chance)
         for number in range(int(self.duration_ms / self.interval_ms / 2)):
             cut = Partition(0, node.id, self.interval_ms)
@@ -201,13 +198,12 @@ class Flapping(Fault):
 
 @dataclass(frozen=True, slots=True)
 class SlowDisk(Fault):
-    """Syncs take long. Over a second, the disk counts as stalled."""
+    """Syncs are slow. A disk counts as stalled when a sync takes over a second."""
 
     sync_ms: float = 300.0
     name: ClassVar[str] = "slow disk"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Slow it down."""
         node = self.find_target(cluster, chance)
         cluster.trace.fault(node.id, f"syncs take {self.sync_ms:.0f} ms")
         cluster.later(self.duration_ms, node.sync_ms.override(self.sync_ms))
@@ -215,29 +211,27 @@ class SlowDisk(Fault):
 
 @dataclass(frozen=True, slots=True)
 class FullDisk(Fault):
-    """A node has no room for values, or for no commands at all."""
+    """A node has too little free space to accept values, or to accept any command."""
 
     name: ClassVar[str] = "full disk"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Fill it."""
         node = self.find_target(cluster, chance)
         space = chance.choice((FreeSpace.LOW, FreeSpace.VOTES_ONLY))
-        cluster.trace.fault(node.id, f"its disk has room for {space.name.lower()}")
+        cluster.trace.fault(node.id, f"free disk space: {space.name.lower()}")
         node.do(lambda: node.raft.set_free_space(space))
         cluster.later(self.duration_ms, node.do, lambda: node.raft.set_free_space(FreeSpace.PLENTY))
 
 
 @dataclass(frozen=True, slots=True)
 class ClockSkew(Fault):
-    """A node's clock runs at another speed, or jumps ahead by ``jump_ms`` as after a sleep."""
+    """A node's clock runs at the wrong rate, or jumps ahead by ``jump_ms`` as after a suspend."""
 
     rate: float = 1.0
     jump_ms: float = 0.0
-    name: ClassVar[str] = "wrong clock"
+    name: ClassVar[str] = "clock skew"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Put it wrong."""
         node = self.find_target(cluster, chance)
         cluster.trace.fault(
             node.id,
@@ -249,23 +243,22 @@ class ClockSkew(Fault):
 
 @dataclass(frozen=True, slots=True)
 class DegradedNetwork(Fault):
-    """Bad weather in the network."""
+    """The whole network loses, duplicates and delays messages."""
 
     conditions: NetworkConditions | None = None
-    name: ClassVar[str] = "storm"
+    name: ClassVar[str] = "degraded network"
     is_cluster_wide: ClassVar[bool] = True
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
-        """Let it begin."""
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - uses no randomness
         if self.conditions is not None:
-            cluster.trace.fault("", f"bad weather: {self.conditions}")
+            cluster.trace.fault("", f"degraded network: {self.conditions}")
             cluster.later(self.duration_ms, cluster.network.conditions.override(self.conditions))
 
 
 def links_between(side: AbstractSet[str], other: AbstractSet[str]) -> tuple[str, Links]:
-    """Choose all links from one side to the other, and back."""
+    """Return a description and all links between two sides, in both directions."""
     pairs = [(a, b) for a in sorted(side) for b in sorted(other)]
     return (
-        f"cut off from each other: {' '.join(sorted(side))} | {' '.join(sorted(other))}",
+        f"partition: {' '.join(sorted(side))} | {' '.join(sorted(other))}",
         [*pairs, *((b, a) for a, b in pairs)],
     )

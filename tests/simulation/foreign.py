@@ -1,7 +1,7 @@
-"""etcd's calls on a simulated node: the service's own code, and what it needs of a node.
+"""Runs the real etcd service on a simulated node.
 
-The service waits where the product's greenlets do. Here each call is a greenlet of its own, which
-goes on when the world's clock says so.
+The service blocks where the product's greenlets do. Each call runs in its own greenlet, which the
+scheduler resumes.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ REQUEST_TIMEOUT_MS = 2500.0
 def call_service(
     node: Node, invoke: Callable[[EtcdService], object], on_outcome: Callable[[object], None]
 ) -> None:
-    """Have a node do one of the service's calls; ``tell`` what it answers, or how it fails.
+    """Run one service call on a node and pass its response or error to ``on_outcome``.
 
-    Of a node that loses power meanwhile nothing is told, or None.
+    If the node crashes meanwhile, ``on_outcome`` gets None or is not called.
     """
 
     def run() -> None:
@@ -53,7 +53,7 @@ def call_service(
 
 
 class GreenletWaiter:
-    """Somebody who waits for the replica, as :class:`anchor.node.sync.Waiter` does."""
+    """Blocks a greenlet until the replica resolves it, like the product's waiter."""
 
     def __init__(self, node: Node, on_crash: Callable[[object], None]) -> None:
         self.deadline = (node.clock_ms() + REQUEST_TIMEOUT_MS) / 1000
@@ -64,7 +64,7 @@ class GreenletWaiter:
         self._outcome: object = None
 
     def resolve(self, outcome: object) -> None:
-        """Wake up, in a moment."""
+        """Store the outcome and schedule the greenlet to resume."""
         if self._is_resolved:
             return
         self._is_resolved, self._outcome = True, outcome
@@ -75,8 +75,8 @@ class GreenletWaiter:
         elif self._is_blocked:
             self._node.after(0.0, self._greenlet.switch)
 
-    def wait(self) -> Any:  # noqa: ANN401 - what was asked decides what comes back
-        """Sleep until there is an outcome; raises a NodeError."""
+    def wait(self) -> Any:  # noqa: ANN401 - the type depends on the request
+        """Block until there is an outcome and return it, or raise it if it is a NodeError."""
         if not self._is_resolved:
             self._is_blocked = True
             parent = self._greenlet.parent
@@ -88,17 +88,17 @@ class GreenletWaiter:
 
 
 class StoredView:
-    """A node's store as a view: a read takes no simulated time, so nothing changes meanwhile."""
+    """A read view of a node's store. Reads take no simulated time, so no snapshot is needed."""
 
     def __init__(self, node: Node) -> None:
         self.get, self.iterate = node.disk.state.get, node.disk.state.iterate
 
     def close(self) -> None:
-        """There is nothing to let go of."""
+        """Do nothing: the view holds no resources."""
 
 
 class NodeStore:
-    """A node as the service knows it: a :class:`anchor.etcd.store.Store`."""
+    """Adapts a simulated node to :class:`anchor.etcd.store.Store`."""
 
     cluster_id = "one"
 
@@ -114,7 +114,7 @@ class NodeStore:
         ticks = node.raft.options.election_timeout_ticks
         self.election_timeout_seconds = ticks * TICK_MS / 1000
 
-    # ----------------------------------------------------------------- what it knows
+    # ----------------------------------------------------------------- state
 
     @property
     def leader_id(self) -> str | None:
@@ -140,7 +140,7 @@ class NodeStore:
         expires_ms = self._machine.expires_at_ms(ending) or 0
         return max(0.0, expires_ms - self._node.replica.clock.estimated_ms()) / 1000
 
-    # ----------------------------------------------------------------- what it does
+    # ----------------------------------------------------------------- requests
 
     def write(self, command: bytes, key: bytes | None, _seconds: float) -> object:
         return self._wait(lambda waiter: self._node.write(command, key, waiter))

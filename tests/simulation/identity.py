@@ -1,4 +1,4 @@
-"""Who a node is to the others, by its data directory: the product's own admission judges."""
+"""A node's identity, which is tied to its data directory and checked by the real peer code."""
 
 from __future__ import annotations
 
@@ -25,28 +25,26 @@ RESPONSES = (AppendEntriesResponse, RequestVoteResponse, InstallSnapshotResponse
 
 
 class Identity:
-    """One node's, and what it knows of the others."""
+    """One node's identity, and the identities of the members that it knows."""
 
     def __init__(self, node_id: str) -> None:
         self._id = node_id
-        self.incarnation = 1000 * int(node_id[1:])  # no two disks have the same
+        self.incarnation = 1000 * int(node_id[1:])  # unique per disk
         self.renew()
 
     def renew(self, cluster_id: str = CLUSTER_ID) -> None:
-        """The data directory is made anew: this is somebody else from now on.
+        """Take a new incarnation, as with a new data directory.
 
-        Without a cluster's id it does not know yet that it belongs to this one.
+        With an empty ``cluster_id``, the node does not know yet which cluster it belongs to.
         """
         self.incarnation += 1
-        self.is_in_other_cluster = (
-            False  # in a cluster of its own, whose terms and entries are none of ours
-        )
-        self._known: dict[str, Member] = {}  # members, and those who were: they still get answers
+        self.is_in_other_cluster = False  # one that it bootstrapped, with unrelated entries
+        self._known: dict[str, Member] = {}  # current and former members; both get responses
         local = LocalMember(self._id, self.incarnation, cluster_id)
-        self._admission = PeerAuthenticator(local, clock=float)  # whose time nobody asks for
+        self._admission = PeerAuthenticator(local, clock=float)  # the clock is never used
 
     def next_step(self, *, has_listened: bool) -> Step:
-        """Ask the product what it does that knows nobody; it enters what it is a member of."""
+        """Take the product's next bootstrap step for a node that has no peers configured."""
         step = next_step(self._admission.claim, self.incarnation, has_listened=has_listened)
         if step is not Step.LISTEN:
             self._admission.set_cluster_id(CLUSTER_ID if step is Step.JOIN else OTHER_CLUSTER_ID)
@@ -54,21 +52,21 @@ class Identity:
         return step
 
     def member(self, *, promote: bool = False) -> Member:
-        """Give it as it shall stand in a configuration."""
+        """Return this node's entry for a configuration."""
         return Member(self._id, f"{self._id}:1", incarnation=self.incarnation, promote=promote)
 
     def is_in(self, configuration: Configuration) -> bool:
-        """Whether it is one of these members, and not only of the same name."""
+        """Return whether this incarnation, not only this ID, is a member."""
         member = configuration.members.get(self._id)
         return member is not None and member.incarnation == self.incarnation
 
     def update_members(self, configuration: Configuration) -> None:
-        """Another configuration is in force."""
+        """Record the members of a new configuration."""
         self._known.update(configuration.members)
         self._admission.set_members(self._known.values())
 
     def envelope(self, message: Message) -> Envelope:
-        """Say who speaks to whom, as far as this node knows. An answer goes to whoever asked."""
+        """Return the envelope for a message. A response is addressed to any incarnation."""
         known = None if isinstance(message, RESPONSES) else self._known.get(message.recipient)
         incarnation = known.incarnation if known else 0
         return Envelope(
@@ -76,7 +74,7 @@ class Identity:
         )
 
     def accepts(self, message: Message, envelope: Envelope) -> bool:
-        """Whether this node listens to that."""
+        """Return whether this node accepts a message with this envelope."""
         if isinstance(message, RESPONSES):
             is_known = envelope.sender in self._known
             return envelope.cluster_id == self._admission.cluster_id and (

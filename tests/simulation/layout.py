@@ -1,4 +1,4 @@
-"""Where things are in the drawing of a run, all in pixels."""
+"""Row and label positions for the SVG diagram, in pixels."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from tests.linearizability import Operation
     from tests.simulation.scene import Timeline
 
-TOP = 76  # for the names
+TOP = 76  # space for the node names
 ROW = 15
-CHARACTER_WIDTH = 6.7  # what one is wide
+CHARACTER_WIDTH = 6.7  # width of one character
 
 
 class Rows:
-    """Where things are that happen one after the other: each has a row of its own."""
+    """Assigns each event its own row, in time order."""
 
     def __init__(self, instants: Iterable[tuple[float, object]]) -> None:
         self._times: list[float] = []
@@ -34,11 +34,11 @@ class Rows:
         self.bottom = y + 2 * ROW
 
     def y_of(self, at_ms: float, event: object) -> float:
-        """Give the row of this very thing."""
+        """Return the y coordinate of an event."""
         return self._rows[at_ms, event]
 
     def y_at(self, at_ms: float) -> float:
-        """Give the height of any time; before the first row and after the last, the edge."""
+        """Return the interpolated y coordinate of a time, clamped to the diagram's edges."""
         after = bisect_right(self._times, at_ms)
         if after == 0:
             return TOP
@@ -51,7 +51,7 @@ class Rows:
         )
 
     def times(self) -> Iterator[tuple[float, float]]:
-        """Give some times and their heights, not too close to each other."""
+        """Yield (time, y) pairs for the time labels, at least three rows apart."""
         last = -inf
         for at_ms, y in zip(self._times, self._heights, strict=True):
             if y - last >= 3 * ROW:
@@ -60,9 +60,9 @@ class Rows:
 
 
 def instants_of(timeline: Timeline) -> Iterator[tuple[float, object]]:
-    """All that needs a row; of what happens at one instant, causes first.
+    """Yield every event that needs a row, with causes before effects at the same instant.
 
-    What a node says to several at once begins in one row.
+    The messages of one broadcast start in the same row.
     """
     finished = [arrow for arrow in timeline.arrows if arrow.ended_ms <= timeline.ended_ms]
     yield from ((arrow.ended_ms, id(arrow)) for arrow in finished if arrow.ended_ms > arrow.sent_ms)
@@ -76,18 +76,18 @@ def instants_of(timeline: Timeline) -> Iterator[tuple[float, object]]:
 
 
 def end_of(operation: Operation, timeline: Timeline) -> float:
-    """When it ended, as far as the scene goes."""
+    """Return the operation's end time, clamped to the end of the timeline."""
     return min(operation.ended, timeline.ended_ms)
 
 
 class Labels:
-    """Short texts in the midst of a drawing, none over another."""
+    """Places short labels so that they do not overlap."""
 
     def __init__(self) -> None:
-        self._taken: list[tuple[float, float, float]] = []  # the middle, and half the width
+        self._taken: list[tuple[float, float, float]] = []  # (center x, center y, half width)
 
     def place(self, text: str, positions: Iterable[tuple[float, float]]) -> tuple[float, float]:
-        """Give the first of these places that is free, else the last one."""
+        """Return the first free position, or the last one if none is free."""
         half = CHARACTER_WIDTH * len(text) / 2 + 2
         x = y = 0.0
         for x, y in positions:

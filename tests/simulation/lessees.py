@@ -1,4 +1,4 @@
-"""Clients of a simulated cluster whose keys have a lease, by etcd's calls."""
+"""Clients that keep a key alive with an etcd lease."""
 
 from __future__ import annotations
 
@@ -21,21 +21,21 @@ if TYPE_CHECKING:
 
 
 class LeaseHolder(TtlHolder):
-    """One of them. It numbers its leases, and keeps them alive through any node."""
+    """A client that chooses its lease IDs and sends keep-alives to random nodes."""
 
     def __init__(self, number: int, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
         super().__init__(number, cluster, chance, plan)
         self._plan = plan
         self._lease = 0
-        self._kept_alive_ms = 0.0  # when the last answer that gave it its time was asked for
+        self._kept_alive_ms = 0.0  # send time of the last successful grant or keep-alive
 
     def on_expired(self) -> None:
-        """The key has ended, and its lease."""
+        """Check the key's lifetime and drop the expired lease."""
         super().on_expired()
         self._lease = 0
 
     def _renew(self, node: Node) -> None:
-        """Do the next thing that keeps the key: grant, put, or keep alive."""
+        """Send the next request that keeps the key alive: grant, put or keep-alive."""
         now_ms, lease = self._cluster.agenda.now_ms, self._lease
         if not lease:
             self._grant(node, now_ms)
@@ -50,7 +50,7 @@ class LeaseHolder(TtlHolder):
         request = pb.LeaseGrantRequest(ID=lease, TTL=self._ttl_ms // SECOND_MS)
 
         def on_granted(response: pb.LeaseGrantResponse) -> None:
-            if not self._lease:  # else another question was answered sooner
+            if not self._lease:  # otherwise an earlier grant has already succeeded
                 self._lease, self._kept_alive_ms = lease, now_ms
                 self._min_lifetime_ms = self._plan.min_lifetime_ms(response.TTL * SECOND_MS)
 
@@ -82,18 +82,18 @@ class LeaseHolder(TtlHolder):
         invoke: Callable[[EtcdService], object],
         on_response: Callable[[Any], None],
     ) -> None:
-        """Ask about a lease, and see the answer; what an error says is taken at its word."""
+        """Send a request about a lease and handle the response. Error codes are trusted."""
 
         def on_outcome(outcome: object) -> None:
             if isinstance(outcome, EtcdError):
                 if outcome.code is Code.NOT_FOUND:
-                    if lease == self._lease:  # else it has had another one since it asked
+                    if lease == self._lease:  # otherwise the client has a newer lease by now
                         self._lease = 0
                     return
                 is_expected = outcome.code in {Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED}
-                require(is_expected, "refused", outcome.text)
+                require(is_expected, "unexpected rejection", outcome.text)
             elif outcome is not None:
-                self._cluster.trace.count("lease kept")
+                self._cluster.trace.count("lease request done")
                 on_response(outcome)
 
         call_service(node, invoke, on_outcome)

@@ -1,11 +1,11 @@
-"""Clients that want the same lock, and what it guards.
+"""Clients that compete for one lock, and the resource that the lock protects.
 
-They run :mod:`anchor.client.core.lock_protocol` itself, each in a process with a clock of its own that is
-stopped and killed now and then. What may never be: two who both know that they hold the lock, one
-who came later and is first, or a lock that nobody can have any more.
+Each client runs the real :mod:`anchor.client.core.lock_protocol` in a simulated process that has
+its own clock and is occasionally paused or killed. Two clients must never both believe that they
+hold the lock, waiters must acquire it in order, and the lock must never become unobtainable.
 
-Clocks of the cluster may jump, and end a session too early. Then two may believe that they hold the
-lock, and only the token tells them apart.
+If the cluster's clocks jump, a session can expire early. Two clients may then both believe that
+they hold the lock, and only the fencing token distinguishes them.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ CALL_TIMEOUT_SECONDS = 3.0
 
 
 class FencedResource:
-    """Something that takes writes of whoever has the lock, and refuses a lower token than before.
+    """A resource that rejects writes whose fencing token is lower than one it has seen.
 
-    It also sees, as nobody in the world can, who has the lock at one instant.
+    It also checks mutual exclusion, using a global view that no real process has.
     """
 
     def __init__(self, reference: Reference, plan: Plan) -> None:
@@ -46,11 +46,11 @@ class FencedResource:
         self._is_exclusive = plan.min_lifetime_ms(
             plan.lock_ttl_ms
         ) > SAFE_SHARE * plan.lock_ttl_ms / (1 - DRIFT)
-        self._last_token = 0  # that anybody got
-        self._highest_token = 0  # that came with a write
+        self._last_token = 0  # the last token granted to any client
+        self._highest_token = 0  # the highest token seen in a write
 
     def check(self, client: LockClient) -> None:
-        """This one has done something: see whether it has the lock now, and may."""
+        """Check, after a client's step, that it holds the lock only if it is allowed to."""
         if not client.seconds_left:
             return
         if client.token != client.known_token:
@@ -58,10 +58,10 @@ class FencedResource:
             self._check_new_holder(client)
         if self._is_exclusive:
             others = [each.id for each in self.clients if each is not client and each.may_write()]
-            require(not others, "two hold a lock", client.id, *others)
+            require(not others, "two lock holders", client.id, *others)
 
     def _check_new_holder(self, client: LockClient) -> None:
-        """Whoever comes first is served first, and tokens grow."""
+        """Check that the lock is granted in queue order and that tokens increase."""
         model, token, prefix = self._reference.model, client.token, LOCK_NAME + b"/"
         creators = [
             after.value.decode()
@@ -69,26 +69,26 @@ class FencedResource:
             if revision == token and key.startswith(prefix) and after and not before
         ]
         require(
-            creators == [client.id], "a token that is not of its place", client.id, token, creators
+            creators == [client.id], "token does not match the queue entry", client.id, token, creators
         )
         queue = [each.create_revision for key, each in model.keys.items() if key.startswith(prefix)]
-        require(min(queue, default=token) >= token, "out of turn", client.id, token, *queue)
+        require(min(queue, default=token) >= token, "lock granted out of order", client.id, token, *queue)
         if self._is_exclusive:
-            require(token > self._last_token, "tokens fall", client.id, token, self._last_token)
+            require(token > self._last_token, "fencing token regressed", client.id, token, self._last_token)
         self._last_token = token
 
     def write(self, client: LockClient, token: int) -> None:
-        """A write arrives, perhaps long after it was sent."""
+        """Receive a write, possibly long after it was sent."""
         if token >= self._highest_token:
             self._highest_token = token
             return
         client.on_write_rejected()
         has_lock = token == client.token and client.seconds_left
-        require(not (has_lock and self._is_exclusive), "a holder is refused", client.id, token)
+        require(not (has_lock and self._is_exclusive), "lock holder fenced off", client.id, token)
 
 
 class LockClient(Process):
-    """One client that takes the lock again and again."""
+    """A client that acquires and releases the lock in a loop."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class LockClient(Process):
         grace_ms = GRACE_SHARE * plan.lock_ttl_ms / self.rate.default
         self._has_grace = (
             plan.min_lifetime_ms(plan.lock_ttl_ms) > grace_ms
-        )  # else its clock is too slow
+        )  # False if its clock is too slow
         self._cluster = cluster
         self._chance = chance
         self._ttl_seconds = plan.lock_ttl_ms / 1000
@@ -118,33 +118,33 @@ class LockClient(Process):
 
     @property
     def token(self) -> int:
-        """That of the lock, if it has that."""
+        """The fencing token if the client holds the lock, otherwise 0."""
         return self._holding.token if self._holding and self.up else 0
 
     @property
     def seconds_left(self) -> float:
-        """So long it has the lock for certain, as it would say itself if it were asked now."""
+        """How long the client, by its own clock, is still guaranteed to hold the lock."""
         if self._holding is None or not self.up:
             return 0.0
         with self.local_clock():
             return self._holding.seconds_left
 
     def may_write(self) -> bool:
-        """Whether it may have the lock, or not have ended yet what it did under it."""
+        """Return whether the client may hold the lock or still be in its grace period."""
         if self._has_grace and self._holding is not None and self.token:
             with self.local_clock():
                 return self._holding.grace_seconds > 0
         return self.seconds_left > 0
 
     def work(self) -> None:
-        """It has done something."""
+        """Check the lock's invariants after each step."""
         self._resource.check(self)
 
     def on_write_rejected(self) -> None:
-        """What the lock guards did not take its write."""
-        self._cluster.trace.count("lock: refused by its token")
+        """Count a write that the resource rejected."""
+        self._cluster.trace.count("lock: write fenced off")
 
-    # ----------------------------------------------------------------- trouble
+    # ----------------------------------------------------------------- faults
 
     def _start(self) -> None:
         if not self.up:
@@ -152,7 +152,7 @@ class LockClient(Process):
             self.do(lambda: self.spawn(self._run()))
 
     def _inject_fault(self) -> None:
-        """Be stopped for a while, or killed."""
+        """Pause or kill the process for a while."""
         chance, ttl_ms = self._chance, 1000 * self._ttl_seconds
         duration_ms = ttl_ms * chance.choice((0.3, 1.0, 2.5)) * chance.random()
         if chance.random() < 0.7:
@@ -164,12 +164,12 @@ class LockClient(Process):
         self._cluster.later(duration_ms + 3 * ttl_ms * chance.random(), self._inject_fault)
 
     def stop(self) -> None:
-        """All is healed: get the lock, and that is all."""
+        """After healing, acquire the lock one last time and finish."""
         self._is_stopping = True
         self._start()
         self.resume_all()
 
-    # ----------------------------------------------------------------- what it does
+    # ----------------------------------------------------------------- main loop
 
     async def _run(self) -> None:
         transport = SimulatedConnections(self, self._cluster, self._chance)
@@ -187,29 +187,29 @@ class LockClient(Process):
                 self.is_done = is_last
             require(
                 not transport.open_sessions,
-                "a session is left behind",
+                "session leaked",
                 self.id,
                 *transport.open_sessions,
             )
-            if self._chance.random() < 0.5:  # else it wants the lock again at once
+            if self._chance.random() < 0.5:  # otherwise reacquire immediately
                 await self.sleep_for(0.2 * self._ttl_seconds * self._chance.random())
 
     async def _acquire(self, holding: Holding, *, blocking: bool) -> bool:
-        """Get it; somebody who does not wait for ever may not."""
+        """Try to acquire the lock, with a random timeout unless ``blocking``."""
         count = self._cluster.trace.count
         try:
             await holding.acquire(None if blocking else self._ttl_seconds * self._chance.random())
         except Locked:
-            count("lock: had by another")
+            count("lock: timed out")
         except ClientError as error:
             count(f"lock: {type(error).__name__}")
         else:
-            count("lock: had")
+            count("lock: acquired")
             return True
         return False
 
     async def _hold(self, holding: Holding) -> None:
-        """Do what :class:`anchor.client.lock.Lock` does, and write to what it guards meanwhile."""
+        """Keep the lock alive like :class:`anchor.client.lock.Lock`, and write to the resource."""
         released, lost = Signal[bool](self), Signal[bool](self)
 
         async def is_released(seconds: float) -> bool:
@@ -235,12 +235,12 @@ class LockClient(Process):
         await holding.release()
 
     async def _wait_if_lost(self, holding: Holding, lost: Signal[bool]) -> bool:
-        """Wait to hear that the lock is lost, if it is; False if it has it, or was in time."""
+        """Return True once the loss of the lock is reported, or False if it is still held."""
         while not holding.seconds_left:
             session = holding._session
             used_at = session and session.used_at
             if await lost.wait(self._ttl_seconds):
                 return True
             was_renewed = session is not None and session.used_at != used_at
-            require(was_renewed, "lost, and not told so", self.id)
+            require(was_renewed, "lock lost without notification", self.id)
         return False

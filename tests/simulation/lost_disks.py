@@ -1,4 +1,4 @@
-"""Disks that are lost for good. Whoever starts on a new one is somebody else, under the same id."""
+"""Permanent disk loss. The node restarts with the same ID and a new incarnation."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
     from tests.simulation.node import Node
 
-SETTLE_MS = 500.0  # until others have committed, or not, what it said it has
+SETTLE_MS = 500.0  # time for the node's last acknowledgements to take effect
 
 
 @dataclass(frozen=True, slots=True)
 class LostDisk(Fault):
-    """A machine dies with its disk. Another one takes its place, as ``--replace`` has it.
+    """A machine loses its disk and rejoins with an empty one, as with ``--replace``.
 
-    Only what a cluster survives: one at a time, and none that was counted on for what is not
-    committed yet.
+    The fault is limited to what a cluster can survive: one disk at a time, and only a disk that no
+    leader is counting on for an uncommitted entry.
     """
 
     name: ClassVar[str] = "lost disk"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Let it die, and look after a while whether anybody needs its disk."""
+        """Crash the node, and check later whether the cluster can do without its disk."""
         node = self.find_target(cluster, chance)
         if cluster.node_awaiting_disk is None and node.up:
             cluster.node_awaiting_disk = node
@@ -43,12 +43,12 @@ class LostDisk(Fault):
             node.start()
             return
         node.lose_disk()
-        cluster.trace.fault(node.id, "its disk is lost")
+        cluster.trace.fault(node.id, "disk lost")
         cluster.agenda.after(self.duration_ms, replace_disk, cluster, node)
 
 
 def replace_disk(cluster: Cluster, node: Node) -> None:
-    """Ask whoever leads, until it has its vote again; also once all else is healed."""
+    """Request the replacement until the node is a voter again, even after healing."""
     node.start()
     leader = cluster.leader()
     if leader is not None:
@@ -63,17 +63,17 @@ def replace_disk(cluster: Cluster, node: Node) -> None:
 
 
 def propose_replacement(leader: Node, replacement: Node) -> None:
-    """As the product does it: the old one's vote ends, and the new one gets one when it can."""
+    """Replace a member as the product does: remove the old voter and add a promotable learner."""
     configuration = leader.raft.configuration
     if replacement.id in configuration.members and not replacement.identity.is_in(configuration):
         member = replacement.identity.member(promote=True)
         without = replace(configuration, voters=configuration.voters - {member.id})
-        with suppress(RejectedError):  # asked again soon
+        with suppress(RejectedError):  # the caller retries
             leader.raft.propose_configuration(with_learners(without, [member]))
 
 
 def is_expendable(cluster: Cluster, node: Node) -> bool:
-    """Whether all others together can do without its disk, whatever they know."""
+    """Return whether the cluster can lose this disk under every configuration that a node knows."""
     for other in cluster.nodes.values():
         progress = other.raft.progress.get(node.id) if other.up else None
         counts_on_it = progress is not None and progress.match_index > other.raft.commit_index
@@ -85,11 +85,11 @@ def is_expendable(cluster: Cluster, node: Node) -> bool:
 
 
 def is_a_learner_ahead(cluster: Cluster, node: Node) -> bool:
-    """Whether somebody without a vote has more than all others who might lead.
+    """Return whether a non-voter has a newer log than every other possible leader.
 
-    If one of them has an uncommitted change that makes a voter of it, it may need that vote, and
-    will not get it; while the one that has more does not know that it might campaign. Only ``node``
-    can lead then, and without its disk nobody: that is for ``recover``.
+    A candidate with an uncommitted change that promotes that learner may need its vote and will not
+    get it, while the learner does not know that it may campaign. Then only ``node`` can become
+    leader, and losing its disk requires ``recover``.
     """
     others = [other for other in cluster.nodes.values() if other is not node and other.up]
     last_entries = {o.id: (o.raft.log.last_term, o.raft.log.last_index) for o in others}
@@ -99,6 +99,6 @@ def is_a_learner_ahead(cluster: Cluster, node: Node) -> bool:
 
 
 def has_spare_vote(configuration: Configuration, member_id: str) -> bool:
-    """Whether majorities are left without this member."""
+    """Return whether every quorum is still reachable without this member."""
     majorities = (configuration.voters, configuration.voters_outgoing)
     return all(member_id not in voters or len(voters) >= 3 for voters in majorities)

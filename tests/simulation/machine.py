@@ -1,4 +1,4 @@
-"""The machine under a simulated node: its power, its clock, and a process that may be paused."""
+"""A simulated machine: power, a clock, and one process that can be paused."""
 
 from __future__ import annotations
 
@@ -17,45 +17,45 @@ if TYPE_CHECKING:
 
 
 class Machine:
-    """Runs one process at a time, again and again. What that does is in ``work``."""
+    """Runs one process that can crash and restart. Subclasses implement ``work``."""
 
     def __init__(self, machine_id: str, agenda: Scheduler, trace: Trace) -> None:
         self.id = machine_id
         self.up = False
         self.start_count = 0
-        self.rate = Overridable(1.0)  # how fast its clock runs
+        self.rate = Overridable(1.0)  # clock speed relative to simulated time
         self._agenda = agenda
         self._trace = trace
-        self._clock_ms = 0.0  # as of ...
-        self._clock_read_ms = 0.0  # ... this time of the world, and going like this since then
+        self._clock_ms = 0.0  # the local clock at the last reading
+        self._clock_read_ms = 0.0  # the simulated time of that reading
         self._rate = 1.0
         self._pause_count = 0
-        self._deferred: deque[Callable[[], None]] = deque()  # while it is paused
+        self._deferred: deque[Callable[[], None]] = deque()  # actions that arrived during a pause
 
     def work(self) -> None:
-        """Let the process do all it can."""
+        """Let the process handle everything that is ready."""
         raise NotImplementedError
 
     # ----------------------------------------------------------------- power
 
     def turn_on(self) -> None:
-        """A process begins, and counts time from now on."""
+        """Start a process, with its clock at zero."""
         self.up = True
         self.start_count += 1
         self._clock_ms, self._clock_read_ms = 0.0, self._agenda.now_ms
         self._trace.process_event(self.id, ProcessEvent.STARTED)
 
     def turn_off(self) -> None:
-        """It is gone, paused or not, with all that waited for it."""
+        """Kill the process and drop the actions that were waiting for it."""
         self.up = False
         self._pause_count = 0
         self._deferred.clear()
         self._trace.process_event(self.id, ProcessEvent.CRASHED)
 
-    # ----------------------------------------------------------------- doing things
+    # ----------------------------------------------------------------- actions
 
     def do(self, action: Callable[..., None], *arguments: object) -> None:
-        """Let something happen to the process, now or once it is awake; nothing if it is gone."""
+        """Run an action now, or after a pause ends. Drop it if the process is down."""
         if not self.up:
             return
         if self._pause_count:
@@ -65,7 +65,7 @@ class Machine:
         self.work()
 
     def after(self, delay_ms: float, action: Callable[[], None]) -> None:
-        """Let something happen to this very process later, if it is there still."""
+        """Schedule an action that runs only if the process has not restarted by then."""
         self._agenda.after(delay_ms, self._do_unless_restarted, self.start_count, action)
 
     def _do_unless_restarted(self, start_count: int, action: Callable[[], None]) -> None:
@@ -73,13 +73,13 @@ class Machine:
             self.do(action)
 
     def pause(self) -> None:
-        """Stop the process where it is; what arrives waits. ``resume`` as often."""
+        """Suspend the process and queue incoming actions. Pauses nest."""
         self._pause_count += 1
         if self.up and self._pause_count == 1:
             self._trace.process_event(self.id, ProcessEvent.PAUSED)
 
     def resume(self) -> None:
-        """Let it go on."""
+        """End one pause."""
         if self._pause_count == 1 and self.up:
             self._trace.process_event(self.id, ProcessEvent.RESUMED)
         self._pause_count = max(0, self._pause_count - 1)
@@ -94,24 +94,24 @@ class Machine:
 
     @property
     def is_paused(self) -> bool:
-        """Whether it does nothing, and does not know it."""
+        """Whether the process is suspended."""
         return self._pause_count > 0
 
     # ----------------------------------------------------------------- time
 
     @property
     def now_ms(self) -> float:
-        """What time it is in the world, which no machine knows."""
+        """The global simulated time, which the product code never sees."""
         return self._agenda.now_ms
 
     def clock_ms(self) -> float:
-        """What its clock says: that of no other machine."""
+        """Return this machine's local clock."""
         now_ms = self._agenda.now_ms
         self._clock_ms += (now_ms - self._clock_read_ms) * self._rate
         self._clock_read_ms, self._rate = now_ms, self.rate.current
         return self._clock_ms
 
     def jump_clock(self, by_ms: float) -> None:
-        """Let its clock jump ahead, as after it has slept."""
+        """Advance the local clock, as after a suspend."""
         self.clock_ms()
         self._clock_ms += by_ms

@@ -1,4 +1,4 @@
-"""Moments at which trouble is worst: a fault may wait for one, and strikes in the midst of it."""
+"""Critical node states that a fault can wait for before it is injected."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ if TYPE_CHECKING:
 
 
 class Trigger(Enum):
-    """What a node has just come to. A fault that waits for it finds nothing done about it yet."""
+    """A state that a node has just reached. The fault is injected before the next event."""
 
     ANY = "at any time"
-    CANDIDATE = "a node asks for votes"
-    ELECTED = "a leader was elected, and has committed nothing yet"
-    UNCOMMITTED = "a leader has entries that are not committed"
-    CHANGING = "a configuration is in force that is not committed"
-    JOINT = "a joint configuration is in force"
-    TRANSFERRING = "a leader hands over"
+    CANDIDATE = "a node is a candidate"
+    ELECTED = "a new leader has not committed an entry yet"
+    UNCOMMITTED = "a leader has uncommitted entries"
+    CHANGING = "a configuration change is uncommitted"
+    JOINT = "a joint configuration is active"
+    TRANSFERRING = "a leadership transfer is in progress"
     SENDING_SNAPSHOT = "a member is sent a snapshot"
     INSTALLING = "a member has installed a snapshot that is not durable yet"
 
 
 def predicate_for(moment: Trigger) -> Callable[[Node], bool]:
-    """Give what says whether a node, which has just done something, is in such a moment."""
+    """Return the predicate that tells whether a node is in the trigger state."""
     return _PREDICATES[moment]
 
 

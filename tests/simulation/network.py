@@ -1,8 +1,8 @@
-"""The network between simulated nodes: it loses, delays, reorders and repeats what members say.
+"""The simulated network, which loses, delays, reorders and duplicates Raft messages.
 
-The core must live with all of that. What nodes forward to their leader goes through *streams*, as
-in the product: in order and complete for as long as they last, and then broken, which both sides
-may find out late.
+The Raft core must tolerate all of that. Requests forwarded to the leader use *streams*, as in the
+product: a stream is ordered and reliable until it breaks, and either side may notice the break
+late.
 """
 
 from __future__ import annotations
@@ -22,24 +22,24 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.trace import Trace
 
-STREAM_TIMEOUT_MS = 1000.0  # after which a stream that carries nothing is taken to be broken
-MAX_STREAM_DELAY_MS = 400.0  # more would be silence
-RESET_MS = 3.0  # until others hear that a process has ended
-LOCAL_LATENCY_MS = 0.2  # between processes of one host: clients and the node they ask
+STREAM_TIMEOUT_MS = 1000.0  # a stream that delivers nothing for this long is considered broken
+MAX_STREAM_DELAY_MS = 400.0  # stays below the stream timeout
+RESET_MS = 3.0  # time until peers notice that a process has died
+LOCAL_LATENCY_MS = 0.2  # latency between a client and a node on the same host
 
 
 class NetworkConditions(NamedTuple):
-    """How bad it is: chances are for each message."""
+    """Network quality. The probabilities apply to each message."""
 
-    delay_ms: float = 1.0  # most messages take from half of it to three times as long
+    delay_ms: float = 1.0  # most messages take 0.5 to 3 times this long
     loss: float = 0.0
     duplication: float = 0.0
     late: float = 0.0
     late_ms: float = 400.0
 
     def __str__(self) -> str:
-        """Say how bad: ``messages take 2 ms, 9% are lost``."""
-        parts = {"are lost": self.loss, "come twice": self.duplication, "are late": self.late}
+        """Describe the conditions: ``messages take 2 ms, 9% are lost``."""
+        parts = {"are lost": self.loss, "are duplicated": self.duplication, "are late": self.late}
         bad = [f"{probability:.0%} {label}" for label, probability in parts.items() if probability]
         return ", ".join([f"messages take {self.delay_ms:g} ms", *bad])
 
@@ -48,49 +48,50 @@ RELIABLE = NetworkConditions()
 
 
 class Network:
-    """Carries messages between nodes, as the weather and the cuts let it."""
+    """Delivers messages between nodes, subject to the current conditions and cut links."""
 
     def __init__(
         self, agenda: Scheduler, chance: random.Random, nodes: Mapping[str, Node], trace: Trace
     ) -> None:
         self.conditions = Overridable(RELIABLE)
-        self.distance_ms = 0.0  # from any node to any other, whatever the weather
+        self.distance_ms = 0.0  # base one-way latency between any two nodes
         self._agenda = agenda
         self._chance = chance
         self._nodes = nodes
         self._trace = trace
-        self.checks_incarnations = False  # who have the id of a member, and are none
-        self._dropped_up_to: dict[str, int] = {}  # up to this message, by sender or recipient
-        self._cuts: dict[tuple[str, str], int] = {}  # how many, by sender and recipient
-        self._streams: dict[Stream, None] = {}  # a set whose order does not depend on the machine
+        self.checks_incarnations = False  # True once some node has a member's ID but a new incarnation
+        self._dropped_up_to: dict[str, int] = {}  # by node: its messages up to this number are dropped
+        # number of active cuts, by sender and recipient
+        self._cuts: dict[tuple[str, str], int] = {}
+        self._streams: dict[Stream, None] = {}  # a set with a deterministic order
 
     # ----------------------------------------------------------------- cuts
 
     def cut(self, sender: str, recipient: str) -> None:
-        """Let nothing through from one to the other until as many calls of ``mend``."""
+        """Drop all traffic in one direction. Cuts nest; each needs one ``restore``."""
         self._cuts[sender, recipient] = self._cuts.get((sender, recipient), 0) + 1
 
     def restore(self, sender: str, recipient: str) -> None:
-        """Take one cut back."""
+        """Undo one cut."""
         self._cuts[sender, recipient] = self._cuts.get((sender, recipient), 0) - 1
 
     def heal(self) -> None:
-        """Take all cuts back."""
+        """Undo all cuts."""
         self._cuts.clear()
 
     def is_cut(self, sender: str, recipient: str) -> bool:
-        """Whether nothing gets through this way."""
+        """Return whether traffic in this direction is dropped."""
         return self._cuts.get((sender, recipient), 0) > 0
 
     def drop_in_flight(self, node_id: str) -> None:
-        """Somebody else is there under this id from now on; what is on its way arrives no more."""
+        """Drop the in-flight messages from and to a node that has a new incarnation."""
         self.checks_incarnations = True
         self._dropped_up_to[node_id] = self._trace.messages
 
-    # ----------------------------------------------------------------- messages of members
+    # ----------------------------------------------------------------- Raft messages
 
     def delay_ms(self) -> float:
-        """How long the next message takes."""
+        """Draw the latency of the next message."""
         conditions, draw = self.conditions.current, self._chance.random
         fraction = draw()
         delay_ms = self.distance_ms + conditions.delay_ms * (0.5 + 2.5 * fraction * fraction)
@@ -99,7 +100,7 @@ class Network:
         return delay_ms
 
     def send(self, message: Message) -> None:
-        """Carry a message of the core, if nothing happens to it."""
+        """Send a Raft message, which may be lost or duplicated."""
         conditions = self.conditions.current
         number = self._trace.sent(message)
         if self._cuts.get((message.sender, message.recipient), 0) > 0 or (
@@ -124,7 +125,7 @@ class Network:
             self._trace.lost(number, message)
             return
         if envelope is not None and not recipient.identity.accepts(message, envelope):
-            self._trace.count("stranger refused")
+            self._trace.count("wrong incarnation rejected")
             self._trace.lost(number, message)
             return
         recipient.receive(number, message)
@@ -132,7 +133,7 @@ class Network:
     # ----------------------------------------------------------------- streams to a leader
 
     def open_stream(self, follower: Node, leader_id: str) -> Stream:
-        """Open a stream of questions to a leader."""
+        """Open a stream for forwarding requests to a leader."""
         stream = Stream(self, follower, self._nodes[leader_id])
         self._streams[stream] = None
         return stream
@@ -140,7 +141,7 @@ class Network:
     def deliver(
         self, stream: Stream, sender: str, recipient: str, action: Callable[[], None]
     ) -> None:
-        """Bring one thing along a stream, behind all that went this way before."""
+        """Deliver one item on a stream, after all earlier items in the same direction."""
         if stream.is_stalled or self.is_cut(sender, recipient):
             stream.stall()
             return
@@ -150,15 +151,15 @@ class Network:
         self._agenda.after(arrives_ms - self._agenda.now_ms, action)
 
     def later(self, delay_ms: float, action: Callable[[], None]) -> None:
-        """Let a stream find something out."""
+        """Schedule an action for a stream."""
         self._agenda.after(delay_ms, action)
 
     def remove_stream(self, stream: Stream) -> None:
-        """It is closed."""
+        """Stop tracking a closed stream."""
         self._streams.pop(stream, None)
 
     def process_ended(self, node_id: str) -> None:
-        """A node's process is gone, and its connections with it."""
+        """Break the streams of a node whose process has died."""
         for stream in list(self._streams):
             if stream.follower.id == node_id:
                 stream.close()
@@ -167,33 +168,33 @@ class Network:
 
 
 class Stream:
-    """One node's questions to its leader: what ``anchor.node.requests.forwarding`` needs of a stream."""
+    """A forwarding stream from a node to its leader, with the product's stream interface."""
 
     def __init__(self, network: Network, follower: Node, leader: Node) -> None:
         self.follower = follower
         self.leader_id = leader.id
         self.closed = False
         self.is_stalled = False
-        self.arrives_ms: dict[str, float] = {}  # the last thing of each side
+        self.arrives_ms: dict[str, float] = {}  # arrival time of the last item, by sender
         self._network = network
         self._leader = leader
         self._leader_start_count = leader.start_count
 
     def propose(self, number: int, batches: Sequence[bytes], judged_by: int = 0) -> None:
-        """Ask for these to be proposed."""
+        """Forward batches for the leader to propose."""
         self._send_request(ForwardRequest(self.follower.id, number, tuple(batches), judged_by))
 
     def read_index(self, number: int, *, lease: bool = False) -> None:
-        """Ask for a read index."""
+        """Request a read index."""
         self._send_request(ForwardRequest(self.follower.id, number, read_index=True, lease=lease))
 
     def close(self) -> None:
-        """End it; the asker knows."""
+        """Close the stream from the follower's side."""
         self.closed = True
         self._network.remove_stream(self)
 
     def stall(self, after_ms: float = STREAM_TIMEOUT_MS) -> None:
-        """Carry nothing any more; the asker finds that out later."""
+        """Stop delivering. The follower notices after ``after_ms``."""
         if not self.is_stalled:
             self.is_stalled = True
             self._network.later(after_ms, self._break)

@@ -1,8 +1,8 @@
-"""One simulated node: the product's own parts, and a simulated machine under them.
+"""A simulated node: the product's components on a simulated machine.
 
-The core, the state machine, the replica that carries out what the core decides, and the forwarding
-are the real ones. Simulated is what :mod:`anchor.node.node` does with greenlets: waking up as time
-passes, syncing the log beside everything else, sending, and taking snapshots.
+The Raft core, the state machine, the replica and forwarding are real. This module simulates what
+:mod:`anchor.node.node` does with greenlets: ticking, syncing the log in the background, sending
+messages and taking snapshots.
 """
 
 from __future__ import annotations
@@ -52,17 +52,17 @@ if TYPE_CHECKING:
     from tests.simulation.network import Stream
 
 TICK_MS = 50.0
-STARTED_AT_SECONDS = 1_800_000_000.0  # the wall clock, with which the world begins
+STARTED_AT_SECONDS = 1_800_000_000.0  # wall-clock time at the start of a run
 SWEEP_TICKS = 2
 ROLLBACK_CHECK_TICKS = 10
 TRANSFER_MS = 60.0
 MAX_RECENT_CHANGES = 20  # changes
-CLOCK_READ_MS = 0.3  # at a clock, in the midst of something
-LATENCY_KNOWN_MS = 500.0  # after a start it knows how far the others are
+CLOCK_READ_MS = 0.3  # time that passes with each clock reading within one step
+LATENCY_KNOWN_MS = 500.0  # a node knows its peers' latency this long after it starts
 
 
 def raft_options(election_ticks: int) -> Options:
-    """Heartbeats every 100 ms; small windows and caches, so that they matter."""
+    """Return Raft options with 100 ms heartbeats and limits small enough to be reached."""
     return Options(
         election_timeout_ticks=election_ticks,
         heartbeat_ticks=2,
@@ -77,39 +77,39 @@ def raft_options(election_ticks: int) -> Options:
 
 
 class ObservedRaft(Raft):
-    """The core, and somebody who looks at all it hands out."""
+    """A Raft core that passes each ``Ready`` to an observer."""
 
     observer: Callable[[Ready], None]
 
     def ready(self) -> Ready:
-        """Show it before anything is done about it."""
+        """Return the next ``Ready`` after the observer has seen it."""
         ready = super().ready()
         self.observer(ready)
         return ready
 
 
 class ObservedStateMachine(StateMachine):
-    """The state machine, and somebody who looks at all it does. It has little in memory."""
+    """A state machine with an observer and a very small cache of recent changes."""
 
     observer: Callable[[Sequence[AppliedEntry], Sequence[BatchOutcome | None]], None]
 
     def load(self, store: StateStore) -> None:
-        """What is not in memory any more is looked for in the store."""
+        """Load the state and shrink the cache, so that watches also read from the store."""
         super().load(store)
         self.recent = RecentChanges(self.revision, MAX_RECENT_CHANGES)
 
     def apply(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
-        """Show what was done before anybody is told."""
+        """Apply entries and notify the observer before any client gets a response."""
         outcomes = super().apply(entries)
         self.observer(entries, outcomes)
         return outcomes
 
 
 class Node(Machine):
-    """One member's process, started and ended many times."""
+    """One member, whose process can crash and restart many times."""
 
     disk: Disk
-    raft: ObservedRaft  # these are of its present life
+    raft: ObservedRaft  # this and the following are recreated on each start
     replica: Replica
     forwarding: Forwarding
     rollback_detector: RollbackDetector
@@ -128,20 +128,20 @@ class Node(Machine):
         self._chance = chance
         self.random_bytes = lease_rng.randbytes
         self._has_peers = True
-        self._received: dict[int, dict[bytes, bytes]] = {}  # files of snapshots
+        self._received: dict[int, dict[bytes, bytes]] = {}  # received snapshot contents, by index
         self._pending: dict[Pending, None] = {}
         self._clock_reads = 0
 
-    # ----------------------------------------------------------------- life and death
+    # ----------------------------------------------------------------- lifecycle
 
     def start(self) -> None:
-        """Start the process, or start it again, from what is on its disk."""
+        """Start or restart the process from its disk."""
         if self.up:
             return
         self.turn_on()
         self._ticks_done = self._sweep_at = self._rollback_check_at = 0
         self.has_changed = True
-        self._committed, self._role = 0, (Role.FOLLOWER, 0)  # as the trace has them
+        self._committed, self._role = 0, (Role.FOLLOWER, 0)  # as last traced
         machine = ObservedStateMachine(self.disk.state, entries_per_write=1 + self.start_count % 6)
         machine.observer = self._on_applied
         self.watches = WatchHub(machine, self._read_clock)
@@ -149,9 +149,9 @@ class Node(Machine):
         first, last = self.disk.first_index(), self.disk.last_index()
         is_contiguous = (
             first - 1 <= machine.applied_index <= last
-        )  # else the product does not start
+        )  # the product refuses to start otherwise
         require(
-            is_contiguous, "state and log do not meet", self.id, first, machine.applied_index, last
+            is_contiguous, "gap between state and log", self.id, first, machine.applied_index, last
         )
         self.raft = ObservedRaft(
             self.id,
@@ -202,7 +202,7 @@ class Node(Machine):
         self.work()
 
     def crash(self, keep: int = 0) -> None:
-        """Lose power; of the writes that were not durable, the oldest ``keep`` survive."""
+        """Lose power. The oldest ``keep`` unsynced writes survive."""
         if not self.up:
             return
         self.turn_off()
@@ -213,9 +213,9 @@ class Node(Machine):
             client.resolve(None)
 
     def lose_disk(self, *, has_peers: bool = True) -> None:
-        """Go on without anything that was on it; only while the process is down.
+        """Replace the disk with an empty one. The process must be down.
 
-        Who is told of no others (no ``--peers``) may found a cluster of its own.
+        Without ``has_peers`` (no ``--peers``), the node may bootstrap a cluster of its own.
         """
         assert not self.up
         self.disk = Disk()
@@ -224,21 +224,21 @@ class Node(Machine):
         self._cluster.reset_node(self)
 
     def restore_disk(self, copy: Disk) -> None:
-        """Let an older copy of its disk take its place; only while the process is down."""
+        """Replace the disk with an older copy. The process must be down."""
         assert not self.up
         self.disk = copy
         self._cluster.reset_node(self)
 
     def on_rollback_detected(self) -> None:
-        """Stop: its disk has forgotten something, and is nobody's from now on."""
-        self._trace.count("old copy noticed")
+        """Stop the node and give it a new incarnation, because its disk was rolled back."""
+        self._trace.count("rollback detected")
         self.crash()
         self.disk.is_copy = False
         self.identity.renew()
         self._cluster.reset_node(self)
 
     def is_linked_to(self, other: Node) -> bool:
-        """Whether it could ask the other one something, and hear the answer."""
+        """Return whether traffic flows in both directions between the two nodes."""
         is_cut = self._cluster.network.is_cut
         return not is_cut(self.id, other.id) and not is_cut(other.id, self.id)
 
@@ -253,17 +253,17 @@ class Node(Machine):
 
     @property
     def is_leader(self) -> bool:
-        """Whether it is up and leads, as far as it knows."""
+        """Whether the node is running and believes that it is the leader."""
         return self.up and self.raft.role is Role.LEADER
 
     def work(self) -> None:
-        """Let the replica do all it can, and let the invariants be checked if that was anything."""
+        """Run the replica until it is idle, then check the invariants if anything changed."""
         while self.replica.work():
             pass
         if self.replica.machine.revision != self.watches.revision and not self._is_notify_scheduled:
             self._is_notify_scheduled = True
             self.after(0.0, self._notify_watchers)
-        # What is committed may be known before it is handed out, which waits for the own disk.
+        # The commit index can advance before a Ready reports it, which waits for the local sync.
         if self.raft.log.commit_index != self._committed:
             self._committed, self.has_changed = self.raft.log.commit_index, True
             self._trace.committed(self.id, self._committed)
@@ -276,7 +276,7 @@ class Node(Machine):
                 self._trace.role_changed(self.id, *role)
 
     def receive(self, number: int, message: Message) -> None:
-        """A member's message arrived."""
+        """Receive a Raft message."""
         self.do(self._on_message, number, message)
 
     def _on_message(self, number: int, message: Message) -> None:
@@ -287,7 +287,7 @@ class Node(Machine):
     def receive_snapshot(
         self, number: int, message: InstallSnapshot, records: dict[bytes, bytes]
     ) -> None:
-        """Its files are here, too."""
+        """Receive an ``InstallSnapshot`` message together with the snapshot's contents."""
         self._received = {message.snapshot.last_included_index: records}
         self.receive(number, message)
 
@@ -310,14 +310,14 @@ class Node(Machine):
             self.work()
 
     def catch_up_with_time(self) -> None:
-        """Tell the core how late it is."""
+        """Give the Raft core the ticks that have elapsed on the local clock."""
         due = int(self.clock_ms() / TICK_MS)
         if due > self._ticks_done:
             elapsed, self._ticks_done = due - self._ticks_done, due
             self.replica.tick(elapsed)
 
     def has_lease(self) -> bool:
-        """Whether it would answer by its lease if it were asked now; who is paused answers none."""
+        """Return whether the node would serve a lease read now. A paused node would not."""
         if self._pause_count:
             return False
         self.catch_up_with_time()
@@ -346,7 +346,7 @@ class Node(Machine):
     # ----------------------------------------------------------------- watches
 
     def _read_clock(self) -> float:
-        """Give the time in seconds; whoever looks again and again in one turn sees it pass."""
+        """Return the time in seconds. Each call advances it, so that time budgets run out."""
         self._clock_reads += 1
         return (self.clock_ms() + self._clock_reads * CLOCK_READ_MS) / 1000
 
@@ -371,13 +371,13 @@ class Node(Machine):
             self.compact(thresholds.tail_entries)
 
     def compact(self, tail: int = 0) -> None:
-        """Take a snapshot of the state, and drop the log before it."""
+        """Take a snapshot and truncate the log before it, keeping ``tail`` entries."""
         machine, newest = self.replica.machine, self.disk.snapshot()
         index = newest.last_included_index if newest else 0
         if self.disk.is_installing:
             return
         if machine.applied_index > index and machine.configuration is not None:
-            # As applied: what is committed may be newer already.
+            # Use the applied configuration; the committed one may already be newer.
             metadata = SnapshotMetadata(
                 machine.applied_index,
                 machine.applied_term,
@@ -389,7 +389,7 @@ class Node(Machine):
             self._trace.count("snapshot taken")
 
     def _send_snapshot(self, message: InstallSnapshot) -> None:
-        """Send the files; whoever sends them hears what became of it."""
+        """Transfer a snapshot and report success or failure to the sender's Raft core."""
         records = self.disk.snapshots.get(message.snapshot.last_included_index)
         recipient = self._cluster.nodes[message.recipient]
         number = self._trace.sent(message)
@@ -416,15 +416,15 @@ class Node(Machine):
     # ----------------------------------------------------------------- clients
 
     def write(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
-        """What ``Node.write`` does, without a greenlet that waits."""
+        """Submit a write like the product's node does, without blocking."""
         self._submit(waiter, lambda: self.replica.write(command, key, waiter))
 
     def transact(self, command: bytes, keys: frozenset[bytes] | None, waiter: Pending) -> None:
-        """What ``Node.transact`` does, once all members know what a transaction is."""
+        """Submit a transaction like the product's node does, if the cluster supports them."""
 
         def add() -> None:
             if not self.raft.cluster_supports(HISTORY_PROTOCOL):
-                raise NodeError("a member is of a version that does not know this yet")
+                raise NodeError("a member's version does not support transactions")
             self.replica.writes.add_transaction(command, keys, waiter)
 
         self._submit(waiter, add)
@@ -441,7 +441,7 @@ class Node(Machine):
         self.do(submit)
 
     def read(self, consistency: Consistency, waiter: Pending) -> None:
-        """What ``Node.read`` does until it looks the key up."""
+        """Resolve ``waiter`` when a read with this consistency may be served."""
 
         def read() -> None:
             if not self._accepts(waiter):
@@ -451,7 +451,7 @@ class Node(Machine):
             if lease and self.raft.role is Role.LEADER:
                 self.catch_up_with_time()
             if consistency is Consistency.STALE or (lease and self.replica.lease_covers_now()):
-                self._trace.count("read at once")
+                self._trace.count("read served locally")
                 waiter.resolve(None)
             else:
                 self.replica.read(waiter, lease=lease)
@@ -465,9 +465,9 @@ class Node(Machine):
         return True
 
     def look_up(self, key: str, committed_index: int) -> KeyValue | None:
-        """Read a key for a client that has asked when this much was committed anywhere.
+        """Read a key for a request that arrived when ``committed_index`` was committed.
 
-        §8: the state has to have all of that, whether or not the key was written meanwhile.
+        §8: the state must include that index, whether or not the key has changed since.
         """
         machine = self.replica.machine
         is_fresh = machine.applied_index >= committed_index
@@ -475,13 +475,13 @@ class Node(Machine):
         return machine.get(key.encode())
 
     def remove_pending(self, waiter: Pending) -> None:
-        """This client has its answer."""
+        """Stop tracking a request that has been resolved."""
         self._pending.pop(waiter, None)
 
-    # ----------------------------------------------------------------- replica.Outside
+    # ----------------------------------------------------------------- the replica's I/O interface
 
     def written(self, _entries: Sequence[Entry] = ()) -> None:
-        """Begin to sync the log, unless that is under way."""
+        """Start a log sync unless one is in progress."""
         self.has_changed = True
         if self.replica.begin_sync():
             delay_ms = self.sync_ms.current * (0.5 + self._chance.random())
@@ -489,7 +489,7 @@ class Node(Machine):
             self._agenda.after(delay_ms, self._synced, self.start_count, covered)
 
     def _synced(self, start_count: int, covered: int) -> None:
-        """The disk does not care whether the process is paused."""
+        """Complete a sync. The disk makes progress even while the process is paused."""
         if self.up and self.start_count == start_count:
             self.disk.sync(covered)
             self.do(self._end_sync)
@@ -500,7 +500,7 @@ class Node(Machine):
         self.written()
 
     def send(self, messages: Sequence[Message]) -> None:
-        """To members."""
+        """Send Raft messages to peers."""
         self._cluster.before_send(self, messages)
         for message in messages:
             if isinstance(message, InstallSnapshot):
@@ -509,24 +509,24 @@ class Node(Machine):
                 self._cluster.network.send(message)
 
     def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
-        """To the leader."""
+        """Forward writes to the leader."""
         self.forwarding.forward_writes(leader_id, batches)
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
-        """To the leader."""
+        """Request a read index from the leader."""
         self.forwarding.forward_read(leader_id, number, lease=lease)
 
     def configuration_changed(self, configuration: Configuration) -> None:
-        """Know who may speak."""
+        """Update the set of accepted peers."""
         self.identity.update_members(configuration)
         if configuration.is_joint:
             self._trace.count("joint configuration")
 
     def role_changed(self) -> None:
-        """The trace looks by itself."""
+        """Do nothing: ``work`` traces role changes."""
 
     def install(self, ready: Ready) -> None:
-        """Take a leader's snapshot in."""
+        """Install a snapshot from the leader."""
         assert ready.snapshot is not None
         records = self._received[ready.snapshot.snapshot.last_included_index]
         self.replica.machine.load(self.disk.install(ready, records))
@@ -539,7 +539,7 @@ class Node(Machine):
             self._on_overwritten(ready.entries[0].index)
 
     def _on_overwritten(self, first_index: int) -> None:
-        """Another leader overrules the end of this log."""
+        """Count a log suffix that a new leader overwrites."""
         self._trace.count("log overwritten")
         configurations = self.disk.written.configurations
         if configurations and configurations[-1].index >= first_index:
@@ -548,7 +548,7 @@ class Node(Machine):
     # ----------------------------------------------------------------- forwarding's transport
 
     def asked(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
-        """Another node takes this one for the leader."""
+        """Handle a request that another node forwarded to this one."""
         if request.lease:
             self.catch_up_with_time()
         self.forwarding.on_request(request, reply)
@@ -558,29 +558,29 @@ class Node(Machine):
         return self._cluster.network.open_stream(self, leader_id)
 
     def min_rtt_seconds(self, _member_id: str) -> float:
-        """Say how far this member is, once that is known."""
+        """Return the round-trip time to a member, or 0 until it has been measured."""
         distance_ms = self._cluster.network.distance_ms
         return (
             2 * distance_ms / 1000 if distance_ms and self.clock_ms() >= LATENCY_KNOWN_MS else 0.0
         )
 
     def reject(self, member_id: str, reason: str) -> None:
-        """Nobody forwards what cannot be applied."""
-        raise AssertionError(f"{member_id} forwarded what {self.id} refuses: {reason}")
+        """Fail the run: no simulated node forwards an invalid batch."""
+        raise AssertionError(f"{member_id} forwarded a batch that {self.id} rejects: {reason}")
 
     # ----------------------------------------------------------------- views
 
     def known_configurations(self) -> tuple[Configuration, Configuration]:
-        """Those that it might go by: the one in force, and the one that it falls back to."""
+        """Return the active configuration and the committed one, which it may revert to."""
         return self.raft.configuration, self.raft.committed_configuration
 
     @property
     def committed_index(self) -> int:
-        """How much is committed anywhere in this world, whether this node knows or not."""
+        """The highest index committed anywhere in the cluster, whether or not this node knows."""
         return self._cluster.committed.last_index
 
     def status(self) -> str:
-        """Say in a line how it is."""
+        """Describe the node's state in one line."""
         if not self.up:
             return f"{self.id}: down"
         raft = self.raft

@@ -1,4 +1,4 @@
-"""Older copies of disks that are put back: by then they have forgotten what was promised since."""
+"""Disk rollback: a node restarts from an old copy that lacks votes and acknowledged entries."""
 
 from __future__ import annotations
 
@@ -19,16 +19,17 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class DiskRollback(Fault):
-    """A disk is copied, and a while later the copy takes its place.
+    """A disk is copied, and later replaced with the copy.
 
-    Only what a cluster survives: the disk is a lost one then, and somebody has to be there who
-    remembers what the copy has forgotten. The node finds that out, and is let in again with it.
+    The fault is limited to what a cluster can survive: the disk must be expendable, and a reachable
+    peer must know that the copy is stale. The node detects the rollback and rejoins as a
+    replacement.
     """
 
-    name: ClassVar[str] = "old copy"
+    name: ClassVar[str] = "disk rollback"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Copy a disk."""
+        """Copy a disk and schedule the rollback."""
         node = self.find_target(cluster, chance)
         if node.up:
             cluster.later(self.duration_ms, self._stop, cluster, node, node.disk.copy(), node.disk)
@@ -50,8 +51,8 @@ class DiskRollback(Fault):
             cluster.node_awaiting_disk = None
             node.start()
             return
-        cluster.trace.fault(node.id, f"a copy of its disk is put back that ends at {last_index}")
+        cluster.trace.fault(node.id, f"disk rolled back to index {last_index}")
         node.restore_disk(copy)
         node.start()
-        require(not node.up, "an older copy of a disk takes part", node.id, witnesses)
+        require(not node.up, "rollback not detected", node.id, witnesses)
         replace_disk(cluster, node)

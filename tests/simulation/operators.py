@@ -1,7 +1,4 @@
-"""What operators ask of a cluster, whatever else is going on.
-
-These are planned as faults are: see ``faults.py``.
-"""
+"""Administrative operations, which are scheduled like faults and overlap with them."""
 
 from __future__ import annotations
 
@@ -28,12 +25,11 @@ RETRY_INTERVAL_MS = 50.0
 
 @dataclass(frozen=True, slots=True)
 class LeadershipTransfer(Fault):
-    """An operator lets another node lead."""
+    """A leadership transfer."""
 
     name: ClassVar[str] = "transfer"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Ask the leader for it."""
         leader, target = cluster.leader(), self.find_target(cluster, chance).id
         if leader is None:
             return
@@ -46,7 +42,7 @@ class LeadershipTransfer(Fault):
             except RejectedError as error:
                 cluster.trace.count(f"transfer {type(error).__name__}")
             else:
-                cluster.trace.fault(leader.id, f"hands over to {target}")
+                cluster.trace.fault(leader.id, f"transfers leadership to {target}")
 
         leader.do(transfer)
 
@@ -59,41 +55,38 @@ class Snapshot(Fault):
     name: ClassVar[str] = "snapshot"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Take it."""
         node = self.find_target(cluster, chance)
         node.do(lambda: node.compact(self.tail))
 
 
 @dataclass(frozen=True, slots=True)
 class Compaction(Fault):
-    """An operator has the past forgotten up to some revision, or all of it."""
+    """Compaction of the MVCC history up to a random revision or the current one."""
 
-    name: ClassVar[str] = "forget"
+    name: ClassVar[str] = "compaction"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Ask a node for it."""
         node = self.find_target(cluster, chance)
         if node.up and node.replica.machine.revision:
             newest = node.replica.machine.revision
             revision = chance.choice((newest, chance.randint(0, newest)))
-            cluster.trace.fault(node.id, f"what was before revision {revision} shall be forgotten")
+            cluster.trace.fault(node.id, f"compacts up to revision {revision}")
             node.write(encode_command(Compact(revision)), None, IgnoredOutcome())
 
 
 @dataclass(frozen=True, slots=True)
 class Upgrade(Fault):
-    """The last member of the version before is gone."""
+    """A rolling upgrade completes, so that the cluster can switch to the newest protocol."""
 
     name: ClassVar[str] = "upgrade"
     is_cluster_wide: ClassVar[bool] = True
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
-        """Ask whoever leads, until it is so."""
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - uses no randomness
         upgrade(cluster)
 
 
 def upgrade(cluster: Cluster) -> None:
-    """Have all members speak what they can, as ``anchor.node.membership.protocol_version`` does."""
+    """Retry until the cluster uses the newest protocol, as the product's leader does."""
     leader = cluster.leader()
     if leader is not None:
         if leader.raft.cluster_supports(NEWEST_PROTOCOL):
@@ -103,7 +96,7 @@ def upgrade(cluster: Cluster) -> None:
 
 
 def propose_newest_protocol(leader: Node) -> None:
-    """Unless something else is changing."""
+    """Propose the newest protocol unless another configuration change is in progress."""
     configuration = leader.raft.committed_configuration
     if leader.raft.configuration == configuration:
         with suppress(RejectedError):
@@ -112,31 +105,31 @@ def propose_newest_protocol(leader: Node) -> None:
 
 
 class IgnoredOutcome:
-    """Asks, and does not care for the answer."""
+    """A pending request whose outcome is ignored."""
 
     deadline = inf
 
     def resolve(self, outcome: object) -> None:
-        """Be told."""
+        """Ignore the outcome."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChangeMembers(Fault):
-    """An operator changes the members. ``voters`` and ``learners`` are ids; if empty, any."""
+    """A membership change to these ``voters`` and ``learners``, or to random ones if empty."""
 
     voters: tuple[str, ...] = ()
     learners: tuple[str, ...] = ()
-    name: ClassVar[str] = "change of members"
+    name: ClassVar[str] = "membership change"
     is_cluster_wide: ClassVar[bool] = True
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Ask whoever leads, until it is so or the time is up."""
+        """Retry the change on the current leader until it is committed or the time is up."""
         voters, learners = set(self.voters), set(self.learners)
         if not voters:
             ids = sorted(cluster.nodes)
             voters = set(chance.sample(ids, chance.randint(max(1, len(ids) // 2), len(ids))))
             learners = {i for i in ids if i not in voters and chance.random() < 0.4}
-        description = f"voters shall be {' '.join(sorted(voters))}"
+        description = f"change to voters {' '.join(sorted(voters))}"
         if learners:
             description += f", learners {' '.join(sorted(learners))}"
         cluster.trace.fault("", description)
@@ -155,7 +148,7 @@ class ChangeMembers(Fault):
             ):
                 cluster.trace.count("members changed")
                 return
-            if cluster.node_awaiting_disk is None:  # they see to that first
+            if cluster.node_awaiting_disk is None:  # replacing a lost disk has priority
                 members = {i: cluster.nodes[i].identity.member() for i in sorted(voters | learners)}
                 leader.do(lambda: self._propose(leader, members, voters))
         if cluster.agenda.now_ms - began_ms < self.duration_ms:
@@ -163,7 +156,7 @@ class ChangeMembers(Fault):
 
     @staticmethod
     def _propose(leader: Node, members: dict[str, Member], voters: frozenset[str]) -> None:
-        """As the product does it: who is new is a learner first, and gets all there is."""
+        """Propose the next step as the product does: new members catch up as learners first."""
         configuration = leader.raft.configuration
         new_members = [members[i] for i in members if i not in configuration.members]
         if new_members:
@@ -177,18 +170,18 @@ class ChangeMembers(Fault):
             )
         else:
             return
-        with suppress(RejectedError):  # asked again soon
+        with suppress(RejectedError):  # the caller retries
             leader.raft.propose_configuration(target)
 
 
 @dataclass(frozen=True, slots=True)
 class Join(Fault):
-    """A node joins, and shall have a vote as soon as it has caught up."""
+    """A node joins as a learner and is promoted once it has caught up."""
 
     name: ClassVar[str] = "join"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Ask whoever leads, until it is in or the time is up."""
+        """Retry the join on the current leader until it is committed or the time is up."""
         leader = cluster.leader()
         known = leader.raft.configuration.members if leader else cluster.nodes.keys()
         non_members = [i for i in cluster.nodes if i not in known]
@@ -206,7 +199,7 @@ class Join(Fault):
                 cluster.trace.count("joined")
                 return
             if cluster.node_awaiting_disk is None:
-                # As it is by now: a disk lost meanwhile makes somebody else of it.
+                # Use the current incarnation: the disk may have been lost since the last attempt.
                 member = joiner.identity.member(promote=True)
                 leader.do(lambda: self._propose(leader, member))
         if cluster.agenda.now_ms - began_ms < self.duration_ms:
@@ -215,14 +208,14 @@ class Join(Fault):
     @staticmethod
     def _propose(leader: Node, joiner: Member) -> None:
         if joiner.id not in leader.raft.configuration.members:
-            with suppress(RejectedError):  # asked again soon
+            with suppress(RejectedError):  # the caller retries
                 leader.raft.propose_configuration(
                     with_learners(leader.raft.configuration, [joiner])
                 )
 
 
 def with_learners(configuration: Configuration, new_members: Iterable[Member]) -> Configuration:
-    """Give the same one with these in it, too; they have no vote yet."""
+    """Return the configuration with these members added as learners."""
     members = {member.id: member for member in new_members}
     return replace(
         configuration,

@@ -1,9 +1,8 @@
-"""What a run is made of, drawn from its seed.
+"""The parameters and faults of a run, generated from its seed.
 
-Each seed draws first which kinds of things go wrong in it at all, and how often, so that runs
-differ in kind and not only in detail (swarm testing). Many faults wait for a moment at which they
-are worst: a joint configuration lasts a few milliseconds, and chance alone would hardly ever strike
-in one.
+Each seed first chooses which kinds of faults occur at all, and how often, so that runs differ in
+kind and not only in detail (swarm testing). Many faults wait for a trigger state: a joint
+configuration lasts a few milliseconds, so a randomly timed fault would almost never hit one.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ if TYPE_CHECKING:
 
     FaultFactory = Callable[[random.Random, float, str], Fault]
 
-DRIFT = 0.05  # leases allow for more: see LEASE_SHARE of anchor.node.startup
+DRIFT = 0.05  # leader leases tolerate more; see ``LEASE_SHARE``
 FAULT_PHASE_MS = 6000.0
 LONG_TTL_MS = 60_000
 _RETENTION_LIMITS = (
@@ -37,14 +36,14 @@ _RETENTION_LIMITS = (
     Compact(kept_ms=1000, kept_revisions=30, kept_bytes=10_000),
 )
 MANY_SESSIONS = 100
-# To come first in line takes some requests, each up to four times the way: who had the lock for
-# less than that would never have it.
+# Minimum lock TTL, in one-way latencies. Reaching the head of the queue takes several requests of
+# up to four hops each, so a client with a shorter TTL would never acquire the lock.
 MIN_LOCK_TTL_HOPS = 60
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One world and what happens in it until it is healed."""
+    """The cluster, workload and faults of one run."""
 
     seed: int
     voters: int = 3
@@ -55,28 +54,28 @@ class Plan:
         Deduplication.SESSION,
         Deduplication.NONE,
         Deduplication.KEY,
-    )  # of the clients, in turn
+    )  # assigned to clients round-robin
     session_ttl_ms: int = LONG_TTL_MS
     max_sessions: int = MANY_SESSIONS
-    read_ratio: float = 0.4  # of all that clients ask
-    lease_read_ratio: float = 0.3  # of those
-    conditional_ratio: float = 0.3  # of the writes
-    transaction_ratio: float = 0.0  # of all that clients ask
+    read_ratio: float = 0.4  # fraction of requests
+    lease_read_ratio: float = 0.3  # fraction of reads that are lease reads
+    conditional_ratio: float = 0.3  # fraction of writes that are conditional
+    transaction_ratio: float = 0.0  # fraction of requests
     think_ms: float = 60.0
     watchers: int = 0
     ttl_holders: int = 0
-    key_ttl_ms: int = 1000  # how long their keys are there, unless they renew them
-    etcd_clients: int = 0  # who ask as etcd's clients do
+    key_ttl_ms: int = 1000  # TTL of the TTL holders' keys
+    etcd_clients: int = 0  # clients that use the etcd API
     lock_clients: int = 0
-    lock_ttl_ms: int = 1500  # after which others get the lock of who says nothing
-    protocol_version: int = NEWEST_PROTOCOL  # at first
-    history: Compact = KEEP_ALL_HISTORY  # the leader's limits
+    lock_ttl_ms: int = 1500  # TTL of the lock
+    protocol_version: int = NEWEST_PROTOCOL  # at the start of the run
+    history: Compact = KEEP_ALL_HISTORY  # the leader's history retention limits
     network: NetworkConditions = RELIABLE
-    distance_ms: float = 0.0  # between any two nodes
+    distance_ms: float = 0.0  # one-way latency between any two nodes
     sync_ms: float = 2.0
     drift: float = 0.0
-    is_on_one_machine: bool = False  # as far as the members know
-    election_ticks: int = 20  # of 50 ms; elections begin after once to twice as many
+    is_on_one_machine: bool = False  # as the members believe
+    election_ticks: int = 20  # of 50 ms each; the timeout is 1 to 2 times this
     snapshot_entries: int = 1000
     fault_phase_ms: float = FAULT_PHASE_MS
     faults: tuple[Fault, ...] = ()
@@ -88,30 +87,30 @@ class Plan:
 
     @property
     def min_session_lifetime_ms(self) -> float:
-        """How long a session is there for certain, though nobody uses it.
+        """The guaranteed lifetime of an idle session.
 
-        Nothing is certain if others may take its place (clients that got no answer leave sessions
-        behind), or if clocks jump.
+        There is no guarantee if sessions can be evicted (clients that get no response leak
+        sessions), or if clocks jump.
         """
         return (
             0.0 if self.max_sessions < MANY_SESSIONS else self.min_lifetime_ms(self.session_ttl_ms)
         )
 
     def min_lifetime_ms(self, ttl_ms: int) -> float:
-        """How long something with this time to live is there for certain, unless clocks jump."""
+        """Return the guaranteed lifetime for a TTL, or 0 if clocks jump in this run."""
         clocks_jump = any(isinstance(fault, faults.ClockSkew) for fault in self.faults)
         return 0.0 if clocks_jump else (ttl_ms - TICK_MS) / (1 + self.drift)
 
 
 def generate_plan(seed: int) -> Plan:
-    """Give the plan of a random run."""
+    """Generate the plan for a seed."""
     chance = random.Random(seed)
     kinds = [
         kind for kind in sorted(_KINDS) if chance.random() < _KIND_PROBABILITIES.get(kind, 0.3)
     ]
     kinds = kinds or ["crash"]
     if "join" in kinds:
-        kinds += ["members", "members"]  # several, so that one meets the other
+        kinds += ["members", "members"]  # several, so that changes overlap
     bad_clocks = chance.random() < 0.1
     upgrades = (operators.Upgrade(FAULT_PHASE_MS * chance.random()),) * (chance.random() < 0.2)
     plan = Plan(
@@ -174,7 +173,7 @@ def _draw_network(chance: random.Random) -> NetworkConditions:
     def draw_probability(maximum: float) -> float:
         return maximum * chance.random() if chance.random() < 0.6 else 0.0
 
-    late_ms = chance.choice((400.0, 3000.0))  # some messages outlive the term that they are of
+    late_ms = chance.choice((400.0, 3000.0))  # some messages outlive their term
     return NetworkConditions(
         chance.choice((0.5, 2.0, 20.0)),
         draw_probability(0.2),
@@ -191,7 +190,7 @@ def _with_duration(kind: type[Fault], shortest_ms: float, longest_ms: float) -> 
     return draw_one
 
 
-_KIND_PROBABILITIES = {"crash": 0.5, "partition": 0.6, "snapshot": 0.2, "storm": 0.2}  # others less
+_KIND_PROBABILITIES = {"crash": 0.5, "partition": 0.6, "snapshot": 0.2, "storm": 0.2}  # the default is 0.3
 _KINDS: dict[str, FaultFactory] = {
     "crash": _with_duration(faults.Crash, 0, 2500),
     "crash all": _with_duration(faults.CrashAll, 0, 1000),

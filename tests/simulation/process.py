@@ -1,7 +1,7 @@
-"""A client's process that runs the product's own coroutines, by a clock of its own.
+"""A simulated client process that runs the real client's coroutines on its own clock.
 
-What :mod:`anchor.client` decides is in coroutines that wait for an answer, or for some time to
-pass. Here both are simulated, and the process may be stopped or die wherever it waits.
+The logic of :mod:`anchor.client` is in coroutines that wait for a response or a timer. Both are
+simulated here, and the process can be paused or killed at any wait.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ Wake: TypeAlias = "Callable[[], None]"
 
 
 class ProcessTrace:
-    """What a process comes to is told beside the nodes: it is none of them."""
+    """Records a client process's lifecycle events as annotations, since it has no node lane."""
 
     def __init__(self, trace: Trace) -> None:
         self._trace = trace
 
     def lives(self, name: str, event: ProcessEvent) -> None:
-        """It begins, ends, or stops for a while."""
+        """Record a start, crash, pause or resume."""
         self._trace.fault("", f"{name} {event.value}")
 
 
 class Process(Machine):
-    """One client's process; what it has under way ends with it."""
+    """A client process. Its tasks die with it."""
 
     def __init__(self, name: str, agenda: Scheduler, trace: Trace) -> None:
         super().__init__(name, agenda, ProcessTrace(trace))  # type: ignore[arg-type]
@@ -45,15 +45,15 @@ class Process(Machine):
         self.is_dead = True
 
     def work(self) -> None:
-        """It has done something."""
+        """Do nothing. Subclasses check invariants here."""
 
     def turn_on(self) -> None:
-        """Begin."""
+        """Start the process."""
         self.is_dead = False
         super().turn_on()
 
     def turn_off(self) -> None:
-        """Die, without a word to anybody."""
+        """Kill the process without running any cleanup."""
         super().turn_off()
         self.is_dead = True
         tasks, self._tasks = self._tasks, {}
@@ -61,43 +61,43 @@ class Process(Machine):
             task.close()
 
     def spawn(self, coroutine: Coroutine[Any, None, None]) -> None:
-        """Do this too, beside what is under way."""
+        """Start a concurrent task."""
         task = Task(self, coroutine)
         self._tasks[task] = None
         task.resume(0)
 
     def remove_task(self, task: Task) -> None:
-        """There is nothing more to do."""
+        """Remove a finished task."""
         self._tasks.pop(task, None)
 
     async def sleep_for(self, seconds: float) -> None:
-        """Let time pass."""
+        """Sleep on the process's clock."""
         await Signal[bool](self).wait(seconds)
 
     def wake_after(self, seconds: float, wake: Wake) -> None:
-        """Call this when so much has passed on its clock."""
+        """Call ``wake`` after this many seconds on the process's clock."""
         self._agenda.after(1000 * seconds / self.rate.current, wake)
 
     @types.coroutine
     def until_woken(self, register: Callable[[Wake], None]) -> Generator[Any, None, None]:
-        """Wait until what ``begin`` is given is called."""
+        """Pass a wake-up callback to ``register`` and wait until it is called."""
         self.check_alive()
         try:
             yield register
         except GeneratorExit:
-            self.is_dead = True  # also if this is only because nobody runs it any more
+            self.is_dead = True  # also when the coroutine is merely garbage-collected
             raise
 
     def check_alive(self) -> None:
-        """Let nothing happen that a dead process would do, when Python cleans up behind it."""
+        """Raise GeneratorExit in a dead process, so that its ``finally`` blocks have no effect."""
         if self.is_dead:
             raise GeneratorExit
 
-    # ----------------------------------------------------------------- its clock
+    # ----------------------------------------------------------------- clock
 
     @contextmanager
     def local_clock(self) -> Iterator[None]:
-        """What the client asks for the time in here gets this process's."""
+        """Make the client code read this process's clock within the block."""
         namespace = vars(client_clock)
         original, namespace["time"] = namespace["time"], self
         try:
@@ -106,7 +106,7 @@ class Process(Machine):
             namespace["time"] = original
 
     def clock_gettime(self, _which: int) -> float:
-        """Be what the module ``time`` is to the client."""
+        """Stand in for ``time.clock_gettime``."""
         return self.clock_ms() / 1000
 
 
@@ -119,7 +119,7 @@ class Task:
         self._wait_number = 0
 
     def resume(self, wait_number: int) -> None:
-        """Go on after it has waited, unless something else has woken it already."""
+        """Resume the coroutine, unless another event has already ended this wait."""
         if wait_number != self._wait_number:
             return
         self._wait_number += 1
@@ -136,13 +136,13 @@ class Task:
             self._process.do(partial(self.resume, wait_number))
 
     def close(self) -> None:
-        """Drop it where it is."""
+        """Close the coroutine."""
         self._wait_number = -1
         self._coroutine.close()
 
 
 class Signal(Generic[T]):
-    """Something that comes once, perhaps, and that one coroutine waits for."""
+    """A one-shot value that one coroutine can wait for."""
 
     def __init__(self, process: Process) -> None:
         self.value: T | None = None
@@ -150,14 +150,14 @@ class Signal(Generic[T]):
         self._wake: Wake | None = None
 
     def send(self, value: T) -> None:
-        """Let it come."""
+        """Set the value and wake the waiter. Later calls are ignored."""
         if self.value is None:
             self.value = value
             if self._wake is not None:
                 self._wake()
 
     async def wait(self, seconds: float) -> T | None:
-        """Wait for it, but not for longer than this; None if it did not come."""
+        """Wait for the value. Return None on timeout."""
         if self.value is None and seconds > 0:
             await self._process.until_woken(partial(self._register, seconds))
         return self.value

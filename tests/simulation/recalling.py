@@ -1,7 +1,8 @@
-"""What simulated nodes remember of each other's disks, and tell: ``old_copy`` of ``anchor.node``.
+"""Simulates the product's detection of rolled-back data directories.
 
-Asking takes no time, being answered does. An answer may come when the node has long moved on, and
-even then nobody may be accused whose disk has forgotten nothing.
+A node asks its peers which term and index they know its disk to have reached. Requests are instant
+but responses are delayed. Even a very late response must never make a healthy node report a
+rollback.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ RESPONSE_DELAY_MS = 5.0
 
 
 class RollbackDetector:
-    """One node's part in it, for one life."""
+    """One node's rollback detection, recreated on each start."""
 
     def __init__(self, node: Node, nodes: Mapping[str, Node]) -> None:
         self._node = node
@@ -35,7 +36,7 @@ class RollbackDetector:
         )
 
     def reachable_peers(self) -> list[Node]:
-        """Who would answer now."""
+        """Return the nodes that would respond now."""
         return [
             other
             for other in self._nodes.values()
@@ -46,18 +47,18 @@ class RollbackDetector:
         return other.up and not other.is_paused and self._node.is_linked_to(other)
 
     def progress_of(self, other: Node) -> AckedState:
-        """What this node remembers of another one's disk."""
+        """Return what this node knows about another node's disk."""
         return self._node.raft.acked_state(other.identity.incarnation)
 
     def check_at_startup(self) -> bool:
-        """Ask before the node takes part; whether it may."""
+        """Query the peers at startup. Return whether the node may participate."""
         for other in self.reachable_peers():
             if self._node.up:
                 self._on_response(other.rollback_detector.progress_of(self._node))
         return self._node.up
 
     def check_periodically(self) -> None:
-        """Ask while it runs; whoever leads also tells the others whose disks have what."""
+        """Query the peers again. A leader also compares digests, which spreads what it knows."""
         for other in self.reachable_peers():
             progress = other.rollback_detector.progress_of(self._node)
             self._node.after(
@@ -69,20 +70,20 @@ class RollbackDetector:
     def _on_response(self, progress: AckedState) -> None:
         node, raft = self._node, self._node.raft
         if progress.is_lost_by(raft.term, raft.last_log_index):
-            require(node.disk.is_copy, "who forgot nothing is accused", node.id, progress)
+            require(node.disk.is_copy, "false rollback report", node.id, progress)
             node.on_rollback_detected()
 
     # ----------------------------------------------------------------- digests' transport
 
     def connected(self, member_id: str) -> bool:
-        """Whether this member would answer, and is the one we know."""
+        """Return whether the member is reachable and has the expected incarnation."""
         other = self._nodes[member_id]
         return self._can_reach(other) and other.identity.is_in(self._node.raft.configuration)
 
     def compare_digest(
         self, member_id: str, index: int, right: bytes, held_by: Sequence[int], _seconds: float
     ) -> bytes | None:
-        """Ask a member."""
+        """Send a digest comparison to a member."""
         holders = (self._node.identity.incarnation, *held_by)
         request = CompareDigest(self._node.id, index, right, holders)
         return self._nodes[member_id].rollback_detector._digests.on_request(request)

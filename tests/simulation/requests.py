@@ -1,4 +1,4 @@
-"""What clients of a simulated cluster ask for, and how they write down what they were told."""
+"""The requests of key-value clients, and their conversion to history operations."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 
 class Deduplication(Enum):
-    """How a client makes sure that its writes happen once."""
+    """How a client ensures that a retried write is applied only once."""
 
     NONE = "plain"
     SESSION = "session"
@@ -52,7 +52,7 @@ class Deduplication(Enum):
 
 
 VersionedValue: TypeAlias = "tuple[str | None, int]"
-"""A value and its ``mod_index``; None and 0 where there is none."""
+"""A value and its ``mod_index``; (None, 0) for an absent key."""
 
 ABSENT: VersionedValue = None, 0
 
@@ -60,7 +60,7 @@ _FINAL_STATUSES = (Status.DONE, Status.CONDITION_FAILED)
 
 
 class Response(NamedTuple):
-    """What a node said: what keys were at a revision, and what became of a write."""
+    """A node's response: the state of some keys at a revision, and the result of a write."""
 
     revision: int
     values: Mapping[str, VersionedValue]
@@ -68,7 +68,7 @@ class Response(NamedTuple):
 
 
 class Caller(NamedTuple):
-    """Who asks, as far as the state machine knows."""
+    """A client's identity for deduplication."""
 
     name: str
     deduplication: Deduplication
@@ -77,7 +77,7 @@ class Caller(NamedTuple):
     def deduplication_for(
         self, number: int, fingerprint: int
     ) -> SessionSequence | IdempotencyKey | None:
-        """Have the write of this number happen once, if that is wanted."""
+        """Return the deduplication data for the write with this sequence number, if any."""
         if self.session is not None:
             return SessionSequence(session_id(*self.session), number, 1, fingerprint)
         if self.deduplication is Deduplication.KEY:
@@ -86,35 +86,35 @@ class Caller(NamedTuple):
 
 
 class PendingRequest:
-    """What a client has under way, however often it was sent."""
+    """A request in flight, across all its attempts."""
 
     began_ms: float
-    maybe_applied: bool  # a copy of it may have been done
+    maybe_applied: bool  # an earlier attempt may have been applied
 
     @property
     def name(self) -> str:
-        """What it is counted as."""
+        """The name under which the request is counted."""
         raise NotImplementedError
 
     @property
     def is_read(self) -> bool:
-        """Whether it does nothing, however often it is sent."""
+        """Whether the request has no effect."""
         raise NotImplementedError
 
     def send(self, node: Node, waiter: Pending, caller: Caller) -> None:
-        """Ask a node."""
+        """Submit the request to a node."""
         raise NotImplementedError
 
     def build_response(self, node: Node, committed_index: int, outcome: object) -> object:
-        """Read what the answer needs, at once, when the node has decided."""
+        """Build the response from the node's state at the instant of the outcome."""
         raise NotImplementedError
 
     def operations(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet."""
+        """Return the request's operations, without client name or outcome."""
         raise NotImplementedError
 
     def completed_operations(self, response: Response) -> list[Operation]:
-        """Write down what it was told, too."""
+        """Return the request's operations with the outcomes from a response."""
         raise NotImplementedError
 
 
@@ -128,21 +128,18 @@ class KeyRequest(PendingRequest):
     value: str | None = None
     expected: int | None = None
     lease: bool = False
-    number: int = 0  # in the session, or of the idempotency key
+    number: int = 0  # sequence number, for the session or idempotency key
     maybe_applied: bool = field(default=False, kw_only=True)
 
     @property
     def name(self) -> str:
-        """What it is counted as."""
         return self.kind.value
 
     @property
     def is_read(self) -> bool:
-        """Whether it does nothing, however often it is sent."""
         return self.kind is Kind.GET
 
     def send(self, node: Node, waiter: Pending, caller: Caller) -> None:
-        """Ask a node."""
         if self.kind is Kind.GET:
             node.read(Consistency.LEASE if self.lease else Consistency.LINEARIZABLE, waiter)
             return
@@ -155,7 +152,6 @@ class KeyRequest(PendingRequest):
         node.write(encode_write(write._replace(dedup=deduplication)), key, waiter)
 
     def build_response(self, node: Node, committed_index: int, outcome: object) -> object:
-        """Read what the answer needs, at once, when the node has decided."""
         if outcome is None and self.kind is Kind.GET and node.up:
             stored = node.look_up(self.key, committed_index)
             values = ABSENT if stored is None else (stored.value.decode(), stored.mod_index)
@@ -168,7 +164,6 @@ class KeyRequest(PendingRequest):
         return outcome
 
     def operations(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet."""
         return [
             Operation(
                 "",
@@ -181,7 +176,6 @@ class KeyRequest(PendingRequest):
         ]
 
     def completed_operations(self, response: Response) -> list[Operation]:
-        """Write down what it was told, too."""
         value, etag = response.values[self.key]
         is_rejected = response.result is not None and response.result.status is not Status.DONE
         return [
@@ -196,7 +190,7 @@ class KeyRequest(PendingRequest):
 
 
 class Part(NamedTuple):
-    """What a transaction wants of one key."""
+    """A transaction's operation on one key."""
 
     kind: Kind
     key: str
@@ -206,7 +200,7 @@ class Part(NamedTuple):
 
 @dataclass
 class TransactionRequest(PendingRequest):
-    """A transaction: all of its parts, or a look at all keys."""
+    """A transaction that applies all its parts, or reads all keys if a condition fails."""
 
     began_ms: float
     number: int
@@ -217,23 +211,22 @@ class TransactionRequest(PendingRequest):
     is_read: ClassVar[bool] = False
 
     def send(self, node: Node, waiter: Pending, caller: Caller) -> None:
-        """Ask a node."""
         fingerprint = fingerprint_of(encode_command(self.transaction))
         deduplication = caller.deduplication_for(self.number, fingerprint)
         command = encode_command(self.transaction._replace(dedup=deduplication))
         node.transact(command, written_keys(self.transaction), waiter)
 
     def build_response(self, node: Node, _committed_index: int, outcome: object) -> object:
-        """Read what it was to read, as the product does: as of the transaction."""
+        """Read the transaction's results at its revision, as the product does."""
         if not isinstance(outcome, Result) or outcome.status is not Status.DONE:
             return outcome
         try:
             store = cast("ApiStore", node.replica.machine)
             results = operation_results(store, self.transaction, outcome)
         except Problem:
-            # It was done long ago, or so much was done since then.
+            # The revision has been compacted since the transaction was applied.
             is_old = outcome.replayed or not node.replica.machine.can_read(outcome.revision)
-            require(is_old, "what was just read is forgotten", node.id, outcome)
+            require(is_old, "fresh revision is compacted", node.id, outcome)
             results = []
         values = {
             str(each["get"]): (
@@ -246,11 +239,10 @@ class TransactionRequest(PendingRequest):
         return Response(outcome.revision, values, outcome)
 
     def operations(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet; what is only read comes with the answer."""
+        """Return the writes. The reads are only recorded with the response."""
         return [self._operation(*part) for part in self.parts if part.kind is not Kind.GET]
 
     def completed_operations(self, response: Response) -> list[Operation]:
-        """Write down what it was told, too."""
         result = response.result
         assert result is not None
         outcome = Outcome.DONE if result.existed else Outcome.REFUSED
@@ -281,7 +273,7 @@ class TransactionRequest(PendingRequest):
 def build_transaction(
     began_ms: float, number: int, parts: Sequence[Part], keys: Sequence[str], chance: random.Random
 ) -> TransactionRequest:
-    """Make a transaction of these; if anything is not as expected, it looks at all ``keys``."""
+    """Build a transaction from ``parts`` that reads all ``keys`` if a condition fails."""
     comparisons = [_comparison(part, chance) for part in parts if part.expected is not None]
     success: list[Put | DeleteRange | Range] = []
     for part in parts:
@@ -300,7 +292,7 @@ def build_transaction(
 
 
 def _comparison(part: Part, chance: random.Random) -> Comparison:
-    """Have the key be as expected; there is more than one way to say that it is not there."""
+    """Build a part's condition, choosing among the equivalent ways to test for absence."""
     target = Target.MOD_INDEX
     if not part.expected:
         target = chance.choice(

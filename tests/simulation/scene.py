@@ -1,8 +1,7 @@
-"""What matters of a run's last moments, chosen from its trace.
+"""Extracts the relevant last events of a run from its trace, for the text and SVG diagrams.
 
-:mod:`.diagram` shows it as text, :mod:`.drawing` as an SVG. Left out is what goes on all the time:
-heartbeats, and answers that tell nothing new; what is said again and again is said once, and how
-often.
+Heartbeats and responses without new information are omitted. Repeated messages are merged and
+counted.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ MAX_STEPS = 60
 
 
 class NodeState(Enum):
-    """How a node is for a while."""
+    """A node's state as shown in a diagram."""
 
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
@@ -36,18 +35,18 @@ class NodeState(Enum):
 
 
 class Arrow(NamedTuple):
-    """A message, or several of the same words one after the other."""
+    """A message, or a run of identical messages."""
 
     message: Message
     text: str
     sent_ms: float
-    ended_ms: float = inf  # it arrived, or was lost; it may be under way still
+    ended_ms: float = inf  # time of arrival or loss; inf while in flight
     is_lost: bool = False
     times: int = 1
 
 
 class Annotation(NamedTuple):
-    """Something that happened at one instant, at a node or at none in particular."""
+    """An instantaneous event. ``node_id`` is empty if it concerns the whole cluster."""
 
     at_ms: float
     node_id: str
@@ -56,7 +55,7 @@ class Annotation(NamedTuple):
 
 
 class Period(NamedTuple):
-    """From when on a node is like that, until its next stretch."""
+    """A node's state from ``began_ms`` until its next period."""
 
     began_ms: float
     state: NodeState
@@ -64,7 +63,7 @@ class Period(NamedTuple):
 
 
 class Timeline(NamedTuple):
-    """Some moments of a cluster, and why they were its last, if they were."""
+    """The events in a time window, and the violation that ended the run, if any."""
 
     violation: str
     began_ms: float
@@ -72,11 +71,11 @@ class Timeline(NamedTuple):
     periods: dict[str, list[Period]]  # by node
     arrows: list[Arrow]
     notes: list[Annotation]
-    operations: list[Operation]  # of clients; those without an answer are not over
-    contradicting: tuple[Operation, ...]  # those of them that cannot all be
+    operations: list[Operation]  # client operations, including those still in flight
+    contradicting: tuple[Operation, ...]  # the operations that cannot be linearized
 
     def state_of(self, node_id: str, at_ms: float) -> NodeState:
-        """How a node is at that time."""
+        """Return a node's state at a time."""
         states = [each.state for each in self.periods[node_id] if each.began_ms <= at_ms]
         return states[-1] if states else NodeState.DOWN
 
@@ -84,7 +83,7 @@ class Timeline(NamedTuple):
 def timeline_of(
     simulation: Simulation, violation: str = "", max_steps: int = MAX_STEPS
 ) -> Timeline:
-    """Choose what to show of a run that has just failed, and ``why``, or of its end."""
+    """Select the last events of a run, or those around its linearizability violation."""
     began_ms, ended_ms = window_of(simulation)
     events = [event for event in simulation.cluster.trace.events if event.at_ms <= ended_ms]
     arrows = merge_repeats(arrows_of(events))
@@ -111,7 +110,7 @@ def timeline_of(
 
 
 def window_of(simulation: Simulation) -> tuple[float, float]:
-    """When it went wrong: now, or when those asked who were told what cannot be."""
+    """Return the time span of the violating operations, or else of the whole run."""
     if not simulation.violations:
         return 0.0, simulation.cluster.agenda.now_ms
     operations = simulation.violations[0].operations
@@ -123,8 +122,8 @@ def window_of(simulation: Simulation) -> tuple[float, float]:
 
 
 def arrows_of(events: Iterable[Event]) -> list[Arrow]:
-    """Put both ends of each message that matters together."""
-    arrows: dict[tuple[int, int], Arrow] = {}  # by its number, and which copy of it
+    """Pair the send and receive events of each relevant message."""
+    arrows: dict[tuple[int, int], Arrow] = {}  # by message number and duplicate number
     copies: Counter[int] = Counter()
     match_indexes: dict[tuple[int, str], int] = {}
     for event in events:
@@ -142,9 +141,9 @@ def arrows_of(events: Iterable[Event]) -> list[Arrow]:
 
 
 def merge_repeats(arrows: Iterable[Arrow]) -> list[Arrow]:
-    """Make one of those in which somebody repeats himself."""
+    """Merge consecutive identical messages between the same two nodes."""
     kept: list[Arrow] = []
-    last: dict[tuple[str, str], int] = {}  # where the last one from one to the other is
+    last: dict[tuple[str, str], int] = {}  # index of the last arrow, by sender and recipient
     for arrow in arrows:
         link = (arrow.message.sender, arrow.message.recipient)
         before = kept[last[link]] if link in last else None
@@ -156,13 +155,13 @@ def merge_repeats(arrows: Iterable[Arrow]) -> list[Arrow]:
     return kept
 
 
-# --------------------------------------------------------------------- what else happens
+# --------------------------------------------------------------------- other events
 
 
 def annotations_of(events: Iterable[Event]) -> list[Annotation]:
-    """Put into words what is no message."""
+    """Describe the events that are not messages."""
     notes = []
-    known = 0  # to be committed
+    known = 0  # the highest commit index so far
     for event in events:
         match event:
             case Event(_, EventKind.FAULT, _, str() as text):
@@ -180,7 +179,7 @@ def annotations_of(events: Iterable[Event]) -> list[Annotation]:
 
 
 def periods_of(nodes: Iterable[str], events: Iterable[Event]) -> dict[str, list[Period]]:
-    """Follow how each node is."""
+    """Return each node's sequence of states."""
     periods: dict[str, list[Period]] = {node_id: [] for node_id in nodes}
     unpaused: dict[str, tuple[NodeState, int]] = dict.fromkeys(periods, (NodeState.FOLLOWER, 0))
     for event in events:

@@ -1,7 +1,7 @@
-"""Many seeds, on several processors.
+"""Runs many seeds in parallel processes.
 
-Not in ``__main__.py``: a process that is started anew, as on macOS and from Python 3.14 on, cannot
-import that.
+This is separate from ``__main__.py``, which spawned workers (the default on macOS and from Python
+3.14) cannot import.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from tests.simulation.simulation import Simulation
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-SEEDS_PER_BATCH = 20  # of one process
+SEEDS_PER_BATCH = 20  # seeds per worker task
 
 
 class BatchResult(NamedTuple):
-    """What came of some seeds."""
+    """The result of a batch of seeds."""
 
     counts: Counter[str]
     simulated_ms: float
@@ -35,7 +35,7 @@ class BatchResult(NamedTuple):
 def run_seeds(
     seeds: range, reduction: Reduction = NO_REDUCTION, *, brief: bool = True
 ) -> BatchResult:
-    """Run these, one after the other."""
+    """Run seeds sequentially."""
     counts: Counter[str] = Counter()
     simulated_ms, began = 0.0, time.process_time()
     failures, checksums = [], {}
@@ -58,7 +58,7 @@ def run_seeds(
 def run_in_parallel(
     run: Callable[[range], BatchResult], seeds: range, jobs: int
 ) -> Iterator[BatchResult]:
-    """Run them on so many processors; gives what came of each part, in order."""
+    """Run seeds in ``jobs`` processes and yield the batch results in order."""
     batches = [
         seeds[start : start + SEEDS_PER_BATCH] for start in range(0, len(seeds), SEEDS_PER_BATCH)
     ]
@@ -66,4 +66,4 @@ def run_in_parallel(
         try:
             yield from pool.map(run, batches)
         finally:
-            pool.shutdown(cancel_futures=True)  # whoever stops listening needs no more of them
+            pool.shutdown(cancel_futures=True)  # the caller may have stopped iterating early

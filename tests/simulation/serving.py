@@ -1,6 +1,6 @@
-"""What a simulated node answers to requests over HTTP: those that locks are made of.
+"""The subset of the HTTP API that locks need, served by a simulated node.
 
-Requests are read, and answers written, by the API's own code as far as that does not wait.
+Parsing and response encoding use the real API code wherever that does not block.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ _ERRORS = {
 
 
 class RequestHandler:
-    """One copy of a request at one node; ``tell`` is called once, with what comes of it."""
+    """Handles one attempt of a request at one node, and calls ``respond`` once."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class RequestHandler:
         self._build_response: Callable[[object], ApiAnswer | None] = lambda _: ok()
 
     def handle(self) -> None:
-        """Do what is asked."""
+        """Dispatch the request."""
         request, node = self._request, self._node
         path, _, query = request.path.partition("?")
         if path == "/status":
@@ -101,13 +101,13 @@ class RequestHandler:
             node.read(Consistency.LINEARIZABLE, self)
 
     def resolve(self, outcome: object) -> None:
-        """Hear what became of it: an error, a result, or None for who reads, or is cut off."""
+        """Handle an error or a result. None means that a read may proceed, or a crash."""
         if self._is_resolved:
             return
         self._is_resolved = True
         self._node.remove_pending(self)
         if not self._node.up or (outcome is None and self._request.method != "GET"):
-            self._respond(Broken("it broke off"))
+            self._respond(Broken("the connection broke"))
             return
         try:
             if isinstance(outcome, NodeError):
@@ -135,7 +135,7 @@ class RequestHandler:
 
         def build_response(result: object) -> ApiAnswer:
             assert isinstance(result, SessionResult)
-            require(result.status is Status.DONE, "no place for a session", result)
+            require(result.status is Status.DONE, "session limit reached", result)
             session = str(SessionId(result.number, token))
             return json_response({"session": session, "ttl_seconds": result.ttl_ms / 1000})
 
@@ -176,7 +176,7 @@ class RequestHandler:
         return listing(query.encode(), Consistency.LINEARIZABLE)
 
     def _read(self, path: str, query: str) -> ApiAnswer | None:
-        """Read a key, or wait until it is another than it was: the answer comes later then."""
+        """Read a key. With a query, start a long poll for a change and return None."""
         key, machine = parse_key(path.encode(), LIMITS.max_key_bytes), self._node.replica.machine
         if not query:
             return self._describe(key, machine.get(key))
@@ -209,12 +209,12 @@ class RequestHandler:
 
 
 def _reject_before_upgrade(_: object) -> ApiAnswer:
-    """Say what a node does while it does not count revisions."""
+    """Respond as a node does before the cluster has revisions."""
     raise Problem(503, "upgrade_in_progress", "nothing was done", retryable=True)
 
 
 class CurrentState:
-    """What a node has now, for the API to list."""
+    """A node's current state, as the store for the API's key listing."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -229,5 +229,5 @@ class CurrentState:
         return page_of(list_keys(self._node.disk.state, key_range), limit, moment)
 
     def seconds_left(self, _: Expiry) -> float:
-        """Say when a key ends: who wants a lock does not go by that."""
+        """Return 0: lock clients ignore the remaining TTL."""
         return 0.0

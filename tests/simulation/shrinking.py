@@ -1,7 +1,6 @@
-"""Makes the plan of a failing run smaller, as long as it goes on failing in the same way.
+"""Shrinks the plan of a failing run while it keeps failing with the same violation.
 
-What is taken away, a :class:`Reduction`, is at the same time what the command line has options for:
-so whatever is found here can be run again.
+Every :class:`Reduction` corresponds to command-line options, so the result can be replayed.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ MAX_RUNS = 120
 
 @dataclass(frozen=True, slots=True)
 class Reduction:
-    """What is left of a plan. None: as it was."""
+    """Restrictions on a plan. None leaves a parameter unchanged."""
 
-    only: tuple[int, ...] | None = None  # the places of the faults that stay
+    only: tuple[int, ...] | None = None  # indexes of the faults to keep
     clients: int | None = None
     keys: int | None = None
     calm: bool = False
@@ -32,7 +31,7 @@ class Reduction:
     fault_phase_ms: float | None = None
 
     def apply(self, plan: Plan) -> Plan:
-        """Give what is left of this one."""
+        """Return the reduced plan."""
         fault_phase_ms = plan.fault_phase_ms if self.fault_phase_ms is None else self.fault_phase_ms
         indexes = range(len(plan.faults)) if self.only is None else self.only
         faults = (plan.faults[index] for index in indexes)
@@ -47,7 +46,7 @@ class Reduction:
         )
 
     def __str__(self) -> str:
-        """Give the options of ``python -m tests.simulation`` that say the same."""
+        """Return the equivalent options of ``python -m tests.simulation``."""
         options = []
         if self.only is not None:
             options.append(f"--only {','.join(map(str, self.only)) or 'none'}")
@@ -61,11 +60,11 @@ class Reduction:
         return " ".join(options)
 
 
-NO_REDUCTION = Reduction()  # nothing is taken away
+NO_REDUCTION = Reduction()
 
 
 class Shrinker:
-    """Looks for the smallest run of a plan that denies the same ``claim``."""
+    """Searches for the smallest reduction of a plan that violates the same ``claim``."""
 
     def __init__(self, plan: Plan, claim: str, max_runs: int = MAX_RUNS) -> None:
         self.best = NO_REDUCTION
@@ -74,7 +73,7 @@ class Shrinker:
         self._runs_left = max_runs
 
     def run(self) -> Reduction:
-        """Take away all that is not needed, or what it gets to."""
+        """Shrink until nothing more can be removed or the run budget is spent."""
         before = None
         while before != self.best:
             before = self.best
@@ -84,7 +83,7 @@ class Shrinker:
         return self.best
 
     def _try(self, reduction: Reduction) -> bool:
-        """Whether it still fails like that; then go on from there."""
+        """Adopt the reduction and return True if it still fails in the same way."""
         if reduction == self.best or not self._runs_left:
             return False
         self._runs_left -= 1
@@ -95,7 +94,7 @@ class Shrinker:
         return True
 
     def _remove_faults(self) -> None:
-        """Delta debugging: all of them, then halves, quarters, ..., then one by one."""
+        """Remove faults by delta debugging: all, then halves, quarters, and finally single ones."""
         indexes = self.best.only
         if indexes is None:
             indexes = tuple(range(len(self._plan.faults)))
@@ -111,7 +110,7 @@ class Shrinker:
             size //= 2
 
     def _simplifications(self) -> Iterator[Reduction]:
-        """Things to try, each from what was found by then; what is smaller comes first."""
+        """Yield simplifications of the current best reduction, smallest first."""
         yield replace(self.best, calm=True)
         yield replace(self.best, steady=True)
         for number in range(1, self._plan.clients):
@@ -126,7 +125,7 @@ class Shrinker:
 
 
 def failure_of(simulation: Simulation) -> SimulationFailed | None:
-    """Run it; what went wrong, if anything did."""
+    """Run a simulation and return its failure, or None."""
     try:
         simulation.run()
     except SimulationFailed as failure:

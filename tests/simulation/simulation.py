@@ -1,4 +1,4 @@
-"""One run: trouble as planned, then everything is healed, and the cluster has to be well again."""
+"""One run: inject the planned faults, heal them, and check that the cluster recovers."""
 
 from __future__ import annotations
 
@@ -38,16 +38,13 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.plan import Plan
 
-CONVERGENCE_MS = 20_000.0  # ten election timeouts at their longest
+CONVERGENCE_MS = 20_000.0  # ten maximum election timeouts
 POLL_MS = 50.0
-EXPIRY_SLACK_MS = 5000.0  # a second of the clock, and an election
+EXPIRY_SLACK_MS = 5000.0  # allowed expiry delay: one second of clock granularity plus an election
 
 
-class SimulationFailed(AssertionError):  # noqa: N818 - what it is
-    """A run broke a promise. The message says which one, and when.
-
-    Failures of the same kind deny the same ``claim``.
-    """
+class SimulationFailed(AssertionError):  # noqa: N818 - named after the outcome
+    """A run violated an invariant. Failures of the same kind have the same ``claim``."""
 
     def __init__(self, message: str, claim: str) -> None:
         super().__init__(message)
@@ -55,7 +52,7 @@ class SimulationFailed(AssertionError):  # noqa: N818 - what it is
 
 
 class Simulation:
-    """One world. ``run`` raises SimulationFailed; then everything is as it was at that moment."""
+    """One run. If ``run`` raises SimulationFailed, the state at the failure is preserved."""
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
@@ -119,16 +116,16 @@ class Simulation:
 
     @property
     def counts(self) -> Counter[str]:
-        """How often things happened."""
+        """Event counts by name."""
         return self.cluster.trace.counts
 
     @property
     def history(self) -> list[Operation]:
-        """All that clients did."""
+        """The operations of all clients."""
         return [each for client in self.clients for each in client.history] + self.final_reads
 
     def run(self) -> Simulation:
-        """Run it all."""
+        """Run the fault phase and the final checks."""
         with self.reporting_failures():
             self.run_fault_phase()
             self.finish()
@@ -136,7 +133,7 @@ class Simulation:
 
     @contextmanager
     def reporting_failures(self) -> Iterator[None]:
-        """Whatever goes wrong in here is a failure of the run."""
+        """Convert any exception in the block into SimulationFailed."""
         try:
             yield
         except SimulationFailed:
@@ -150,16 +147,16 @@ class Simulation:
                 claim_of(error),
             ) from error
 
-    # ----------------------------------------------------------------- trouble
+    # ----------------------------------------------------------------- faults
 
     def run_fault_phase(self) -> None:
-        """Let the planned faults strike."""
+        """Run the fault phase."""
         for fault in self.plan.faults:
             self.cluster.later(fault.at_ms, self.inject, fault)
         self.cluster.agenda.run_until(self.plan.fault_phase_ms)
 
     def inject(self, fault: Fault) -> None:
-        """Let a fault strike now, or once the moment has come that it waits for."""
+        """Inject a fault now, or when its trigger fires."""
         if fault.trigger is Trigger.ANY:
             self._inject_now(fault, None)
         else:
@@ -173,8 +170,8 @@ class Simulation:
         fault.inject(self.cluster, rng)
 
     def heal(self) -> None:
-        """End all faults, whatever they had planned."""
-        self.cluster.trace.fault("", "all is healed")
+        """End all faults immediately and stop the workloads."""
+        self.cluster.trace.fault("", "all faults healed")
         self.cluster.healed = True
         self.cluster.network.conditions = Overridable(RELIABLE)
         self.cluster.network.heal()
@@ -194,10 +191,10 @@ class Simulation:
         for lock_client in self.lock_clients:
             lock_client.stop()
 
-    # ----------------------------------------------------------------- well again
+    # ----------------------------------------------------------------- recovery
 
     def finish(self) -> None:
-        """Heal everything, and look whether all is as it has to be."""
+        """Heal all faults and run the final checks."""
         self.heal()
         self.converge()
         if self.ttl_holders or self.lock_clients:
@@ -209,7 +206,7 @@ class Simulation:
         self.check_history()
 
     def converge(self) -> None:
-        """One leader, all clients answered, the same state everywhere; within bounded time."""
+        """Wait a bounded time for one leader, no pending requests, and identical states."""
         agenda = self.cluster.agenda
         healed_ms = agenda.now_ms
         while not self._has_converged():
@@ -219,7 +216,7 @@ class Simulation:
             waiting += [
                 lock_client.id for lock_client in self.lock_clients if not lock_client.is_done
             ]
-            require(not late, "not well in time after all was healed", f"waiting: {waiting}")
+            require(not late, "no convergence after healing", f"waiting: {waiting}")
         self.counts["ms to converge"] += int(agenda.now_ms - healed_ms)
 
     def _has_converged(self) -> bool:
@@ -244,17 +241,17 @@ class Simulation:
         )
 
     def wait_for_expiry(self) -> None:
-        """Whoever held them does so no more: they end soon."""
+        """Check that keys expire soon after their owners stop renewing them."""
         agenda = self.cluster.agenda
         began_ms = agenda.now_ms
         ttl_ms = max(self.plan.key_ttl_ms, self.plan.lock_ttl_ms)
         while remaining := self.cluster.reference.expiry.keys():
             agenda.run_until(agenda.now_ms + POLL_MS)
             is_late = agenda.now_ms - began_ms > 2 * ttl_ms + EXPIRY_SLACK_MS
-            require(not is_late, "a key stays for ever", *remaining)
+            require(not is_late, "key never expires", *remaining)
 
     def read_all(self) -> None:
-        """Read each key through each member: what was acknowledged is there."""
+        """Read every key on every member, so that the history reveals lost writes."""
         agenda = self.cluster.agenda
         reads = [
             FinalRead(node, key) for node in self.cluster.members() for key in self.plan.key_names
@@ -263,11 +260,11 @@ class Simulation:
         while any(read.operation is None for read in reads):
             agenda.run_until(agenda.now_ms + POLL_MS)
             late = agenda.now_ms - began_ms > REQUEST_TIMEOUT_MS
-            require(not late, "a read was not answered", *(read.key for read in reads))
+            require(not late, "final read timed out", *(read.key for read in reads))
         self.final_reads += [read.operation for read in reads if read.operation is not None]
 
     def check_history(self) -> None:
-        """What clients saw is linearizable."""
+        """Check that the clients' history is linearizable."""
         self.violations = check(self.history)
         with_revisions = [operation for operation in self.history if operation.revision != 0]
         reference = self.cluster.reference
@@ -293,8 +290,8 @@ class FinalRead:
         node.read(Consistency.LINEARIZABLE, self)
 
     def resolve(self, outcome: object) -> None:
-        """Read, or be told why not."""
-        require(outcome is None, "a read failed when all was well", self.node.id, outcome)
+        """Perform the read, or fail the run if the node returned an error."""
+        require(outcome is None, "final read failed", self.node.id, outcome)
         self.node.remove_pending(self)
         stored = self.node.look_up(self.key, self._committed_index)
         self.operation = Operation(
@@ -311,7 +308,7 @@ class FinalRead:
 
 
 def claim_of(error: Exception) -> str:
-    """What an error denies, without the facts of its run: ``two leaders in term``."""
+    """Return an error's kind without run-specific details: ``two leaders in term``."""
     if isinstance(error, Violation):
         return re.sub(r" *\d+", "", str(error).partition(":")[0])
     innermost = error.__traceback__

@@ -1,4 +1,4 @@
-"""What a simulated node keeps on its disk: the log, and the state that is flushed now and then."""
+"""A simulated node's disk: the log, and the state, which is flushed periodically."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ if TYPE_CHECKING:
     from anchor.raft import Entry, HardState, Ready, SnapshotMetadata
 
 SNAPSHOTS_KEPT = 2
-WRITES_PER_FLUSH = 5  # an odd number: what takes two writes is cut between them, too
+WRITES_PER_FLUSH = 5  # odd, so that flushes also fall between two related writes
 
 
 class FlushingStore(DictStore):
-    """A state that flushes itself whenever its buffers are full, so after any write there is."""
+    """A store that flushes every few writes, as a real one does when its buffers fill."""
 
     def __init__(self, records: dict[bytes, bytes], flush: Callable[[], None]) -> None:
         super().__init__(records)
         self._flush = flush
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """Make all changes, or none."""
+        """Apply the changes atomically."""
         super().write(changes)
         if self.writes % WRITES_PER_FLUSH == 0:
             self._flush()
 
 
 class Disk(SimulatedDisk):
-    """The log as the product writes it, and beside it the state with its snapshots.
+    """The log, the state and its snapshots.
 
-    The state is written without a log of its own: after a crash it is as of its last flush. One
-    that came as a snapshot takes the old one's place once the write that says so is durable.
+    The state has no write-ahead log of its own, so a crash reverts it to its last flush. An
+    installed snapshot replaces the old state once the log write that records it is durable.
     """
 
     def __init__(self) -> None:
@@ -42,14 +42,14 @@ class Disk(SimulatedDisk):
         self.state = FlushingStore({}, self.flush)
         self.snapshots: dict[int, dict[bytes, bytes]] = {}  # by last included index
         self._flushed: dict[bytes, bytes] = {}
-        # States that came as snapshots, by last included index, until the write that says so of
-        # each is durable; the last one is in use.
+        # Installed snapshot states whose log write is not durable yet, by last included index. The
+        # newest is in use.
         self._installing: dict[int, dict[bytes, bytes]] = {}
-        self.writes = 0  # handed over to the log
-        self.is_copy = False  # of another one, made some time ago
+        self.writes = 0  # number of log writes
+        self.is_copy = False  # True if this is an old copy of another disk
 
     def copy(self) -> Disk:
-        """Give what somebody gets who copies it now: what is durable."""
+        """Return a copy of the durable contents."""
         copy = Disk()
         copy.is_copy = True
         copy.durable, copy.written = self.durable.copy(), self.durable.copy()
@@ -60,7 +60,7 @@ class Disk(SimulatedDisk):
     # ----------------------------------------------------------------- the log
 
     def append(self, entries: Sequence[Entry], hard_state: HardState | None = None) -> None:
-        """What ``anchor.replica.replica`` needs of a log beside reading it."""
+        """Append entries and the hard state, without syncing."""
         self.writes += 1
         self.write(Write(self.writes, hard_state, entries))
 
@@ -71,7 +71,7 @@ class Disk(SimulatedDisk):
         return number
 
     def crash(self, keep: int = 0) -> None:
-        """Lose power amid the writes that are not durable: the oldest ``keep`` of them are."""
+        """Lose power. The oldest ``keep`` unsynced writes survive."""
         super().crash(keep)
         self._finish_install()
         self._installing.clear()
@@ -81,11 +81,11 @@ class Disk(SimulatedDisk):
 
     @property
     def is_installing(self) -> bool:
-        """Whether a snapshot's state is in use that a crash would still take away."""
+        """Whether an installed snapshot is in use that a crash would still undo."""
         return bool(self._installing)
 
     def flush(self) -> None:
-        """Make the state durable as it is now."""
+        """Make the current state durable."""
         records = self.state.records.copy()
         if self._installing:
             self._installing[max(self._installing)] = records
@@ -93,7 +93,7 @@ class Disk(SimulatedDisk):
             self._flushed = records
 
     def take_snapshot(self, metadata: SnapshotMetadata, tail: int) -> None:
-        """Keep the state as it is, and drop the log before it but for ``tail`` entries."""
+        """Snapshot the state and truncate the log before it, keeping ``tail`` entries."""
         self.flush()
         self.snapshots[metadata.last_included_index] = self.state.records.copy()
         while len(self.snapshots) > SNAPSHOTS_KEPT:
@@ -101,7 +101,7 @@ class Disk(SimulatedDisk):
         self.compact(metadata, tail=tail)
 
     def install(self, ready: Ready, records: dict[bytes, bytes]) -> DictStore:
-        """Put a leader's snapshot in the place of state and log; gives the state."""
+        """Replace the state and the log with a leader's snapshot, and return the new state."""
         assert ready.snapshot is not None
         snapshot = ready.snapshot.snapshot
         self.writes += 1
@@ -112,7 +112,7 @@ class Disk(SimulatedDisk):
         return self.state
 
     def _finish_install(self) -> None:
-        """See whether the state that came as a snapshot is the one to start from by now."""
+        """Make an installed snapshot the recovery state once its log write is durable."""
         snapshot = self.durable.snapshot
         if snapshot is not None:
             for index in [i for i in self._installing if i <= snapshot.last_included_index]:

@@ -1,20 +1,22 @@
-"""A run that is told step by step, for dangers that chance hardly ever puts together.
+"""Scripted simulation runs, for situations that random runs rarely reach.
 
 ::
 
-    with told(voters=3) as story:
-        leader = story.elect("n1")
-        story.connect("n1", "n2 n3")            # who can speak to whom
-        asker = story.asker()
-        asker.put("n1", "lost")
-        story.elect("n2")
-        assert leader.is_leader                 # the danger is there
+    with scripted(voters=3) as scenario:
+        leader = scenario.elect("n1")
+        scenario.connect("n1", "n2 n3")         # partition the network
+        client = scenario.add_client()
+        client.put("n1", "lost")
+        scenario.elect("n2")
+        assert leader.is_leader                 # the hazard has been reached
         ...
 
-At the end all is healed and judged as in any other run. Whatever fails shows the last moments. All
-stories are drawn, a file each, where ``STORIES`` names a directory::
+Each scenario asserts that it reached its hazard, and names a real system that had the bug if there
+is one. All invariants are checked along the way. At the end, the run is healed and checked like a
+random one, and a failure prints a diagram. Set ``STORIES`` to a directory to get an SVG diagram of
+every scenario::
 
-    STORIES=/tmp/stories python -m tests tests/simulation -k scenarios
+    STORIES=/tmp/diagrams python -m tests tests/simulation/scenarios
 """
 
 from __future__ import annotations
@@ -48,12 +50,12 @@ if TYPE_CHECKING:
     from tests.simulation.watching import WatchStream
 
 CAMPAIGN_INTERVAL_MS = 100.0
-MAX_STEPS = 150  # of a drawing
+MAX_STEPS = 150  # in a diagram
 
 
 @contextmanager
 def scripted(seed: int = 0, *, clients: int = 0, **plan: Any) -> Iterator[Scenario]:  # noqa: ANN401 - fields of Plan
-    """Tell a story; what is left open is healed and judged at the end."""
+    """Yield a scenario, then heal it and run the final checks."""
     scenario = Scenario(Plan(seed, clients=clients, keys=1, **plan))
     try:
         with scenario.reporting_failures():
@@ -67,7 +69,7 @@ def scripted(seed: int = 0, *, clients: int = 0, **plan: Any) -> Iterator[Scenar
 
 
 def write_diagram(scenario: Scenario, directory: Path) -> None:
-    """Draw all of it, under the name of the test that tells it."""
+    """Write the scenario's diagram to a file named after the current test."""
     test = os.environ["PYTEST_CURRENT_TEST"].rpartition("::test_")[2].split(" ")[0]
     name, _, variant = test.strip("]").partition("[")
     title = name.replace("_", " ")
@@ -77,46 +79,46 @@ def write_diagram(scenario: Scenario, directory: Path) -> None:
 
 
 class Scenario(Simulation):
-    """A simulation whose trouble somebody tells."""
+    """A simulation whose faults and requests are scripted by a test."""
 
     def node(self, node_id: str) -> Node:
-        """Give a node."""
+        """Return the node with this ID."""
         return self.cluster.nodes[node_id]
 
     def until(self, condition: Callable[[], object], within_ms: float = 8000.0) -> None:
-        """Let time pass, one event after the other, until this is so."""
+        """Run events one at a time until the condition holds."""
         agenda = self.cluster.agenda
         end_ms = agenda.now_ms + within_ms
         while not condition():
-            require(agenda.now_ms <= end_ms, "what the story waits for did not come about")
+            require(agenda.now_ms <= end_ms, "scenario condition timed out")
             agenda.run_next()
 
     def run_for(self, duration_ms: float) -> None:
-        """Let so much time pass."""
+        """Advance the simulated time."""
         self.cluster.agenda.run_until(self.cluster.agenda.now_ms + duration_ms)
 
     def connect(self, *groups: str) -> None:
-        """Let those speak to each other that share a group, and nobody else."""
+        """Partition the network: two nodes are connected only if they share a group."""
         network = self.cluster.network
         network.heal()
         sides = [frozenset(group.split()) for group in groups]
-        self.cluster.trace.fault("", f"connected: {' | '.join(groups) or 'nobody'}")
+        self.cluster.trace.fault("", f"connected: {' | '.join(groups) or 'none'}")
         for pair in permutations(self.cluster.nodes, 2):
             if not any(side.issuperset(pair) for side in sides):
                 network.cut(*pair)
 
     def connect_all(self) -> None:
-        """Let everybody speak to everybody."""
+        """Remove all partitions."""
         self.connect(" ".join(self.cluster.nodes))
 
     def elect(self, node_id: str) -> Node:
-        """Let this node campaign until it leads, and no other; stops at the very moment."""
+        """Make this node campaign, and return at the instant it becomes leader."""
         node = self.node(node_id)
         self.campaign(node, until=lambda: node.is_leader)
         return node
 
     def campaign(self, node: Node, until: Callable[[], object]) -> None:
-        """Let this node campaign again and again until something is so, and no other."""
+        """Make this node campaign repeatedly, and suppress the others, until a condition holds."""
         is_done = False
 
         def campaign_again() -> None:
@@ -134,7 +136,7 @@ class Scenario(Simulation):
         is_done = True
 
     def establish_leader(self, node_id: str) -> Node:
-        """Let this node lead, and all others follow it; it has nothing more to say by itself."""
+        """Elect this node and wait until all members have caught up."""
         node = self.elect(node_id)
         self.until(lambda: node.replica.machine.revision)
         self.until(lambda: self.is_caught_up(node))
@@ -142,23 +144,23 @@ class Scenario(Simulation):
         return node
 
     def is_caught_up(self, node: Node) -> bool:
-        """Whether a node has all there is, and knows that it is committed."""
+        """Return whether a node has committed the leader's whole log."""
         leader = self.cluster.leader()
         return leader is not None and node.raft.commit_index == leader.raft.last_log_index
 
     def propose_members(self, leader: Node, configuration: Configuration) -> None:
-        """Have a leader change the members, right now."""
+        """Propose a configuration change on the leader."""
         leader.do(lambda: discard(leader.raft.propose_configuration(configuration)))
 
     def established_leader(self) -> Node | None:
-        """The newest leader, if it has committed anything in its term."""
+        """Return the newest leader if it has committed an entry in its term."""
         leader = self.cluster.leader()
         if leader is None or leader.disk.written.term(leader.raft.commit_index) < leader.raft.term:
             return None
         return leader
 
     def pre_votes_of(self, node_id: str) -> int:
-        """How often a node has asked others whether it could win an election."""
+        """Return the number of pre-vote requests that a node has sent."""
         return sum(
             event.kind is EventKind.SENT
             and event.node_id == node_id
@@ -168,7 +170,7 @@ class Scenario(Simulation):
         )
 
     def add_client(self, deduplication: Deduplication = Deduplication.NONE) -> ScriptedClient:
-        """Give one more client, who does what he is told."""
+        """Add a scripted client."""
         name = f"a{len(self.clients)}"
         client = ScriptedClient(
             name, self.cluster, make_rng(self.plan.seed, name), self.plan, deduplication
@@ -177,21 +179,21 @@ class Scenario(Simulation):
         return client
 
     def add_watcher(self) -> ScriptedWatcher:
-        """Give somebody who follows changes on the node that he is told to."""
+        """Add a scripted watcher."""
         watcher = ScriptedWatcher(self.cluster, make_rng(self.plan.seed, "onlooker"), self.plan)
         self.watchers.append(watcher)
         return watcher
 
 
 def discard(_: object) -> None:
-    """Forget what something gives."""
+    """Discard a return value."""
 
 
 class ScriptedWatcher(Watcher):
-    """A watcher that stays where it is told to; at the end it looks for a node by itself."""
+    """A watcher that stays on the node that the test chooses, until the final checks."""
 
     def watch_on(self, node_id: str) -> None:
-        """Go on with this node."""
+        """Resume the watch on this node."""
         self._disconnect()
         self._begin(self._cluster.nodes[node_id])
 
@@ -201,44 +203,44 @@ class ScriptedWatcher(Watcher):
 
 
 class ScriptedClient(Client):
-    """A client that asks for one thing at a time, when and where it is told to."""
+    """A client that sends one request at a time, to the node that the test chooses."""
 
     timeouts_ms = (1_000_000.0,)
 
-    def __init__(self, *arguments: Any) -> None:  # noqa: ANN401 - those of any client
+    def __init__(self, *arguments: Any) -> None:  # noqa: ANN401 - passed on to Client
         super().__init__(*arguments)
         self.stop()
         self._history_start = 0
         self._retries_suspended = False
 
     def open_session(self, node_id: str) -> None:
-        """Ask this node for a session."""
+        """Open a session on this node."""
         self._node = node_id
         self._open_session()
 
     def put(self, node_id: str, value: str, expected: int | None = None) -> None:
-        """Ask this node to write the one key there is."""
+        """Write the scenario's only key on this node."""
         self._sequence += 1
         self._start_request(
             node_id, Kind.PUT, value=value, expected=expected, number=self._sequence
         )
 
     def get(self, node_id: str, *, lease: bool = False) -> None:
-        """Ask this node for it."""
+        """Read the scenario's only key on this node."""
         self._start_request(node_id, Kind.GET, lease=lease)
 
     def put_all(self, scenario: Scenario, node_id: str, *values: str) -> None:
-        """Write these, one after the other."""
+        """Write the values one by one, waiting for each response."""
         for value in values:
             self.put(node_id, value)
             scenario.until(self.response)
 
     def suspend_retries(self) -> None:
-        """Send nothing again until told to go on."""
+        """Suspend retries until ``retry_on`` is called."""
         self._retries_suspended = True
 
     def retry_on(self, node_id: str) -> None:
-        """Send what is under way again, to this node."""
+        """Resend the pending request to this node."""
         self._retries_suspended = False
         self._node = node_id
         self._send()
@@ -247,8 +249,8 @@ class ScriptedClient(Client):
         if not self._retries_suspended:
             super()._send()
 
-    def _start_request(self, node_id: str, kind: Kind, **fields: Any) -> None:  # noqa: ANN401 - of Request
-        assert self.request is None, "one after the other"
+    def _start_request(self, node_id: str, kind: Kind, **fields: Any) -> None:  # noqa: ANN401 - fields of the request
+        assert self.request is None, "a request is already in flight"
         self._node = node_id
         self._history_start = len(self.history)
         now_ms = self._cluster.agenda.now_ms
@@ -256,5 +258,5 @@ class ScriptedClient(Client):
         self._send()
 
     def response(self) -> Operation | None:
-        """What it was told, if it was told anything yet."""
+        """Return the last request's recorded operation, or None while it is pending."""
         return self.history[-1] if len(self.history) > self._history_start else None

@@ -1,7 +1,7 @@
-"""Clients of a simulated cluster who ask as etcd's do, and are judged with all others.
+"""Clients that use the etcd API. Their operations join the common history.
 
-They know keys by revisions, the others by ``mod_index``: the chronicle knows which is which. What
-they are told of a range has to be what the model was at that revision, whole.
+They identify versions by revision, while native clients use ``mod_index``; the reference model maps
+between the two. Every range response must equal the model's state at its revision.
 """
 
 from __future__ import annotations
@@ -39,20 +39,20 @@ if TYPE_CHECKING:
     from tests.simulation.plan import Plan
     from tests.simulation.requests import Caller
 
-FIRST_KEY, END = b"k", b"l"  # all keys that clients write are between
-RANGE_RATIO = 0.3  # of reads: of all keys there are
-SERIALIZABLE_RATIO = 0.3  # of those: as a node has it
+FIRST_KEY, END = b"k", b"l"  # the range that contains all client keys
+RANGE_RATIO = 0.3  # fraction of reads that cover all keys
+SERIALIZABLE_RATIO = 0.3  # fraction of reads that are serializable
 
 
 class RevisionMap:
-    """Which ``mod_index`` goes with which revision."""
+    """Maps between revisions and ``mod_index`` values."""
 
     def __init__(self, model: Model) -> None:
         self.model = model
         self._revisions: dict[tuple[str, int], int] = {}
 
     def index_of(self, key: str, revision: int) -> int:
-        """Give what a key got that was put at this revision."""
+        """Return the ``mod_index`` of a key that was put at this revision."""
         changes = self.model.changes
         for at, changed, after, _ in changes[bisect_left(changes, (revision,)) :]:
             if at != revision:
@@ -60,21 +60,21 @@ class RevisionMap:
             if changed == key.encode() and after is not None:
                 self._revisions[key, after.mod_index] = revision
                 return after.mod_index
-        # Of what was there before any change was counted, that is the number, too.
+        # For keys written before revisions were enabled, the two numbers are equal.
         require(revision < min(self.model.states), "never put", key, revision)
         self._revisions[key, revision] = revision
         return revision
 
     def revision_of(self, key: str, index: int) -> int:
-        """Give the revision again; 0 for a key that was not there. Many may have one index."""
+        """Return the revision for a key's index, or 0 if absent. Revisions can share an index."""
         return self._revisions[key, index] if index else 0
 
 
 @dataclass
 class EtcdRequest(PendingRequest):
-    """One call under way, on some of the ``keys``; without ``parts`` it is a look at all of them.
+    """An etcd request in flight. Without ``parts``, it reads all ``keys``.
 
-    A transaction whose conditions do not hold looks at all of them, too.
+    A transaction whose comparisons fail also reads all keys.
     """
 
     began_ms: float
@@ -86,30 +86,29 @@ class EtcdRequest(PendingRequest):
 
     @property
     def name(self) -> str:
-        """What it is counted as."""
         return f"etcd: {_METHODS[type(self.message)]}"
 
     @property
     def is_read(self) -> bool:
-        """Whether it does nothing."""
         return isinstance(self.message, pb.RangeRequest)
 
     def send(self, node: Node, waiter: Pending, _: Caller) -> None:
-        """Ask a node."""
         name = _METHODS[type(self.message)]
         call_service(node, lambda service: getattr(service, name)(self.message), waiter.resolve)
 
     def build_response(self, _node: Node, _committed_index: int, outcome: object) -> object:
-        """Write down what it was told; what an error says is taken at its word."""
+        """Convert a response to operations, or an error to its native form. Codes are trusted."""
         if isinstance(outcome, EtcdError):
             if outcome.code is Code.UNAVAILABLE:
                 return CommitUnknown(outcome.text)
-            require(outcome.code is Code.RESOURCE_EXHAUSTED, "refused", self, outcome.text)
+            require(
+                outcome.code is Code.RESOURCE_EXHAUSTED, "unexpected rejection", self, outcome.text
+            )
             return Overloaded(outcome.text)
         return self._operations_from(outcome) if isinstance(outcome, Message) else outcome
 
     def operations(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet; what is only read comes with the answer."""
+        """Return the writes. The reads are only recorded with the response."""
         return [
             self._operation(part.kind, part.key, part.value, part.expected)
             for part in self.parts
@@ -160,7 +159,7 @@ class EtcdRequest(PendingRequest):
         return write._replace(outcome=Outcome.DONE, etag=etag)
 
     def _reads(self, kvs: Iterable[pb.KeyValue], parts: Sequence[Part]) -> list[Operation]:
-        """Say what these parts have read, or a look at all keys."""
+        """Return the read operations of these parts, or of all keys if there are no parts."""
         by_key = {each.key.decode(): each for each in kvs}
         reads = []
         for key in [part.key for part in parts] or self.keys:
@@ -173,16 +172,16 @@ class EtcdRequest(PendingRequest):
     def _check_range(
         self, request: pb.RangeRequest, response: pb.RangeResponse, revision: int
     ) -> None:
-        """A range is what the model was at that revision: all of it, and no more."""
+        """Check that a range response equals the model's state at that revision."""
         state, end = self.revisions.model.states[revision], request.range_end or request.key + b"\0"
         expected = [
             (key, *common_fields(state[key])) for key in sorted(state) if request.key <= key < end
         ]
         actual = [(each.key, *common_fields(each)) for each in response.kvs]
-        require(actual == expected, "a range is not what it was", revision, actual, expected)
+        require(actual == expected, "wrong range result", revision, actual, expected)
         require(
             response.count == len(expected),
-            "a range is counted wrong",
+            "wrong range count",
             revision,
             response.count,
             expected,
@@ -190,7 +189,7 @@ class EtcdRequest(PendingRequest):
 
 
 def common_fields(stored: KeyValue | pb.KeyValue) -> tuple[bytes, int, int, int]:
-    """Give what is the same in both."""
+    """Return the fields that the native and the etcd key-value have in common."""
     return stored.value, stored.version, stored.create_revision, stored.mod_revision
 
 
@@ -203,7 +202,7 @@ _METHODS: dict[type[Message], str] = {
 
 
 class EtcdClient(Client):
-    """One client. Nothing numbers its writes, so each is sent once."""
+    """An etcd client. The API has no deduplication, so it never retries a write."""
 
     def __init__(self, name: str, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
         super().__init__(name, cluster, chance, plan, Deduplication.NONE)
@@ -249,17 +248,17 @@ class EtcdClient(Client):
 
 
 def part_of(request: KeyRequest) -> Part:
-    """Say it as a part of a transaction."""
+    """Convert a single-key request to a transaction part."""
     return Part(request.kind, request.key, request.value, request.expected)
 
 
 def is_deletion(part: Part) -> bool:
-    """Whether it deletes, whatever there is."""
+    """Return whether the part is an unconditional delete."""
     return part.kind is Kind.DELETE and part.expected is None
 
 
 def operation_of(part: Part) -> pb.RequestOp:
-    """Say it in etcd's words."""
+    """Convert a part to an etcd transaction operation."""
     key = part.key.encode()
     if part.kind is Kind.GET:
         return pb.RequestOp(request_range=pb.RangeRequest(key=key))

@@ -1,4 +1,4 @@
-"""A failing run explains itself."""
+"""Shrinking and reporting of failing runs."""
 
 from __future__ import annotations
 
@@ -29,28 +29,27 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Powder(Fault):
-    """Does nothing by itself."""
+    """A fault that has no effect alone."""
 
     name: ClassVar[str] = "powder"
 
     def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        """Lie there."""
+        """Do nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Spark(Fault):
-    """Is the end, if there was powder before."""
+    """A fault that fails the run if ``Powder`` was injected before it."""
 
     name: ClassVar[str] = "spark"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
-        """Look for powder."""
-        require(not cluster.trace.counts["powder"], "it went up", cluster.agenda.now_ms)
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - uses no randomness
+        require(not cluster.trace.counts["powder"], "explosion", cluster.agenda.now_ms)
 
 
 @pytest.fixture
 def plan() -> Plan:
-    """A plan that fails by two of its faults."""
+    """Return a plan that fails because of two of its six faults."""
     faults = (
         Pause(300.0, LEADER, 200.0),
         Powder(500.0),
@@ -63,18 +62,16 @@ def plan() -> Plan:
 
 
 def test_plan_shrinks_to_the_faults_that_cause_the_failure(plan: Plan) -> None:
-    """To two faults of six, one client, one key, and right clocks."""
-    best = Shrinker(plan, "it went up").run()
+    best = Shrinker(plan, "explosion").run()
     assert best.only == (1, 4)
     assert (best.clients, best.keys, best.steady) == (1, 1, True)
     failure = failure_of(Simulation(best.apply(plan)))
     assert failure is not None
-    assert failure.claim == "it went up"
+    assert failure.claim == "explosion"
 
 
 def test_shrinking_returns_a_failing_plan_when_its_budget_runs_out(plan: Plan) -> None:
-    """With what it has by then."""
-    best = Shrinker(plan, "it went up", max_runs=2).run()
+    best = Shrinker(plan, "explosion", max_runs=2).run()
     assert failure_of(Simulation(best.apply(plan))) is not None
 
 
@@ -83,26 +80,23 @@ def test_shrinking_returns_a_failing_plan_when_its_budget_runs_out(plan: Plan) -
     [Reduction(), Reduction(only=()), Reduction((3, 5), 1, 2, calm=True, fault_phase_ms=1200.0)],
 )
 def test_reduction_round_trips_through_command_line_options(reduction: Reduction) -> None:
-    """So that anybody can run the same."""
     assert reduction_of(parse_arguments(str(reduction).split())) == reduction
 
 
 def test_report_has_violation_faults_replay_command_and_diagram(
     plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What was violated, the trouble it takes, how to see it again, and where it is drawn."""
     monkeypatch.setattr(explaining, "DIAGRAM_DIRECTORY", tmp_path)
     failure = failure_of(Simulation(plan))
     assert failure is not None
     report = explaining.explain(plan, failure)
-    assert "Violation: it went up" in report
+    assert "Violation: explosion" in report
     assert "at 500 ms: powder of any node" in report
     assert "python -m tests.simulation --seeds 3:4 --only 1,4" in report
-    assert f"drawn in {tmp_path / 'seed-3.svg'}" in report
+    assert f"diagram: {tmp_path / 'seed-3.svg'}" in report
 
 
 def test_diagram_shows_roles_losses_crashes_and_responses_but_no_heartbeats() -> None:
-    """Roles, lost messages, crashes and answers; no heartbeats."""
     with scripted() as story:
         leader = story.establish_leader("n1")
         story.connect("n1 n2")

@@ -1,6 +1,6 @@
-"""What the simulation has found in the product, each with the smallest plan that showed it.
+"""Regression tests for product bugs that the simulation found, each with its minimal plan.
 
-The plans are written out, since what a seed draws changes with ``plan.py``.
+The plans are spelled out because the plan for a seed changes whenever ``plan.py`` does.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from tests.simulation.story import scripted
 
 
 def test_two_disks_are_replaced_in_sequence() -> None:
-    """The second newcomer refused its leader for ever.
+    """The second replacement used to reject its leader forever.
 
-    The log that it got spoke of the disk that the leader had before it was replaced itself.
+    The log that it received named the leader's incarnation from before the leader's own
+    replacement.
     """
     faults = (
         LostDisk(1000.0, "n1", 200.0),
@@ -31,7 +32,7 @@ def test_two_disks_are_replaced_in_sequence() -> None:
 
 
 def test_disk_is_replaced_while_another_member_is_partitioned() -> None:
-    """When it was back, it refused the leader: it knew that only on its old disk."""
+    """The returning member used to reject the leader, whose old incarnation it knew."""
     faults = (
         Partition(500.0, "n5", 5000.0),
         LostDisk(1000.0, "n1", 200.0),
@@ -42,9 +43,9 @@ def test_disk_is_replaced_while_another_member_is_partitioned() -> None:
 
 
 def test_replacement_does_not_vote_as_its_previous_incarnation() -> None:
-    """It was elected without what that disk had acknowledged, and committed writes were lost.
+    """It used to be elected without the old disk's entries, which lost committed writes.
 
-    The leader had given it a snapshot, whose configuration still names the old disk as a voter.
+    It had received a snapshot whose configuration still listed the old incarnation as a voter.
     """
     with scripted() as story:
         leader, writer = story.establish_leader("n1"), story.add_client()
@@ -68,7 +69,7 @@ def test_replacement_does_not_vote_as_its_previous_incarnation() -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_session_survives_use_right_after_a_leader_pause(seed: int) -> None:
-    """It ended: the leader had not looked at its clock yet when it put the time to that use."""
+    """The session used to expire: the leader stamped the use before updating its clock."""
     with scripted(seed, session_ttl_ms=1000) as story:
         leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
         writer.open_session("n1")
@@ -81,4 +82,4 @@ def test_session_survives_use_right_after_a_leader_pause(seed: int) -> None:
         story.until(writer.response)
         story.run_for(200.0)
         writer.put_all(story, "n1", "second")
-        assert story.counts["session ended"] == 0
+        assert story.counts["session expired"] == 0

@@ -1,6 +1,6 @@
-"""Who watches the watchers: each check of the simulation finds what it is for, put in on purpose.
+"""Each check of the simulation detects a deliberately injected bug.
 
-The checkers of the core have tests of their own, in ``tests/raft``.
+The Raft core's checkers have their own tests in ``tests/raft``.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ if TYPE_CHECKING:
 
 @contextmanager
 def expect_violation(claim: str, watchers: int = 0) -> Iterator[Scenario]:
-    """Expect that a story ends because this is not so."""
+    """Yield a scenario that must fail with this claim."""
     with pytest.raises(SimulationFailed) as caught, scripted(watchers=watchers) as story:
         yield story
     assert caught.value.claim == claim
 
 
 def test_diverged_state_is_detected() -> None:
-    """By the next digest that depends on it."""
+    """The next digest that depends on the difference reveals it."""
     with expect_violation("state machines differ") as story:
         story.establish_leader("n1")
         writer = story.add_client()
@@ -50,9 +50,8 @@ def test_diverged_state_is_detected() -> None:
 
 
 def test_cluster_that_does_not_recover_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Here two of three members stay cut off."""
     monkeypatch.setattr(Network, "heal", lambda _: None)
-    with expect_violation("not well in time after all was healed") as story:
+    with expect_violation("no convergence after healing") as story:
         for other in ("n2", "n3"):
             story.cluster.network.cut("n1", other)
             story.cluster.network.cut(other, "n1")
@@ -76,7 +75,6 @@ def test_value_that_was_never_written_is_detected(monkeypatch: pytest.MonkeyPatc
 def test_acknowledged_but_dropped_write_is_detected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Here by a node that forgets what it was asked."""
 
     def write(_: Node, __: bytes, ___: bytes, waiter: Pending) -> None:
         waiter.resolve(Result(existed=False, create_index=99, mod_index=99, version=1))
@@ -90,7 +88,7 @@ def test_acknowledged_but_dropped_write_is_detected(
 
 
 def test_stale_read_is_detected() -> None:
-    """Whether or not anybody wrote that key."""
+    """The check uses the applied index, so it also works for unchanged keys."""
     with expect_violation("a stale read") as story:
         old = story.establish_leader("n1")
         story.connect("n2 n3")
@@ -100,12 +98,11 @@ def test_stale_read_is_detected() -> None:
         reader.get("n1")
         story.run_for(1.0)
         for waiter in list(old._pending):
-            waiter.resolve(None)  # as if it had been confirmed
+            waiter.resolve(None)  # as if leadership had been confirmed
 
 
 def test_early_session_expiry_is_detected() -> None:
-    """Though its client may have nothing to complain about but that."""
-    with expect_violation("a session ended early") as story:
+    with expect_violation("session expired early") as story:
         story.establish_leader("n1")
         writer = story.add_client(Deduplication.SESSION)
         writer.open_session("n1")
@@ -117,20 +114,18 @@ def test_early_session_expiry_is_detected() -> None:
 
 
 def test_missed_watch_event_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Here whoever is behind is told that there was nothing."""
 
     def changes_after(watches: WatchHub, _: int, __: WatchScope) -> tuple[list[Change], int]:
         return [], watches.revision
 
     monkeypatch.setattr(WatchHub, "changes_after", changes_after)
-    with expect_violation("a watch is wrong", watchers=3) as story:
+    with expect_violation("wrong watch events", watchers=3) as story:
         story.establish_leader("n1")
         story.add_client().put_all(story, "n1", "first", "second")
 
 
 def test_wrong_historical_read_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Here nothing ever was."""
     monkeypatch.setattr(StateMachine, "get_as_of", lambda *_: None)
-    with expect_violation("not what it was") as story:
+    with expect_violation("wrong historical read") as story:
         story.establish_leader("n1")
         story.add_client().put_all(story, "n1", *map(str, range(30)))

@@ -1,4 +1,4 @@
-"""The simulation's slice for every day; ``python -m tests.simulation`` runs more."""
+"""A small set of random runs. ``python -m tests.simulation`` runs more."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from tests.simulation.simulation import Simulation
 
 SEEDS = 400
 SEEDS_PER_TEST = 25
-COVERAGE_SEEDS = 50  # the first ones; what happens in them is counted
+COVERAGE_SEEDS = 50  # the first seeds are run by the coverage test
 
-# A simulation in which nothing goes wrong, or nothing gets done, would prove nothing.
+# Runs without faults or without progress would prove nothing, so these events must occur.
 MAX_RUNS = 300
 EXPECTED_EVENTS = [
     "configuration undone",
@@ -28,22 +28,22 @@ EXPECTED_EVENTS = [
     "etcd: txn done",
     "etcd: txn refused",
     "joint configuration",
-    "key ended",
+    "key expired",
     "leader elected",
-    "lease kept",
-    "lock: had",
+    "lease request done",
+    "lock: acquired",
     "lock: lost",
-    "lock: refused by its token",
+    "lock: write fenced off",
     "log overwritten",
-    "old copy noticed",
+    "rollback detected",
     "members changed",
     "promoted",
     "put done",
     "put unknown",
-    "read at once",
+    "read served locally",
     "replayed",
     "rounds overlap",
-    "session ended",
+    "session expired",
     "snapshot installed",
     "transaction done",
     "transaction refused",
@@ -54,7 +54,7 @@ EXPECTED_EVENTS = [
 
 
 def check_seed(seed: int) -> Counter[str]:
-    """Whatever goes wrong, no promise is broken, and it is well soon after; count what happened."""
+    """Run a seed, fail the test on any violation, and return the event counts."""
     simulation = Simulation(generate_plan(seed))
     failure = failure_of(simulation)
     if failure is not None:
@@ -64,14 +64,12 @@ def check_seed(seed: int) -> Counter[str]:
 
 @pytest.mark.parametrize("first", range(COVERAGE_SEEDS, SEEDS, SEEDS_PER_TEST))
 def test_random_runs_violate_no_invariant(first: int) -> None:
-    """Nor do those of the next test."""
     for seed in range(first, first + SEEDS_PER_TEST):
         check_seed(seed)
 
 
 @pytest.mark.long
 def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
-    """Soon, and get something done in spite of it."""
     counts: Counter[str] = Counter()
     for seed in range(MAX_RUNS):
         counts += check_seed(seed)
@@ -82,7 +80,7 @@ def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
 
 
 def test_seed_gives_the_same_run_in_any_process() -> None:
-    """Nothing depends on the order of a set, an object's address or the global chance."""
+    """No run depends on set order, object addresses or the global random generator."""
     script = (
         "from tests.simulation.plan import draw\n"
         "from tests.simulation.simulation import Simulation\n"

@@ -1,8 +1,4 @@
-"""Dangers from disks that have forgotten: older copies that somebody put back.
-
-Each story has to get into its danger, and says whom that has bitten; all invariants are checked on
-the way, and at the end every answer that clients got.
-"""
+"""Scenarios with rolled-back and lost disks."""
 
 from __future__ import annotations
 
@@ -22,7 +18,7 @@ SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
 def roll_back_a_write(story: Scenario) -> Node:
-    """Let n1 lead, and put an older copy of n3's disk back: what n1 and n3 have is committed."""
+    """Commit a write on n1 and n3 only, then roll back n3's disk and return n3."""
     story.establish_leader("n1")
     stale = story.node("n3")
     copy = stale.disk.copy()
@@ -34,7 +30,7 @@ def roll_back_a_write(story: Scenario) -> Node:
 
 
 def replace_node(story: Scenario, node: Node) -> None:
-    """Let it in again, with what it has; done once it has its vote."""
+    """Re-add the node as a replacement and wait until it is a voter."""
     story.cluster.node_awaiting_disk = node
     replace_disk(story.cluster, node)
     story.until(lambda: story.cluster.node_awaiting_disk is None)
@@ -42,14 +38,14 @@ def replace_node(story: Scenario, node: Node) -> None:
 
 @SEEDS
 def test_rolled_back_disk_cannot_elect_a_leader(seed: int) -> None:
-    """In etcd it starts and goes on, or panics, as it happens (etcd-io/etcd #13509)."""
+    """In etcd, such a member either continues or panics (etcd-io/etcd #13509)."""
     with scripted(seed) as story:
         stale, behind = roll_back_a_write(story), story.node("n2")
         stale.start()
-        assert not stale.up  # n1 remembers
+        assert not stale.up  # n1 knows that the disk is stale
         stale.start()
-        story.connect("n2 n3")  # a majority by their names, and neither has the write
-        story.until(lambda: story.counts["stranger refused"] > 3)
+        story.connect("n2 n3")  # a majority by ID, but neither has the write
+        story.until(lambda: story.counts["wrong incarnation rejected"] > 3)
         assert behind.raft.last_log_index < story.cluster.committed.last_index
         assert not behind.is_leader
         story.connect_all()
@@ -60,7 +56,6 @@ def test_rolled_back_disk_cannot_elect_a_leader(seed: int) -> None:
 
 @SEEDS
 def test_rollback_is_detected_later_if_no_peer_is_reachable_at_startup(seed: int) -> None:
-    """It goes on asking: whoever remembers may have been away."""
     with scripted(seed) as story:
         stale = roll_back_a_write(story)
         story.connect("n1 n2")
@@ -68,7 +63,7 @@ def test_rollback_is_detected_later_if_no_peer_is_reachable_at_startup(seed: int
         story.run_for(500.0)
         assert stale.up
         story.cluster.network.heal()
-        story.cluster.network.cut("n1", "n3")  # nobody gives it again what it has forgotten
+        story.cluster.network.cut("n1", "n3")  # prevent replication from repairing its log
         story.cluster.network.cut("n2", "n3")
         story.run_for(500.0)
         assert stale.up
@@ -79,7 +74,7 @@ def test_rollback_is_detected_later_if_no_peer_is_reachable_at_startup(seed: int
 
 @SEEDS
 def test_former_leader_detects_a_rollback_when_the_leader_is_down(seed: int) -> None:
-    """Else the two that are left could elect a leader without what was acknowledged."""
+    """Otherwise the two remaining nodes could elect a leader that lacks a committed write."""
     with scripted(seed) as story:
         writer, stale = story.add_client(), story.node("n3")
         first, second = story.establish_leader("n1"), story.node("n2")
@@ -98,7 +93,7 @@ def test_former_leader_detects_a_rollback_when_the_leader_is_down(seed: int) -> 
 
 
 def lose_one_of_two(story: Scenario, lost: Node, witness: Node) -> None:
-    """Let these two commit a write without the third, and lose the first one's disk at once."""
+    """Commit a write on these two nodes only, then immediately lose the first one's disk."""
     leader = story.established_leader()
     if leader is None:
         story.establish_leader(witness.id)
@@ -114,7 +109,7 @@ def lose_one_of_two(story: Scenario, lost: Node, witness: Node) -> None:
 
 
 def try_replace(story: Scenario, replacement: Node) -> bool:
-    """Judge as ``--replace-lost`` does, and have the leader propose it if it may."""
+    """Propose the replacement if ``--replace-lost`` would allow it, and return whether it did."""
     leader = story.established_leader()
     if leader is None:
         return False
@@ -130,7 +125,7 @@ def try_replace(story: Scenario, replacement: Node) -> bool:
 
 @SEEDS
 def test_successive_disk_losses_lose_no_write(seed: int) -> None:
-    """Each was one of two that had the last write, and the next to go is the other one."""
+    """Each lost disk is one of the two that have the last write; the other is lost next."""
     with scripted(seed) as story:
         nodes = [story.node(i) for i in ("n3", "n1", "n2")]
         for number in range(4):
@@ -142,7 +137,7 @@ def test_successive_disk_losses_lose_no_write(seed: int) -> None:
 
 
 def has_vote(story: Scenario, node: Node) -> bool:
-    """Whether it is a voter, on the disk that it has now."""
+    """Return whether the node's current incarnation is a voter."""
     leader = story.established_leader()
     committed = leader.raft.committed_configuration if leader is not None else None
     return committed is not None and node.identity.is_in(committed) and node.id in committed.voters
@@ -150,7 +145,7 @@ def has_vote(story: Scenario, node: Node) -> bool:
 
 @SEEDS
 def test_neither_of_two_simultaneously_lost_disks_is_replaced(seed: int) -> None:
-    """The one that is left never had what the two have committed: a person has to know of it."""
+    """The survivor lacks a committed write, so an operator has to decide."""
     story = Scenario(Plan(seed, clients=0, keys=1))
     with story.reporting_failures():
         lost, witness, survivor = (story.node(i) for i in ("n3", "n1", "n2"))

@@ -1,8 +1,4 @@
-"""Members that are far apart: several rounds are under way, and each client waits for its own.
-
-Each story has to get into that; all invariants are checked on the way, and at the end every answer
-that clients got.
-"""
+"""Scenarios with high latency, in which several replication rounds are in flight at once."""
 
 from __future__ import annotations
 
@@ -14,11 +10,11 @@ from tests.simulation.story import Scenario, ScriptedClient, scripted
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 ONE_WAY_MS = 100.0
-OVERHEAD_MS = 20.0  # disks, the weather, and the time between two rounds
+OVERHEAD_MS = 20.0  # disk syncs, jitter, and the interval between rounds
 
 
 def add_clients(story: Scenario, count: int) -> list[ScriptedClient]:
-    """Give so many clients of a cluster that knows how far apart it is."""
+    """Wait until the nodes have measured their latency, then add clients."""
     story.run_for(LATENCY_KNOWN_MS + 2 * ONE_WAY_MS)
     return [story.add_client() for _ in range(count)]
 
@@ -29,7 +25,7 @@ def add_clients(story: Scenario, count: int) -> list[ScriptedClient]:
 def test_request_does_not_wait_for_earlier_rounds(
     seed: int, node_id: str, round_trips: int, kind: str
 ) -> None:
-    """Only for the way to a majority; and through another node, for the way to the leader."""
+    """A request takes one round trip to a quorum, plus one to the leader if it is forwarded."""
     with scripted(seed, distance_ms=ONE_WAY_MS) as story:
         story.establish_leader("n1")
         clients = add_clients(story, 7)
@@ -49,7 +45,6 @@ def test_request_does_not_wait_for_earlier_rounds(
 
 @SEEDS
 def test_follower_lease_read_takes_one_round_trip_despite_other_reads(seed: int) -> None:
-    """Whatever else was asked of it meanwhile."""
     with scripted(seed, distance_ms=ONE_WAY_MS) as story:
         story.establish_leader("n1")
         clients = add_clients(story, 7)
@@ -66,7 +61,7 @@ def test_follower_lease_read_takes_one_round_trip_despite_other_reads(seed: int)
 
 @SEEDS
 def test_forwarded_writes_in_flight_during_failover_are_applied_once(seed: int) -> None:
-    """Some have got there, some have not, and the next leader is given all of them."""
+    """Only some reached the old leader, and all are resent to the new one."""
     with scripted(seed, distance_ms=ONE_WAY_MS) as story:
         leader = story.establish_leader("n1")
         writers = add_clients(story, 7)

@@ -1,8 +1,4 @@
-"""Dangers to elections: forgotten votes, members that come back, links that carry half of it.
-
-Each story has to get into its danger, and says whom that has bitten; all invariants are checked on
-the way, and at the end every answer that clients got.
-"""
+"""Election scenarios: lost votes, returning members and partial connectivity."""
 
 from __future__ import annotations
 
@@ -16,7 +12,7 @@ SEEDS = pytest.mark.parametrize("seed", range(3))
 
 @SEEDS
 def test_vote_is_not_sent_before_it_is_durable(seed: int) -> None:
-    """Paper, Figure 2: answered before it is durable, one vote elects two leaders of one term."""
+    """Paper, Figure 2: otherwise one voter can elect two leaders in the same term."""
     with scripted(seed) as story:
         old, voter = story.establish_leader("n3"), story.node("n2")
         old.crash()
@@ -26,7 +22,7 @@ def test_vote_is_not_sent_before_it_is_durable(seed: int) -> None:
         story.campaign(first, until=lambda: voter.raft.voted_for == "n1")
         term = first.raft.term
         voter.crash()
-        assert voter.disk.hard_state().term < term  # it will not remember
+        assert voter.disk.hard_state().term < term  # the vote was lost
         voter.sync_ms.reset()
         voter.start()
         old.start()
@@ -41,8 +37,8 @@ def test_vote_is_not_sent_before_it_is_durable(seed: int) -> None:
 
 @SEEDS
 def test_returning_member_does_not_depose_the_leader(seed: int) -> None:
-    """Without pre-votes its term is ahead by then, and all others stop (etcd-io/etcd #8499)."""
-    with scripted(seed) as story:  # nobody writes, so its log is as good as any
+    """Without pre-vote, its higher term would disrupt the cluster (etcd-io/etcd #8499)."""
+    with scripted(seed) as story:  # no writes, so its log stays up to date
         leader, partitioned = story.establish_leader("n1"), story.node("n3")
         term = leader.raft.term
         story.connect("n1 n2")
@@ -56,7 +52,7 @@ def test_returning_member_does_not_depose_the_leader(seed: int) -> None:
 
 @SEEDS
 def test_member_that_reaches_only_a_follower_does_not_disrupt(seed: int) -> None:
-    """A switch did that to an etcd cluster of Cloudflare's in 2020, and nobody was elected."""
+    """In 2020, such a switch failure left a Cloudflare etcd cluster without a leader."""
     with scripted(seed) as story:
         leader = story.establish_leader("n3")
         term = leader.raft.term
@@ -73,7 +69,7 @@ def test_member_that_reaches_only_a_follower_does_not_disrupt(seed: int) -> None
 def test_leader_that_reaches_one_member_does_not_block_an_election(
     seed: int,
 ) -> None:
-    """It withheld its vote for ever in openraft, and no other majority was left (#2080 there)."""
+    """In openraft, that member withheld a needed vote forever (openraft #2080)."""
     with scripted(seed, voters=5) as story:
         old = story.establish_leader("n1")
         story.connect("n1 n3", "n2 n3 n4")
@@ -86,7 +82,7 @@ def test_leader_that_reaches_one_member_does_not_block_an_election(
 
 @SEEDS
 def test_leader_that_receives_nothing_steps_down(seed: int) -> None:
-    """Heard by all and hearing none, it would keep them from electing another (thesis §6.2)."""
+    """Otherwise its heartbeats would prevent an election (thesis §6.2)."""
     with scripted(seed) as story:
         old = story.establish_leader("n1")
         for other in ("n2", "n3"):
@@ -100,7 +96,7 @@ def test_leader_that_receives_nothing_steps_down(seed: int) -> None:
 
 @SEEDS
 def test_reelected_leader_accepts_writes_after_a_failed_transfer(seed: int) -> None:
-    """In hashicorp/raft it refused them all from then on, for it still handed over (#696 there)."""
+    """In hashicorp/raft, the transfer stayed pending and blocked writes (#696)."""
     with scripted(seed) as story:
         leader = story.establish_leader("n1")
         story.connect("n1 n2")
@@ -118,7 +114,7 @@ def test_reelected_leader_accepts_writes_after_a_failed_transfer(seed: int) -> N
 
 @SEEDS
 def test_transfer_under_load_catches_the_target_up_first(seed: int) -> None:
-    """Redpanda asked one that lacked entries: it lost, and nobody led meanwhile (#2606 there)."""
+    """In Redpanda, a lagging target lost the election and left no leader (#2606)."""
     with scripted(seed, clients=6, think_ms=5.0, reads=0.0) as story:
         leader, target = story.establish_leader("n1"), story.node("n2")
         story.connect("n1 n3")

@@ -1,8 +1,4 @@
-"""Dangers to what is written: entries of old terms, lost leaders, lost power, snapshots.
-
-Each story has to get into its danger, and says whom that has bitten; all invariants are checked on
-the way, and at the end every answer that clients got.
-"""
+"""Log scenarios: entries from old terms, failover, power loss and snapshots."""
 
 from __future__ import annotations
 
@@ -23,11 +19,11 @@ SEEDS = pytest.mark.parametrize("seed", range(3))
 
 @SEEDS
 def test_old_term_entry_is_not_committed_by_counting_replicas(seed: int) -> None:
-    """Paper, Figure 8; the reason for §5.4.2, and a classic among faults of new implementations."""
+    """Paper, Figure 8: the reason for §5.4.2, and a classic implementation bug."""
     with scripted(seed, voters=5) as story:
         first = story.establish_leader("n1")
         writer = story.add_client()
-        # (a) An entry gets to n2 only. It is large, so it travels alone.
+        # (a) An entry reaches only n2. It is large, so it is sent in a message of its own.
         story.connect("n1 n2")
         writer.put("n1", "x" * 500)
         index = first.raft.last_log_index + 1
@@ -35,13 +31,13 @@ def test_old_term_entry_is_not_committed_by_counting_replicas(seed: int) -> None
         story.until(lambda: all(node.disk.durable.last_index == index for node in both))
         term = first.raft.term
         first.crash()
-        # (b) n5 is elected without it, and has another entry in its place.
+        # (b) n5 is elected without it and appends another entry at that index.
         story.connect("n3 n4 n5")
         other = story.elect("n5")
         story.connect()
         story.until(lambda: other.disk.durable.last_index == index)
         other.crash()
-        # (c) n1 leads again and brings the entry to n3: now a majority has it.
+        # (c) n1 is re-elected and replicates the entry to n3, so a majority has it.
         first.start()
         story.connect("n1 n2 n3")
         story.elect("n1")
@@ -50,7 +46,7 @@ def test_old_term_entry_is_not_committed_by_counting_replicas(seed: int) -> None
         holders = [n for n in story.cluster.nodes.values() if n.disk.durable.holds(index, term)]
         assert len(holders) == 3
         assert first.raft.commit_index < index
-        # (d) n5 is elected all the same, and overrules it.
+        # (d) n5 can still be elected, and overwrites it.
         first.crash()
         other.start()
         story.connect("n3 n4 n5")
@@ -60,7 +56,7 @@ def test_old_term_entry_is_not_committed_by_counting_replicas(seed: int) -> None
 
 @SEEDS
 def test_leader_without_quorum_acknowledges_no_write(seed: int) -> None:
-    """Jepsen found acknowledged writes lost that way in Redis with Sentinel, and in MongoDB."""
+    """Jepsen found acknowledged writes lost this way in Redis Sentinel and MongoDB."""
     with scripted(seed) as story:
         old = story.establish_leader("n1")
         story.connect("n1", "n2 n3")
@@ -74,12 +70,13 @@ def test_leader_without_quorum_acknowledges_no_write(seed: int) -> None:
         assert lost.response() is None
         story.connect_all()
         story.until(lambda: not old.disk.written.holds(index, term))
-        story.until(lambda: lost.request is None)  # it was gathered anew, or is not known
+        # it was proposed again, or its outcome is unknown
+        story.until(lambda: lost.request is None)
 
 
 @SEEDS
 def test_single_node_acknowledges_only_durable_writes(seed: int) -> None:
-    """Versions of etcd before 3.5.5 answered before the sync then (etcd-io/etcd #14370)."""
+    """Before 3.5.5, etcd responded before the sync (etcd-io/etcd #14370)."""
     with scripted(seed, voters=1, sync_ms=300.0) as story:
         node = story.establish_leader("n1")
         writer = story.add_client()
@@ -88,7 +85,7 @@ def test_single_node_acknowledges_only_durable_writes(seed: int) -> None:
         story.run_for(50.0)
         assert writer.response() is None
         node.crash()
-        assert node.disk.written.last_index < node.raft.last_log_index  # power took it
+        assert node.disk.written.last_index < node.raft.last_log_index  # lost in the crash
         node.start()
         story.until(writer.response)
         response = writer.response()
@@ -98,7 +95,7 @@ def test_single_node_acknowledges_only_durable_writes(seed: int) -> None:
 
 @SEEDS
 def test_state_reverts_atomically_and_is_replayed_after_a_crash(seed: int) -> None:
-    """In etcd 3.5.0 to 3.5.2 the applied index was apart from the data (etcd-io/etcd #13766)."""
+    """In etcd 3.5.0 to 3.5.2, the applied index and the data diverged (etcd-io/etcd #13766)."""
     with scripted(seed, clients=4) as story:
         story.establish_leader("n1")
         for node in story.cluster.nodes.values():
@@ -107,7 +104,7 @@ def test_state_reverts_atomically_and_is_replayed_after_a_crash(seed: int) -> No
 
 
 def lose_unflushed_state(story: Scenario, node: Node) -> None:
-    """Lose what a node has applied since its last flush, and only that."""
+    """Crash a node so that it loses exactly what it applied since its last flush."""
     node.disk.flush()
     flushed, state = node.replica.machine.applied_index, node.disk.state
     enough = state.writes + WRITES_PER_FLUSH
@@ -120,7 +117,7 @@ def lose_unflushed_state(story: Scenario, node: Node) -> None:
 
 @SEEDS
 def test_member_that_crashes_during_snapshot_install_gets_another_snapshot(seed: int) -> None:
-    """In Dgraph it stayed behind for ever, its leader waiting for it (etcd-io/etcd #10225)."""
+    """In Dgraph, it stayed behind forever while the leader waited (etcd-io/etcd #10225)."""
     with scripted(seed) as story:
         leader, behind = story.establish_leader("n1"), story.node("n3")
         behind.crash()
@@ -130,7 +127,7 @@ def test_member_that_crashes_during_snapshot_install_gets_another_snapshot(seed:
         story.until(lambda: behind.disk.is_installing)
         behind.crash()
         snapshot = behind.disk.snapshot()
-        assert snapshot is None  # the state that it had taken in is gone
-        behind.start()  # nobody writes anything that would help it along
+        assert snapshot is None  # the installed snapshot was lost
+        behind.start()  # no further write triggers replication
         story.until(lambda: story.is_caught_up(behind))
         assert behind.replica.machine.get(b"k0") is not None

@@ -1,8 +1,4 @@
-"""Dangers to the membership: majorities that do not overlap, and members that know too little.
-
-Each story has to get into its danger, and says whom that has bitten; all invariants are checked on
-the way, and at the end every answer that clients got.
-"""
+"""Membership scenarios: disjoint majorities and members with outdated configurations."""
 
 from __future__ import annotations
 
@@ -24,22 +20,22 @@ SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
 def with_voter(configuration: Configuration, node_id: str) -> Configuration:
-    """Give the same one with one more voter."""
+    """Return the configuration with one more voter."""
     members = {**configuration.members, node_id: Member(node_id, f"{node_id}:1")}
     return replace(configuration, members=members, voters=frozenset(members))
 
 
 def change_voters(story: Scenario, *voters: str) -> None:
-    """Have an operator ask until these are the voters."""
+    """Start a membership change to these voters."""
     story.inject(ChangeMembers(0.0, duration_ms=20_000.0, voters=voters))
 
 
 @SEEDS
 def test_new_leader_changes_no_members_before_committing_in_its_term(seed: int) -> None:
-    """Ongaro's note of 2015: two majorities without a common member, in the thesis as published."""
+    """Ongaro's 2015 erratum: the thesis as published allows two disjoint majorities."""
     with scripted(seed, voters=4, spares=1) as story:
         first = story.establish_leader("n1")
-        # n1 adds n5, and nobody else gets to know.
+        # n1 adds n5, and no other node learns of it.
         story.connect("n1 n5")
         story.propose_members(first, with_voter(first.raft.configuration, "n5"))
         added_at = first.raft.configuration_index
@@ -60,7 +56,7 @@ def test_new_leader_changes_no_members_before_committing_in_its_term(seed: int) 
 
 @SEEDS
 def test_leader_that_removes_itself_leads_until_the_change_commits(seed: int) -> None:
-    """Thesis §4.2.2. Removing its leader left a cluster without any in RedisRaft (#3 there)."""
+    """Thesis §4.2.2. In RedisRaft, removing the leader left the cluster leaderless (#3)."""
     with scripted(seed, clients=2) as story:
         leader = story.establish_leader("n1")
         change_voters(story, "n2", "n3")
@@ -76,13 +72,13 @@ def test_leader_that_removes_itself_leads_until_the_change_commits(seed: int) ->
 
 @SEEDS
 def test_member_unaware_of_its_removal_does_not_disrupt(seed: int) -> None:
-    """Thesis §4.2.3. It unseated leader after leader in Consul (hashicorp/raft #524)."""
+    """Thesis §4.2.3. In Consul, it deposed one leader after another (hashicorp/raft #524)."""
     with scripted(seed, clients=2) as story:
         leader, removed = story.establish_leader("n1"), story.node("n3")
         story.connect("n1 n2")
         change_voters(story, "n1", "n2")
         story.until(lambda: leader.raft.committed_configuration.voters == {"n1", "n2"})
-        story.run_for(2500.0)  # nobody tells it any more
+        story.run_for(2500.0)  # the leader stops trying to notify it
         term = leader.raft.term
         story.connect_all()
         before = story.pre_votes_of("n3")
@@ -94,7 +90,7 @@ def test_member_unaware_of_its_removal_does_not_disrupt(seed: int) -> None:
 
 @SEEDS
 def test_promoted_learner_votes_before_it_learns_of_its_promotion(seed: int) -> None:
-    """Else a cluster that has lost its leader cannot get another (etcd-io/etcd #10998)."""
+    """Otherwise the cluster cannot elect a new leader (etcd-io/etcd #10998)."""
     with scripted(seed, voters=2, spares=1) as story:
         leader, learner = story.establish_leader("n1"), story.node("n3")
         joiner = learner.identity.member()
@@ -111,7 +107,7 @@ def test_promoted_learner_votes_before_it_learns_of_its_promotion(seed: int) -> 
 
 @SEEDS
 def test_snapshot_contains_no_uncommitted_configuration(seed: int) -> None:
-    """It was, in the raft of dqlite, and could not be rolled back (canonical/raft #250)."""
+    """In dqlite's Raft, it did, and could not be rolled back (canonical/raft #250)."""
     with scripted(seed, spares=1) as story:
         leader = story.establish_leader("n1")
         story.connect("n2 n3")
@@ -121,7 +117,7 @@ def test_snapshot_contains_no_uncommitted_configuration(seed: int) -> None:
         assert "n4" in leader.raft.configuration.members
         leader.crash()
         leader.start()
-        assert "n4" in leader.raft.configuration.members  # it is in the log still
+        assert "n4" in leader.raft.configuration.members  # still in the log
         story.elect("n2")
         story.connect_all()
         story.until(lambda: "n4" not in leader.raft.configuration.members)
@@ -130,7 +126,7 @@ def test_snapshot_contains_no_uncommitted_configuration(seed: int) -> None:
 
 @SEEDS
 def test_joint_configuration_needs_both_majorities(seed: int) -> None:
-    """Thesis §4.3. RethinkDB lost writes when members changed amid partitions (Jepsen, 2016)."""
+    """Thesis §4.3. RethinkDB lost writes when members changed during partitions (Jepsen, 2016)."""
     with scripted(seed, spares=2, clients=3) as story:
         leader = story.establish_leader("n1")
         new = [story.node(i) for i in ("n3", "n4", "n5")]
@@ -138,11 +134,11 @@ def test_joint_configuration_needs_both_majorities(seed: int) -> None:
         story.propose_members(leader, with_learners(leader.raft.configuration, joiners))
         story.run_for(500.0)
         for node in new:
-            story.cluster.network.cut(node.id, "n1")  # it will not know what they have
+            story.cluster.network.cut(node.id, "n1")  # n1 gets no acknowledgements from them
         change_voters(story, "n3", "n4", "n5")
         story.until(lambda: all(node.raft.configuration.is_joint for node in new))
         committed = story.cluster.committed.last_index
-        story.connect("n1 n2", "n3 n4 n5")  # a majority of the old ones, and one of the new
+        story.connect("n1 n2", "n3 n4 n5")  # an old majority and a new majority
         story.run_for(5000.0)
         assert story.cluster.leader() is None
         assert story.cluster.committed.last_index == committed
@@ -153,7 +149,7 @@ def test_joint_configuration_needs_both_majorities(seed: int) -> None:
 
 @SEEDS
 def test_promotion_survives_snapshots_and_restarts(seed: int) -> None:
-    """In etcd 3.5 the member was a learner again after an upgrade (etcd-io/etcd #19557)."""
+    """In etcd 3.5, the member reverted to a learner after an upgrade (etcd-io/etcd #19557)."""
     with scripted(seed, spares=1) as story:
         story.establish_leader("n1")
         story.inject(Join(0.0, duration_ms=5000.0))
@@ -170,7 +166,7 @@ def test_promotion_survives_snapshots_and_restarts(seed: int) -> None:
 
 @SEEDS
 def test_node_with_an_empty_disk_is_not_accepted_as_its_old_incarnation(seed: int) -> None:
-    """It might elect who lacks what it had; in etcd, it panics instead (etcd-io/etcd #13509)."""
+    """It could elect a leader that lacks committed entries. etcd panics (etcd-io/etcd #13509)."""
     with scripted(seed) as story:
         story.establish_leader("n1")
         behind, wiped = story.node("n2"), story.node("n3")
@@ -179,8 +175,8 @@ def test_node_with_an_empty_disk_is_not_accepted_as_its_old_incarnation(seed: in
         wiped.crash()
         wiped.lose_disk()
         wiped.start()
-        story.connect("n2 n3")  # a majority of the members, by their names
-        story.until(lambda: story.counts["stranger refused"] > 3)
+        story.connect("n2 n3")  # a majority by ID
+        story.until(lambda: story.counts["wrong incarnation rejected"] > 3)
         assert behind.raft.last_log_index < story.cluster.committed.last_index
         assert not behind.is_leader
         story.connect_all()
@@ -194,7 +190,7 @@ def test_node_with_an_empty_disk_is_not_accepted_as_its_old_incarnation(seed: in
 
 @SEEDS
 def test_bootstrap_node_with_an_empty_disk_does_not_bootstrap_again(seed: int) -> None:
-    """It knows nobody, and is missed: its clients would read of nothing that was written before."""
+    """It has no peers configured. In a second cluster, its clients would see no earlier writes."""
     with scripted(seed) as story:
         writer = story.add_client()
         story.establish_leader("n1")

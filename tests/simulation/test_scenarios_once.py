@@ -1,8 +1,4 @@
-"""Dangers to what is sent again: writes that are done twice, and sessions that end too early.
-
-Each story has to get into its danger, and says whom that has bitten; all invariants are checked on
-the way, and at the end every answer that clients got.
-"""
+"""Retry scenarios: duplicate writes and sessions that expire too early."""
 
 from __future__ import annotations
 
@@ -24,7 +20,7 @@ SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
 def lose_the_response(story: Scenario, leader: Node, writer: ScriptedClient) -> None:
-    """Let a write be done, and the node that the client has asked crash before it can say so."""
+    """Commit a write, and crash the client's node before it responds."""
     writer.put("n3", "first")
     index = leader.raft.last_log_index + 1
     story.until(lambda: leader.raft.commit_index == index)
@@ -39,7 +35,7 @@ def lose_the_response(story: Scenario, leader: Node, writer: ScriptedClient) -> 
 def test_retried_write_does_not_overwrite_a_later_one(
     seed: int, deduplication: Deduplication
 ) -> None:
-    """Clients of etcd send writes again by themselves: lost updates (etcd-io/jetcd #1444)."""
+    """Automatic retries in etcd clients cause lost updates (etcd-io/jetcd #1444)."""
     with scripted(seed) as story:
         leader, writer = story.establish_leader("n1"), story.add_client(deduplication)
         if deduplication is Deduplication.SESSION:
@@ -59,7 +55,7 @@ def test_retried_write_does_not_overwrite_a_later_one(
 
 @SEEDS
 def test_batch_that_is_in_the_log_twice_is_applied_once(seed: int) -> None:
-    """What is proposed again after a leader was lost may be there already (thesis §6.3)."""
+    """A batch that is proposed again after a failover may already be in the log (thesis §6.3)."""
     with scripted(seed) as story:
         leader, follower, writer = (
             story.establish_leader("n1"),
@@ -77,7 +73,7 @@ def test_batch_that_is_in_the_log_twice_is_applied_once(seed: int) -> None:
 
 
 def batches_in(node: Node) -> list[tuple[int, int]]:
-    """The origin and the number of each batch in a node's log that somebody gathered."""
+    """Return the origin and number of each client batch in a node's log."""
     entries = node.disk.written.entries
     batches = (decode_batch(e.payload) for e in entries if e.kind is EntryKind.COMMAND)
     return [(batch.origin, batch.number) for batch in batches if batch.origin]
@@ -85,7 +81,7 @@ def batches_in(node: Node) -> list[tuple[int, int]]:
 
 @SEEDS
 def test_leader_clock_jump_expires_no_session(seed: int) -> None:
-    """A leader of etcd that had been stuck revoked all leases at once (etcd-io/etcd #15247)."""
+    """A stalled etcd leader revoked all leases at once (etcd-io/etcd #15247)."""
     with scripted(seed, session_ttl_ms=5000) as story:
         leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
         writer.open_session("n1")
@@ -96,18 +92,18 @@ def test_leader_clock_jump_expires_no_session(seed: int) -> None:
             assert leader.clock_ms() > clock_ms + 5000
             story.run_for(500.0)
         writer.put_all(story, "n1", "in time")
-        assert story.counts["session ended"] == 0
+        assert story.counts["session expired"] == 0
 
 
 @SEEDS
 def test_write_in_an_expired_session_is_rejected(seed: int) -> None:
-    """Nobody remembers whether it was done before, so it may not be now (thesis §6.3)."""
+    """The cluster no longer knows whether it was already applied (thesis §6.3)."""
     with scripted(seed, session_ttl_ms=500) as story:
         leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
         writer.open_session("n1")
         story.until(lambda: writer.session)
         lose_the_response(story, leader, writer)
-        for _ in range(3):  # time passes for sessions as others write
+        for _ in range(3):  # the session clock advances with other writes
             story.run_for(1000.0)
             story.add_client().put_all(story, "n2", f"at {story.cluster.agenda.now_ms}")
         writer.retry_on("n3")
@@ -115,4 +111,4 @@ def test_write_in_an_expired_session_is_rejected(seed: int) -> None:
         response = writer.response()
         assert response is not None
         assert response.outcome is Outcome.UNKNOWN
-        assert story.counts["session ended"] == 1
+        assert story.counts["session expired"] == 1

@@ -1,8 +1,4 @@
-"""Dangers to reads: leaders that are none any more, and do not know it.
-
-Each story has to get into its danger, and says whom that has bitten; all invariants are checked on
-the way, and at the end every answer that clients got.
-"""
+"""Read scenarios: leaders that have been deposed and do not know it yet."""
 
 from __future__ import annotations
 
@@ -19,7 +15,7 @@ SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
 def value_at(node: Node) -> str | None:
-    """What a node would read if it asked nobody."""
+    """Return the value in a node's local state."""
     stored = node.replica.machine.get(b"k0")
     return None if stored is None else stored.value.decode()
 
@@ -27,10 +23,10 @@ def value_at(node: Node) -> str | None:
 @SEEDS
 def test_deposed_leader_serves_no_read(seed: int) -> None:
     """Jepsen found such stale reads in etcd and Consul in 2014."""
-    with scripted(seed, leases=0.0) as story:  # its clock is wrong, and leases trust it
+    with scripted(seed, leases=0.0) as story:  # leases assume a correct clock
         old, reader = story.establish_leader("n1"), story.add_client()
         story.add_client().put_all(story, "n1", "old")
-        old.rate.override(0.2)  # it is slow to find out that nobody follows it
+        old.rate.override(0.2)  # it is slow to notice that it has lost its quorum
         story.connect("n2 n3")
         story.elect("n2")
         story.add_client().put_all(story, "n2", "new")
@@ -44,7 +40,7 @@ def test_deposed_leader_serves_no_read(seed: int) -> None:
 
 @SEEDS
 def test_new_leader_serves_no_read_before_committing_in_its_term(seed: int) -> None:
-    """Its commit index may be behind what clients were told (etcd-io/etcd #7331)."""
+    """Its commit index may be behind acknowledged writes (etcd-io/etcd #7331)."""
     with scripted(seed) as story:
         old, new, reader = story.establish_leader("n1"), story.node("n2"), story.add_client()
         story.add_client().put_all(story, "n1", "old")
@@ -64,7 +60,7 @@ def test_new_leader_serves_no_read_before_committing_in_its_term(seed: int) -> N
 
 @SEEDS
 def test_lease_expires_while_the_leader_is_paused(seed: int) -> None:
-    """It does not know that time has passed (Kleppmann, "How to do distributed locking", 2016)."""
+    """See Kleppmann, "How to do distributed locking", 2016."""
     with scripted(seed) as story:
         old, reader = story.establish_leader("n1"), story.add_client()
         story.add_client().put_all(story, "n1", "old")
@@ -77,7 +73,7 @@ def test_lease_expires_while_the_leader_is_paused(seed: int) -> None:
         story.run_for(10.0)
         assert old.is_leader
         assert value_at(old) == "old"
-        old.resume()  # the first thing it sees is the read
+        old.resume()  # the read is the first event that it handles
         story.run_for(100.0)
         assert reader.response() is None
         story.connect_all()
@@ -86,14 +82,14 @@ def test_lease_expires_while_the_leader_is_paused(seed: int) -> None:
 
 @SEEDS
 def test_attempted_transfer_invalidates_the_lease(seed: int) -> None:
-    """The others vote for it at once, however late it comes (tikv/raft-rs #234)."""
+    """Followers vote for the target immediately, however late it campaigns (tikv/raft-rs #234)."""
     with scripted(seed) as story:
         old, new, reader = story.establish_leader("n1"), story.node("n2"), story.add_client()
         story.add_client().put_all(story, "n1", "old")
         story.until(lambda: old.raft.progress["n2"].match_index == old.raft.last_log_index)
-        new.pause()  # what it is told waits for it
+        new.pause()  # its messages are queued
         old.do(lambda: old.raft.transfer_leadership("n2"))
-        story.until(lambda: old.raft.transferring_to is None)  # it has given up, and leads on
+        story.until(lambda: old.raft.transferring_to is None)  # the transfer timed out
         story.connect("n2 n3")
         new.resume()
         story.add_client().put_all(story, "n2", "new")

@@ -1,7 +1,7 @@
-"""Dangers to those who follow changes: nodes that are behind, and what takes the past away.
+"""Watch scenarios: lagging nodes, snapshots and compaction.
 
-Each story has to get into its danger, and says whom that has bitten. What a watcher is told is
-compared with the committed log all the way, and at the end it has to know everything.
+Watch events are compared with the committed log throughout. At the end, every watcher must have
+received all changes.
 """
 
 from __future__ import annotations
@@ -13,12 +13,11 @@ from tests.simulation.operators import IgnoredOutcome
 from tests.simulation.story import scripted
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
-LARGE = [str(number) * 800 for number in range(3)]  # a leader that drops its log has no copy of it
+LARGE = [str(number) * 800 for number in range(3)]  # too large for the leader's log cache
 
 
 @SEEDS
 def test_deposed_leader_sends_no_event_for_an_uncommitted_entry(seed: int) -> None:
-    """It has that in its log, and would have to take it back."""
     with scripted(seed) as story:
         old, watcher = story.establish_leader("n1"), story.add_watcher()
         watcher.watch_on("n1")
@@ -37,7 +36,7 @@ def test_deposed_leader_sends_no_event_for_an_uncommitted_entry(seed: int) -> No
 
 @SEEDS
 def test_watch_resumed_on_a_lagging_node_waits_for_it(seed: int) -> None:
-    """Members of etcd stopped when a snapshot got to such a watch (etcd-io/etcd #9775)."""
+    """etcd members crashed when a snapshot reached such a watch (etcd-io/etcd #9775)."""
     with scripted(seed) as story:
         leader, watcher = story.establish_leader("n1"), story.add_watcher()
         story.connect("n1 n2")
@@ -57,7 +56,7 @@ def test_watch_resumed_on_a_lagging_node_waits_for_it(seed: int) -> None:
 
 @SEEDS
 def test_snapshot_leaves_no_gap_in_watch_events(seed: int) -> None:
-    """A member of etcd that had got one told its watchers nothing any more (etcd-io/etcd #8411)."""
+    """After a snapshot, an etcd member stopped sending events (etcd-io/etcd #8411)."""
     with scripted(seed) as story:
         leader, watcher, writer = (
             story.establish_leader("n1"),
@@ -78,7 +77,7 @@ def test_snapshot_leaves_no_gap_in_watch_events(seed: int) -> None:
 
 @SEEDS
 def test_watcher_that_needs_compacted_revisions_gets_an_error(seed: int) -> None:
-    """Watches of etcd lacked a deletion that was compacted (etcd-io/etcd #18089)."""
+    """etcd watches silently missed a compacted deletion (etcd-io/etcd #18089)."""
     with scripted(seed) as story:
         leader, watcher, writer = (
             story.establish_leader("n1"),

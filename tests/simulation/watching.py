@@ -1,8 +1,8 @@
-"""Clients that follow changes, and what a node does for each of them.
+"""Watch clients, and the node's side of a watch stream.
 
-A watcher moves from node to node, reads slowly, and is cut off in the midst of a line. Whatever
-happens, it has to be told of each change once, in order, of those of one revision together, as the
-:class:`~tests.simulation.chronicle.Chronicle` has them; or that what it asks for is forgotten.
+A watcher moves between nodes, reads slowly, and is disconnected in the middle of a line. It must
+still receive every change exactly once, in order and grouped by revision, as in the reference
+model, or else a compaction error.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.plan import Plan
 
-STAY_MS = 1500.0  # with one node, as a rule
-RECONNECT_MS = 200.0  # after a node has ended it, at most
-FINAL_STAY_MS = 400.0  # once all is healed, whoever does not tell everything by then is no help
+STAY_MS = 1500.0  # average time on one node
+RECONNECT_MS = 200.0  # maximum delay before reconnecting after a node ends the stream
+FINAL_STAY_MS = 400.0  # after healing, switch nodes if the watch has not caught up by then
 READ_DELAYS_MS = (LOCAL_LATENCY_MS, 30.0, 300.0)
-MAX_UNREAD_BYTES = 1000  # more than that, and a node waits until the client has read them
+MAX_UNREAD_BYTES = 1000  # above this, the node waits for the client to read
 
 
 class WatchStream:
-    """What :mod:`anchor.api.kv.watch` does on a greenlet of its own for each client."""
+    """The node's side of one watch, which :mod:`anchor.api.kv.watch` runs in a greenlet."""
 
     def __init__(
         self, node: Node, watcher: Watcher, scope: WatchScope, encoding: ChangeFormat
@@ -52,17 +52,17 @@ class WatchStream:
 
     @property
     def is_connected(self) -> bool:
-        """Whether there is anybody at the other end."""
+        """Whether the stream is still open and its node has not restarted."""
         return self._node.up and self._node.start_count == self._start_count and not self._is_closed
 
     @property
     def is_drained(self) -> bool:
-        """Whether the client has been told all that the node knows."""
+        """Whether the client has read every change that the node has applied."""
         is_synced = self._is_synced and self.revision == self._node.replica.machine.revision
         return self.is_connected and is_synced and not self.unread
 
     def close(self) -> None:
-        """The client has gone."""
+        """Close the stream from the client's side."""
         if self.is_connected:
             self._is_closed = True
             self._node.after(0.0, self._leave)
@@ -72,12 +72,12 @@ class WatchStream:
         self._node.watches.cancel_call(self._wake)
 
     def on_read(self) -> None:
-        """The client has read something: perhaps there is room for more."""
+        """Resume sending if the client's read has freed buffer space."""
         if not self._is_synced and self.is_connected and not self._is_full:
             self._node.do(self.catch_up)
 
     def _begin(self) -> None:
-        """Refuse who asks for what is forgotten, also if it happens to be in memory still."""
+        """Reject a compacted start revision, even if its changes are still cached."""
         oldest = self._node.replica.machine.compacted
         if self.revision < oldest:
             self._finish(Compacted(oldest))
@@ -90,13 +90,13 @@ class WatchStream:
         self._send(self._encoding.error_event(error))
 
     def catch_up(self) -> None:
-        """Tell from the history what is not told yet, as far as the client reads it."""
+        """Send missed changes from the history until caught up or the buffer is full."""
         if self._is_synced or self._is_closed:
             return
         watches, machine = self._node.watches, self._node.replica.machine
         try:
             watches.check()
-            if machine.revision < self.revision:  # it was further on another node
+            if machine.revision < self.revision:  # the client's previous node was further ahead
                 watches.call_at(self.revision, self._wake)
                 return
             while not self._is_full:
@@ -121,41 +121,41 @@ class WatchStream:
         if len(self.unread) == 1:
             self._watcher.schedule_read(self)
 
-    # ----------------------------------------------------------------- as a Follower
+    # ----------------------------------------------------------------- the fan-out's subscriber interface
 
     def deliver(self, payload: bytes, revision: int) -> bool:
-        """Send it; no more until the client has read it if that is too much."""
+        """Send a payload. Return False if the buffer is full or the stream is closed."""
         self.revision = revision
         self._send(payload)
         self._is_synced = not self._is_full and not self._is_closed
         return self._is_synced
 
     def fall_behind(self, revision: int) -> None:
-        """Read on from there."""
+        """Switch to catching up from the history after this revision."""
         self.revision = revision
         self._is_synced = False
         self._wake()
 
     def cancel(self, error: NodeError) -> None:
-        """Tell no more."""
+        """End the stream with an error."""
         self._finish(error)
 
 
 class Watcher:
-    """One client that follows some keys."""
+    """A client that watches a key or a prefix."""
 
     def __init__(self, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
-        self.revision = 1  # all changes up to there are known
+        self.revision = 1  # all changes up to this revision have been received
         self._cluster = cluster
         self._chance = chance
-        self._read_delay_ms = chance.choice(READ_DELAYS_MS)  # it takes so long to read something
+        self._read_delay_ms = chance.choice(READ_DELAYS_MS)  # time to read one payload
         all_keys = "" if plan.ttl_holders else "k"
         key = chance.choice([all_keys, *plan.key_names])
         is_prefix = key == all_keys or chance.random() < 0.5
         self._scope = WatchScope(KEY_PREFIX + key.encode(), is_prefix=is_prefix)
         self._encoding = ChangeFormat(previous=chance.random() < 0.5, chunked=False)
-        self._next_change = 0  # in the chronicle: what is before it was told
-        self._partial_events: list[dict[str, Any]] = []  # of a revision, which are not all yet
+        self._next_change = 0  # index of the next expected change in the reference model
+        self._partial_events: list[dict[str, Any]] = []  # events of a revision that is not complete yet
         self._stream: WatchStream | None = None
         self._stopping = False
         self._after(0.0)
@@ -164,14 +164,14 @@ class Watcher:
         self._cluster.agenda.after(delay_ms, self._switch_node, self._stream)
 
     def stop(self) -> None:
-        """All is healed: get to know everything, and stay."""
+        """After healing, catch up and stay on one node."""
         self._stopping = True
         self._read_delay_ms = LOCAL_LATENCY_MS
         self._after(0.0)
 
     @property
     def is_caught_up(self) -> bool:
-        """Whether it has been told all that the leader knows."""
+        """Whether the watcher has received every change that the leader has applied."""
         leader = self._cluster.leader()
         return (
             leader is not None
@@ -181,14 +181,14 @@ class Watcher:
         )
 
     def check(self) -> None:
-        """It knows all there is: so there was nothing but what it was told."""
+        """Check at the end of the run that no change was missed."""
         if self._stream is not None:
             self._verify_up_to(self._stream.revision)
 
-    # ----------------------------------------------------------------- going elsewhere
+    # ----------------------------------------------------------------- reconnecting
 
     def _switch_node(self, stream: WatchStream | None) -> None:
-        """Follow another node, unless that was done meanwhile."""
+        """Switch to a random node, unless the stream has already been replaced."""
         if stream is not self._stream or (self._stopping and self.is_caught_up):
             return
         self._disconnect()
@@ -203,7 +203,7 @@ class Watcher:
         self._stream = WatchStream(node, self, self._scope, self._encoding)
 
     def _disconnect(self) -> None:
-        """Of what is on its way, a part arrives; it may end anywhere."""
+        """Disconnect after receiving a random prefix of the unread bytes."""
         stream, self._stream = self._stream, None
         if stream is not None:
             stream.close()
@@ -211,10 +211,10 @@ class Watcher:
             self._receive(rest[: self._chance.randint(0, len(rest))])
         self._partial_events.clear()
 
-    # ----------------------------------------------------------------- being told
+    # ----------------------------------------------------------------- receiving
 
     def schedule_read(self, stream: WatchStream) -> None:
-        """Something is there to be read."""
+        """Schedule a read of the stream's buffer."""
         delay_ms = self._read_delay_ms * (0.5 + self._chance.random())
         self._cluster.agenda.after(delay_ms, self._read, stream)
 
@@ -228,7 +228,7 @@ class Watcher:
             stream.on_read()
 
     def _receive(self, payload: bytes) -> bool:
-        """Take in what was told; whether that is the end."""
+        """Process the complete lines of a payload. Return whether the stream has ended."""
         for line in payload.split(b"\n")[:-1]:
             document = json.loads(line)
             if "error" in document:
@@ -243,15 +243,15 @@ class Watcher:
         return False
 
     def _skip_to(self, revision: int) -> None:
-        """What was before is forgotten; only who needs that may be told so."""
-        require(revision > self.revision, "nothing is forgotten", revision, self.revision)
+        """Skip to the oldest revision, checking that the compaction error was justified."""
+        require(revision > self.revision, "spurious compaction error", revision, self.revision)
         self.revision = revision
         changes = self._cluster.reference.model.changes
         while self._next_change < len(changes) and changes[self._next_change][0] <= revision:
             self._next_change += 1
 
     def _verify_up_to(self, revision: int) -> None:
-        """All up to there has been told: compare it with what has happened."""
+        """Compare the events received up to this revision with the reference model."""
         received, self._partial_events = self._partial_events, []
         expected = []
         changes = self._cluster.reference.model.changes
@@ -263,14 +263,14 @@ class Watcher:
         for document in expected[:-1]:
             document["more"] = True
         require(
-            received == expected, "a watch is wrong", self.revision, revision, received, expected
+            received == expected, "wrong watch events", self.revision, revision, received, expected
         )
         self.revision = revision
 
     def _expected_event(
         self, revision: int, key: bytes, after: KeyValue | None, before: KeyValue | None
     ) -> dict[str, Any]:
-        """Say of a change what has to be told."""
+        """Return the expected watch event for a change."""
         kind = "put"
         if after is None:
             has_expired = revision in self._cluster.reference.model.ended

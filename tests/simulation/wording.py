@@ -1,4 +1,4 @@
-"""What members say to each other, in a few words."""
+"""Short labels for Raft messages in diagrams."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ MAX_LINE_LENGTH = 80
 
 
 def label_for(message: Message) -> str:
-    """Say what a message says: ``append 17-19``."""
+    """Return a message's label: ``append 17-19``."""
     match message:
         case AppendEntries(entries=entries):
             label = f"append {_index_range(entries)}" if entries else "heartbeat"
         case AppendEntriesResponse(success=True, free_space=room):
             label = f"has {message.match_index}"
             if room < FreeSpace.PLENTY:
-                label += f", room for {room.name.lower()}"
+                label += f", free space: {room.name.lower()}"
         case AppendEntriesResponse():
             label = f"rejects {message.rejected_index}"
         case RequestVote():
@@ -42,9 +42,9 @@ def label_for(message: Message) -> str:
         case InstallSnapshot(snapshot=snapshot):
             label = f"snapshot of {snapshot.last_included_index}"
         case InstallSnapshotResponse(success=success):
-            label = f"has {message.match_index}" if success else "refuses the snapshot"
+            label = f"has {message.match_index}" if success else "rejects the snapshot"
         case _:
-            label = "take over"
+            label = "timeout now"
     return label
 
 
@@ -61,9 +61,9 @@ def _index_range(entries: Sequence[Entry]) -> str:
 
 
 def is_informative(message: Message, match_indexes: dict[tuple[int, str], int]) -> bool:
-    """Whether a message is more than a heartbeat, or its answer.
+    """Return whether a message is more than a heartbeat or a heartbeat response.
 
-    ``heard`` remembers, by term, how far each member has said to be.
+    ``match_indexes`` tracks the highest match index by term and member, and is updated.
     """
     if isinstance(message, AppendEntries):
         return bool(message.entries)
@@ -75,7 +75,7 @@ def is_informative(message: Message, match_indexes: dict[tuple[int, str], int]) 
 
 
 def shorten(line: str) -> str:
-    """Cut what is too long to be shown."""
+    """Shorten a long line by cutting out its middle."""
     return (
         line
         if len(line) <= MAX_LINE_LENGTH
