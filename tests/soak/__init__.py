@@ -1,41 +1,42 @@
-"""Real clusters, broken on purpose for as long as one likes: ``python -m tests.soak --hours 8``.
+"""Long-running fault injection on real clusters: ``python -m tests.soak --hours 8``.
 
-How it works
-============
+Theory of operation
+===================
 
-A cluster of real nodes, each on a host of its own as far as one machine can pretend
-(:mod:`.hosts`), lives for many *rounds*. In each round (:mod:`.rounds`) clients on every node read
-and write fresh keys, one by one and in transactions (:mod:`.transactions`), and record what they
-were told (:mod:`.clients`); some come by etcd's door (:mod:`.etcd`), and some have the client for
-asyncio do it (:mod:`.programs`). Watchers follow these keys (:mod:`.watchers`): some read slowly,
-some are cut off in the midst of a line and go on at another node. Holders, which are processes of
-their own (:mod:`.holders`), take locks and write to a resource that checks their tokens
-(:mod:`.resource`), and services register themselves with keys that end (:mod:`.services`).
-Meanwhile three *lanes* of faults (:mod:`.faults`) go on beside each other: one strikes hosts, one
-the network between them, and one the holders. At the end of a round everything is healed, and then
+Each node runs on a simulated host with its own address, disk and clock (``hosts.py``). A cluster
+lives for many *rounds* (``rounds.py``). In each round, these workloads run against every node
+(``workloads/``, and ``etcd/`` for the etcd API):
 
-1. all nodes have to agree who leads and who is a member, and writes have to be answered again;
-2. every request that may be sent again gets its answer;
-3. every key is read, and all nodes have to have applied the same, with equal digests;
-4. what all clients saw has to be linearizable, key by key (:mod:`tests.linearizability`);
-5. every watcher has to have been told of each change that was made, in order, once, and of those
-   of one revision together, as the writers' answers and all others have them (:mod:`.following`);
-6. one order of all revisions has to explain what clients and watchers were told, on all keys
-   together (:mod:`tests.linearizability.revisions`): half a transaction or a change that nobody
-   made has none;
-7. each key has to have been written as often as clients were told, no less and no more
-   (:mod:`.accounts`);
-8. no two holders may have had a lock at once, nor one token, whoever was stopped, killed or cut
-   off, and the resource has to have taken what they wrote in the order of their turns
-   (:mod:`.fencing`); each lock has to change hands again;
-9. no key may have ended before its time, and each has to be gone soon after it;
-10. no node has ended by itself without a reason, or holds too much memory or too many files.
+- Clients read and write new keys, singly and in transactions, and record the results. They use
+  plain HTTP, gRPC, the JSON gateway and the asyncio client.
+- Watchers watch those keys. Some read slowly, and some disconnect mid-line and resume elsewhere.
+- Lock holders, which are separate processes, write to a resource that checks fencing tokens.
+- Services register themselves with keys that have a TTL.
 
-Only after a disk was full may a watcher be told that the past is ``compacted``, and then all nodes
-have to have forgotten it.
+Meanwhile, three *lanes* of faults run concurrently (``faults/``): one for hosts, one for the
+network, and one for lock holders. At the end of a round all faults are healed, and then
+(``checks/``):
 
-What goes wrong is kept: logs, histories, the faults with their times, and a page that shows what
-contradicts what. ``test_faults.py`` is a slice of it, fault by fault.
+1. All nodes must agree on the leader and the members, and writes must succeed again.
+2. Every request that is safe to retry must get a response.
+3. Every key is read, and all nodes must have the same applied index and digest.
+4. The history must be linearizable for each key (:mod:`tests.linearizability`).
+5. Every watcher must have received each change exactly once, in order and grouped by revision,
+   consistent with the writers' responses and with the other watchers.
+6. One sequence of revisions must explain all responses and events across all keys, which rules out
+   partial transactions and invented changes.
+7. Each key's version must match the number of acknowledged writes.
+8. No two holders may have had the same lock at once or the same token, even if paused, killed or
+   partitioned. The resource must have accepted writes in token order, and each lock must change
+   hands again.
+9. No key may have expired early, and each must expire soon after its TTL.
+10. No node may have exited unexpectedly, or use too much memory or too many file descriptors.
+
+A watcher may get ``compacted`` only after a disk was full, and then all nodes must have compacted
+those revisions.
+
+A failing round keeps its evidence: logs, histories, the timed faults, and an HTML page that shows
+the contradiction. ``test_faults.py`` is a short version that tests each fault.
 
 ``--profile heavy`` runs large values, large reads and bursts instead: see :mod:`.heavy`.
 """

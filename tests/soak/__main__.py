@@ -1,11 +1,11 @@
-"""Break real clusters for hours: ``python -m tests.soak --hours 8``.
+"""Inject faults into real clusters for hours: ``python -m tests.soak --hours 8``.
 
     python -m tests.soak --faults kill=500,power=100,partition=200,pause=200,disk=50 --clusters 2
     python -m tests.soak --profile heavy --hours 1
 
-It ends when the time is up, or when each fault has happened as often as asked for; Ctrl-C ends it
-after the present round. See :mod:`tests.soak` for what is done and what is looked at, and
-:mod:`tests.soak.heavy` for the heavy profile.
+The run ends when the time is up or all requested faults have been injected. Ctrl-C ends it after
+the current round. See :mod:`tests.soak` for the workloads and checks, and :mod:`tests.soak.heavy`
+for the heavy profile.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ from tests.soak.heavy.steps import STEPS
 
 
 def main() -> int:
-    """Do what was asked for; 0 if nothing was wrong and nothing left out."""
+    """Run the soak test. Return 0 if all requested faults ran and no check failed."""
     arguments = parse()
     if arguments.directory:
         arguments.directory.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="soak-", dir=arguments.directory))
-    print(f"seed {arguments.seed}; what goes wrong will be in {directory}", flush=True)
+    print(f"seed {arguments.seed}; evidence of failures will be kept in {directory}", flush=True)
     seconds = arguments.hours * 3600 if arguments.minutes is None else arguments.minutes * 60
     if arguments.profile == "heavy":
         return heavy.main(directory, arguments.seed, seconds, arguments.steps)
@@ -47,7 +47,7 @@ def main() -> int:
     ]
 
     def stop(*_: object) -> None:
-        print("ends after this round, as it was told to", flush=True)
+        print("stopping after the current round", flush=True)
         for agenda in agendas:
             agenda.stop()
 
@@ -55,10 +55,10 @@ def main() -> int:
         signal.signal(number, stop)
     for fault in BY_NAME.values():
         if (why := fault.kind.obstacle()) is not None:
-            print(f"left out: {fault.name}: {why}", flush=True)
+            print(f"skipped: {fault.name}: {why}", flush=True)
     began = time.monotonic()
     results = [Totals() for _ in agendas]
-    # The names are the seeds of what clients do.
+    # The names also seed the clients' random choices.
     names = [f"s{arguments.seed}c{number}" for number in range(1, len(agendas) + 1)]
     threads = [
         threading.Thread(target=run, args=(name, directory, arguments.nodes, agenda, totals))
@@ -72,7 +72,7 @@ def main() -> int:
 
 
 def parse() -> argparse.Namespace:
-    """Read the command line."""
+    """Parse the command line."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.soak",
         description=__doc__,
@@ -88,13 +88,15 @@ def parse() -> argparse.Namespace:
         choices=STEPS,
         default=list(STEPS),
         metavar="STEP",
-        help=f"of the heavy profile, only these: {', '.join(STEPS)}",
+        help=f"run only these steps of the heavy profile: {', '.join(STEPS)}",
     )
-    parser.add_argument("--faults", type=numbers_of, help=f"how many of {', '.join(KINDS)}")
-    parser.add_argument("--clusters", type=int, default=1, help="at the same time")
-    parser.add_argument("--nodes", type=int, default=3, help="of each cluster")
+    parser.add_argument(
+        "--faults", type=numbers_of, help=f"KIND=COUNT,... with the kinds {', '.join(KINDS)}"
+    )
+    parser.add_argument("--clusters", type=int, default=1, help="number of concurrent clusters")
+    parser.add_argument("--nodes", type=int, default=3, help="nodes per cluster")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**6))
-    parser.add_argument("--directory", type=Path, help="where to keep what went wrong")
+    parser.add_argument("--directory", type=Path, help="where to keep evidence of failures")
     arguments = parser.parse_args()
     if arguments.profile == "heavy" and (
         arguments.faults or arguments.clusters != 1 or arguments.nodes != 3
@@ -104,7 +106,7 @@ def parse() -> argparse.Namespace:
 
 
 def numbers_of(text: str) -> dict[str, int]:
-    """Read ``kill=500,power=100``."""
+    """Parse ``kill=500,power=100``."""
     wanted = {}
     for part in text.split(","):
         kind, _, number = part.partition("=")
@@ -115,16 +117,16 @@ def numbers_of(text: str) -> dict[str, int]:
 
 
 def without_impossible(wanted: dict[str, int]) -> dict[str, int]:
-    """Leave out the kinds of which no fault can happen here."""
+    """Drop the kinds of faults that this system cannot inject."""
     possible = {fault.kind.name for lane in possible_lanes() for fault in lane}
     return {kind: count for kind, count in wanted.items() if kind in possible}
 
 
 def run(name: str, directory: Path, nodes: int, agenda: Agenda, totals: Totals) -> None:
-    """Soak one cluster after the other; what ends it is something wrong."""
+    """Run clusters one after another, and count any exception as a failure."""
     try:
         soak(name, directory / name, nodes, agenda, totals)
-    except Exception:  # noqa: BLE001 - in a thread of its own it would be overlooked
+    except Exception:  # noqa: BLE001 - an exception in a thread would go unnoticed
         traceback.print_exc()
         totals.wrong += 1
 
@@ -132,7 +134,7 @@ def run(name: str, directory: Path, nodes: int, agenda: Agenda, totals: Totals) 
 def report(
     results: list[Totals], wanted: dict[str, int] | None, seconds: float, directory: Path
 ) -> int:
-    """Print the figures; 0 if all is well."""
+    """Print the totals and return the exit code."""
     struck = sum((each.struck for each in results), Counter[str]())
     kinds = sum((each.kinds for each in results), Counter[str]())
     for name, count in struck.items():
@@ -142,22 +144,22 @@ def report(
     )
     print(
         f"{sum(each.operations for each in results)} operations checked, "
-        f"{sum(each.by_etcd for each in results)} by etcd's door, "
-        f"{sum(each.by_asyncio for each in results)} by the client for asyncio, "
+        f"{sum(each.by_etcd for each in results)} through the etcd API, "
+        f"{sum(each.by_asyncio for each in results)} through the asyncio client, "
         f"{sum(each.acknowledged for each in results)} acknowledged writes"
     )
     print(
-        f"{sum(each.turns for each in results)} turns with locks, "
-        f"{sum(each.refused for each in results)} writes refused that came after them"
+        f"{sum(each.turns for each in results)} lock acquisitions, "
+        f"{sum(each.refused for each in results)} stale writes fenced off"
     )
     violations, wrong = (
         sum(each.violations for each in results),
         sum(each.wrong for each in results),
     )
-    print(f"violations: {violations}; other things wrong: {wrong}")
+    print(f"violations: {violations}; other failures: {wrong}")
     missing = Counter(wanted) - kinds
     if missing:
-        print(f"not done: {dict(missing)}")
+        print(f"faults not injected: {dict(missing)}")
     if violations or wrong:
         print(f"see {directory}")
         return 1

@@ -1,7 +1,7 @@
-"""Was each key written as often as clients were told? Not less, and not more.
+"""Checks that each key's version matches the number of acknowledged writes.
 
-A checker of histories sees what somebody read. A write that was overwritten before anybody read it
-could be lost, or done twice, unseen; but each key counts how often it was put since it was created.
+A linearizability check only sees values that were read. A write that is overwritten first could be
+lost or applied twice unnoticed, but the key's version counts every put since its creation.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Entry(NamedTuple):
-    """What a key has in the end."""
+    """A key's final metadata."""
 
     create_revision: int
     mod_revision: int
@@ -23,7 +23,7 @@ class Entry(NamedTuple):
 
 
 def wrong_accounts(history: Iterable[Operation], entries: Mapping[str, Entry]) -> list[str]:
-    """Compare; ``entries`` are those that are there after all operations."""
+    """Return a failure for each final entry whose version contradicts the history."""
     done: dict[str, list[int]] = {key: [] for key in entries}
     unknown = dict.fromkeys(entries, 0)
     for operation in history:
@@ -38,7 +38,7 @@ def wrong_accounts(history: Iterable[Operation], entries: Mapping[str, Entry]) -
         later = sum(revision > changed_at for revision in done[key])
         if later or not since <= version <= since + unknown[key]:
             wrong.append(
-                f"{key} was put {version} times from {created_at} to {changed_at}; clients were "
-                f"told of {since}, {unknown[key]} are in doubt, and {later} came later"
+                f"{key} was put {version} times from {created_at} to {changed_at}; "
+                f"{since} puts were acknowledged, {unknown[key]} are in doubt, and {later} came later"
             )
     return wrong

@@ -1,4 +1,4 @@
-"""Which faults shall happen, and how often."""
+"""Chooses which faults to inject, and how often."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from tests.soak.faults import Fault
 
-# How often each kind comes beside the others where no numbers were asked for.
+# Relative frequencies of the kinds of faults when no counts are requested.
 MIX = {
     "kill": 10, "front": 6, "power": 3, "pause": 4, "disk": 2, "member": 1,
     "partition": 6, "transfer": 1, "clock": 1,
@@ -22,7 +22,7 @@ MIX = {
 
 
 class Agenda:
-    """Deals faults to lanes until the time is up, or as often as ``wanted``."""
+    """Hands out faults to the lanes until the time is up or the ``wanted`` counts are reached."""
 
     def __init__(self, wanted: Mapping[str, int] | None, seconds: float, seed: str) -> None:
         self._left = None if wanted is None else Counter(wanted)
@@ -31,16 +31,16 @@ class Agenda:
         self._stopped = threading.Event()
 
     def is_done(self) -> bool:
-        """Whether there is nothing left to do."""
+        """Return whether no more faults will be handed out."""
         nothing_left = self._left is not None and not self._left.total()
         return nothing_left or self._stopped.is_set() or time.monotonic() >= self._ends_at
 
     def stop(self) -> None:
-        """Deal no more."""
+        """Hand out no more faults."""
         self._stopped.set()
 
     def deal(self, lane: Sequence[Fault], seconds: float) -> Iterator[Fault]:
-        """Give one fault after the other for so long. Each kind is of one lane only."""
+        """Yield a lane's faults for ``seconds``. Each kind of fault belongs to only one lane."""
         due = time.monotonic() + seconds
         kinds = sorted({fault.kind.name for fault in lane})
         while time.monotonic() < due and not self.is_done():
@@ -54,7 +54,7 @@ class Agenda:
 
 
 def shares(wanted: Mapping[str, int] | None, parts: int) -> list[Mapping[str, int] | None]:
-    """Divide the work among so many; what has no end is everybody's."""
+    """Divide the fault counts among clusters. None means unlimited for each."""
     if wanted is None:
         return [None] * parts
     return [

@@ -1,4 +1,4 @@
-"""One request to one node, and what its answer means for who asked. No code of anchor's own."""
+"""Sends one HTTP request to one node and classifies the result, without using anchor's code."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Sendable(Protocol):
-    """Knows its words in HTTP."""
+    """A request that can encode itself for HTTP."""
 
     @property
     def sent(self) -> tuple[str, str, bytes]:
@@ -22,25 +22,25 @@ class Sendable(Protocol):
 
 
 class Fate(Enum):
-    """What became of a request, as far as its answer, or the lack of one, tells."""
+    """What a response, or the lack of one, reveals about a request's effect."""
 
-    DECIDED = auto()  # the answer says it
-    NOTHING_DONE = auto()  # nor will anything be done
+    DECIDED = auto()  # the response states the outcome
+    NOTHING_DONE = auto()  # not applied, now or later
     IN_DOUBT = auto()
 
 
 class Reply(NamedTuple):
-    """What came back."""
+    """The result of one attempt."""
 
     fate: Fate
     status: int = 0
-    code: str = ""  # of an error
+    code: str = ""  # the error code, if any
     etag: int | None = None
     revision: int | None = None
     body: bytes = b""
 
 
-# Each of them promises that nothing was done.
+# Error codes that guarantee that the request was not applied.
 HARMLESS = {
     "disk_full", "no_leader", "overloaded", "quota_exceeded", "removed", "request_timeout",
     "stopping", "timeout", "upgrade_in_progress",
@@ -49,7 +49,7 @@ IN_DOUBT = "commit_unknown"
 
 
 class Line:
-    """A connection to one node, kept for as long as it answers."""
+    """An HTTP connection to one node, kept until a request fails."""
 
     def __init__(self, node: NodeProcess, patience_seconds: float) -> None:
         self.node = node
@@ -57,7 +57,7 @@ class Line:
         self._connection = node.connection(patience_seconds)
 
     def ask(self, method: str, path: str, body: bytes, headers: Mapping[str, str]) -> Reply:
-        """Send a request and wait for the answer; without one the line is closed."""
+        """Send a request and wait for the response. Close the connection if there is none."""
         fate = Fate.NOTHING_DONE
         if self.node.token:
             headers = {"Authorization": f"Bearer {self.node.token}", **headers}
@@ -76,22 +76,22 @@ class Line:
         return Reply(fate_of(code), response.status, code, etag, revision, said)
 
     def run(self, asked: Sendable, headers: Mapping[str, str]) -> Reply:
-        """Ask for what can say itself how it is sent."""
+        """Send a request that encodes itself."""
         return self.ask(*asked.sent, headers)
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self.is_open = False
         self._connection.close()
 
 
 def number_in(field: str | None) -> int | None:
-    """Read a field of a head; None if it is not there."""
+    """Parse a numeric header value, which may be quoted or missing."""
     return None if field is None else int(field.strip('"'))
 
 
 def fate_of(code: str) -> Fate:
-    """What an answer with this code, or none, says."""
+    """Classify a response by its error code, which is empty on success."""
     if code == IN_DOUBT:
         return Fate.IN_DOUBT
     return Fate.NOTHING_DONE if code in HARMLESS else Fate.DECIDED

@@ -1,4 +1,4 @@
-"""All who follow the keys of a round, and what is made of what they were told."""
+"""Runs the watchers of a round and checks the events that they received."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 
 
 class Audience:
-    """Some follow all keys that begin with ``prefix``, some a part of them, or the first one.
+    """Watchers of the whole ``prefix``, of a part of it, and of a single key.
 
-    All begin behind the revision ``since``, when there is none of these keys yet. One more follows
-    the keys of ``others``, which no history has, to know which revisions are theirs. ``strangers``
-    follow all keys by another door.
+    All start after revision ``since``, when none of these keys exists yet. One more watches the
+    prefix ``others``, whose keys are in no history, to identify their revisions. ``extra_watchers``
+    watch the whole prefix through other APIs.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class Audience:
             for stranger in strangers
         ]
         self.followings = [watcher.following for watcher in self._watchers]
-        # Who follows something is told of a change of these, whatever he follows.
+        # Writing these keys produces an event for every watcher.
         self.last_keys = {following.scope.last_key for following in self.followings}
         self._was_sent_home = False
         self._others: Following | None = None
@@ -68,45 +68,45 @@ class Audience:
 
     @property
     def connections(self) -> int:
-        """How often they have begun to follow."""
+        """The total number of watch connections so far."""
         return sum(watcher.connections for watcher in self._watchers)
 
     def start(self) -> None:
-        """Let them follow."""
+        """Start all watchers."""
         for watcher in self._watchers:
             watcher.start()
 
     def expect(self, revision: int) -> None:
-        """Let each end once it knows all up to there; who knows it notices at the next change.
+        """Make each watcher stop once it has reached this revision, at its next event.
 
-        0 sends them home, whatever they know.
+        A revision of 0 aborts the watchers.
         """
         self._was_sent_home = revision == 0
         for watcher in self._watchers:
             watcher.end(revision)
 
     def join(self) -> None:
-        """Wait until each has ended, or has given up."""
+        """Wait until every watcher has finished or given up."""
         for watcher in self._watchers:
             watcher.join()
 
     def as_reads(self) -> list[Operation]:
-        """Give what they were told, as if they had read it."""
+        """Return the received events as read operations."""
         return as_reads(self.followings)
 
     def complaints(self, history: Sequence[Operation], *, may_forget: bool) -> list[str]:
-        """Say what they were told that nobody may be told, or not told."""
+        """Return a failure for each wrong or missing event and each unjustified compaction."""
         wrong = wrong_tellings(history, self.followings)
         for watcher in self._watchers:
             wrong += watcher.wrong + watcher.following.wrong
             for since, oldest in watcher.following.forgotten:
                 wrong += self._not_forgotten(watcher.name, since, oldest)
                 if not may_forget:
-                    wrong.append(f"{watcher.name} was told that {since} is forgotten: no reason")
+                    wrong.append(f"{watcher.name} found {since} compacted without a reason")
         return wrong
 
     def _not_forgotten(self, name: str, since: int, oldest: int) -> list[str]:
-        """Find nodes that still know what somebody was told to be forgotten."""
+        """Return a failure for each node that still has revisions reported as compacted."""
         wrong = []
         for node in self._nodes:
             line = Line(node, PATIENCE_SECONDS)
@@ -114,18 +114,18 @@ class Audience:
             line.close()
             if reply.code != "compacted":
                 wrong.append(
-                    f"{name} was told that all from {since} to {oldest} is forgotten; "
-                    f"{node.node_id} knows it: {reply.status} {reply.code}"
+                    f"{name} found revisions {since} to {oldest} compacted; "
+                    f"{node.node_id} still has them: {reply.status} {reply.code}"
                 )
         return wrong
 
     def violation(self, history: Sequence[Operation]) -> Violation | None:
-        """Look for one order of all keys that explains what they and the clients were told."""
+        """Check that one sequence of revisions explains all events and client responses."""
         last = max(following.revision for following in self.followings)
         known = changed_keys(self.followings, self._all, range(self._since + 1, last + 1))
         told = [*history, *self.as_reads()]
         if self._was_sent_home:
-            # Nobody knows what was changed later: any write without an answer may have done it.
+            # Later changes were not observed; any write of unknown outcome could explain them.
             last = max(known, default=self._since)
             told = [operation for operation in told if (operation.revision or 0) <= last]
         start = Point(self._since, {}, frozenset())
@@ -133,7 +133,7 @@ class Audience:
         return check_revisions(told, start, known, others)
 
     def _revisions_of_others(self, last: int) -> set[int]:
-        """Give those that may be theirs: where nobody was told, nobody knows."""
+        """Return the revisions that changed other keys, or may have because of a watch gap."""
         others = self._others
         return {
             revision

@@ -1,8 +1,8 @@
-"""Clients that read and write keys through all nodes, and record what they saw.
+"""Clients that read and write keys through all nodes and record a history.
 
-They speak HTTP by themselves: what they prove shares no code with them. A write that may be sent
-again, because it is in a session or has an idempotency key, is sent again until there is an answer,
-and is one operation from its first copy to that. A plain one is sent once.
+They use plain HTTP, so that they share no code with the system under test. A write with a session
+or an idempotency key is retried until it gets a response, and counts as one operation from its
+first attempt to that response. A plain write is sent once.
 """
 
 from __future__ import annotations
@@ -26,81 +26,81 @@ if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
     from tests.soak.keys import AnyKeys
 
-PAUSE_SECONDS = 0.01  # between two operations: nodes, clients and checker share few cores
-# How long a client waits. A node's own patience is 2 s: who has less sends the same write through
-# another node while the first copy is still on its way.
+PAUSE_SECONDS = 0.01  # between operations; nodes, clients and checker share few cores
+# Client timeouts. A node's request timeout is 2 s, so a client with a shorter one retries on
+# another node while its first attempt is still in flight.
 PATIENCE_SECONDS = (0.5, 1.5, 4.0)
-SETTLING_SECONDS = 120.0  # who has no answer by then gets none
-MOVES_SHARE = 0.02  # of operations before which a client goes to another node, unasked
+SETTLING_SECONDS = 120.0  # after healing, every request must get a response within this time
+MOVES_SHARE = 0.02  # fraction of operations before which a client switches nodes
 READS_SHARE = 0.5
 DELETES_SHARE = 0.1  # of writes
-OWN_KEYS_SHARE = 0.2  # of writes: keys that are written once, so each of them has to be there
+OWN_KEYS_SHARE = 0.2  # of writes: keys that are written only once, so a loss is always visible
 CONDITIONS_SHARE = 0.3  # of the other writes
-# So that the log grows through several files in a round, as it does in long lives.
+# Large values make the log span several files within a round, as in a long-lived cluster.
 LONG_SHARE = 0.1  # of writes to keys that will be overwritten
 LONG_BYTES = 64 << 10
-TRANSACTIONS_SHARE = 0.3  # of writes: they change or read two or three of the keys in use
+TRANSACTIONS_SHARE = 0.3  # of writes; each uses two or three of the shared keys
 READ_PARTS_SHARE = 0.3  # of their operations
 
 
 class Write(Protocol):
-    """A write, or several at once: a :class:`.Request` or a :class:`.Transaction`, say."""
+    """A write request, such as a single put or a transaction."""
 
     @property
     def headers(self) -> Mapping[str, str]:
-        """What HTTP says beside it."""
+        """Additional HTTP headers."""
 
     def on_request(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet."""
+        """Return the request's operations, without client name or outcome."""
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
-        """Write down what it was told, too; None if nobody may be told that."""
+        """Return the operations with their outcomes, or None if the reply is invalid."""
 
     def seen(self, reply: Reply) -> Mapping[str, Seen]:
-        """What the client knows now, if it was told what it may be told."""
+        """Return the key states that a valid reply reveals."""
 
 
 class AnyLine(Protocol):
-    """A connection to one node, by whatever door: see :class:`.Line`."""
+    """A connection to one node through any API."""
 
     @property
     def node(self) -> NodeProcess:
-        """Which."""
+        """The node that it is connected to."""
 
     @property
     def is_open(self) -> bool:
-        """Whether it has answered so far."""
+        """False once it has been closed, for example after a failure."""
 
-    def run(self, asked: Any, headers: Mapping[str, str]) -> Reply:  # noqa: ANN401 - as it likes
-        """Ask for what clients want; without an answer the line is closed."""
+    def run(self, asked: Any, headers: Mapping[str, str]) -> Reply:  # noqa: ANN401 - each API has its own request types
+        """Send a request. Close the connection if there is no response."""
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
 
 
 Lines: TypeAlias = "Callable[[NodeProcess, float], AnyLine]"
-"""Gives a way to ask a node, for who waits so many seconds."""
+"""Creates a connection to a node, with a timeout in seconds."""
 
 
 class Opening(NamedTuple):
-    """Asks for a session."""
+    """A request to open a session."""
 
     sent: tuple[str, str, bytes] = ("POST", "/sessions", b'{"ttl_seconds": 600}')
 
 
 class Style(Enum):
-    """How a client's writes are sent."""
+    """How a client sends its writes."""
 
     PLAIN = "plain"
     IN_SESSION = "session"
     WITH_KEY = "key"
-    READING = "reader"  # there are none
+    READING = "reader"  # no writes
 
 
 class Client(threading.Thread):
-    """One client, with one request under way at a time. ``consistencies`` are those it reads with.
+    """A client with one request in flight, which reads with one of ``consistencies``.
 
-    ``wrong`` is what it was told that nobody may be told.
+    ``failures`` lists the invalid responses that it received.
     """
 
     pause_seconds = PAUSE_SECONDS
@@ -117,7 +117,7 @@ class Client(threading.Thread):
         super().__init__(daemon=True, name=name)
         self.history: list[Operation] = []
         self.wrong: list[str] = []
-        self.done_at = 0.0  # when the last write that was answered as done had begun
+        self.done_at = 0.0  # start time of the last acknowledged write
         self._nodes = nodes
         self._keys = keys
         self._style = style
@@ -127,29 +127,29 @@ class Client(threading.Thread):
         self._give_up_at = float("inf")
         self._lines = lines
         self._line = lines(self._chance.choice(nodes), PATIENCE_SECONDS[-1])
-        self._known: dict[str, Seen] = {}  # as it saw them last
+        self._known: dict[str, Seen] = {}  # last observed state of each key
         self._values = 0
-        self._lives = 0  # each unknown outcome begins another
+        self._lives = 0  # incremented after each unknown outcome
         self._session = ""
         self._sequence = 0
 
-    # ----------------------------------------------------------------- life
+    # ----------------------------------------------------------------- lifecycle
 
     def run(self) -> None:
-        """Go on until told to end."""
+        """Send requests until stopped."""
         try:
             while not self._ended.wait(self.pause_seconds):
                 self._act()
-        except Exception as error:  # noqa: BLE001 - a client that dies must not be overlooked
+        except Exception as error:  # noqa: BLE001 - a crashed client must fail the run
             self.wrong.append(f"{self.name}: {error!r}")
         self.hang_up()
 
     def hang_up(self) -> None:
-        """Close its connection; the next request opens another."""
+        """Close the connection. The next request opens a new one."""
         self._line.close()
 
     def end(self) -> None:
-        """Let it finish what it is at; all nodes are up."""
+        """Stop after the current request. All nodes must be up."""
         self._give_up_at = time.monotonic() + SETTLING_SECONDS
         self._ended.set()
 
@@ -180,7 +180,7 @@ class Client(threading.Thread):
     # ----------------------------------------------------------------- writes
 
     def _choose_write(self) -> Write:
-        """Choose what to write, and how."""
+        """Choose the next write."""
         if self._chance.random() < TRANSACTIONS_SHARE:
             return self._choose_transaction()
         if self._chance.random() < OWN_KEYS_SHARE:
@@ -188,7 +188,7 @@ class Client(threading.Thread):
         return self._choose_for(self._keys.shared(self._chance))
 
     def _choose_transaction(self) -> Transaction:
-        """Choose at least one write, on keys that others use now, and sometimes on one more."""
+        """Choose a transaction with at least one write to a shared key, and maybe a unique key."""
         first, *others = self._keys.several(self._chance, self._chance.randint(2, 3))
         parts = [self._choose_for(first)]
         for key in others:
@@ -201,7 +201,7 @@ class Client(threading.Thread):
         return transaction_of(parts, self._known, self._chance)
 
     def _choose_for(self, key: str) -> Request:
-        """Choose how to write this key."""
+        """Choose a put or a delete for this key."""
         value, expected = self._new_value(), self._choose_expected(key)
         if self._chance.random() < DELETES_SHARE and expected != 0:
             return Request(Kind.DELETE, key, None, expected)
@@ -217,7 +217,7 @@ class Client(threading.Thread):
         return f"{self.name}-{self._values}"
 
     def write(self, write: Write) -> None:
-        """Have it done, and record what came of it."""
+        """Send a write, retry it if that is safe, and record the outcome."""
         headers = {**write.headers, **self._once()}
         began = time.monotonic()
         in_doubt = False
@@ -232,12 +232,12 @@ class Client(threading.Thread):
                     self._doubt(write, began)
                 return
             if time.monotonic() > self._give_up_at:
-                self._complain(f"no answer in {SETTLING_SECONDS} s to {write}", reply)
+                self._complain(f"no response in {SETTLING_SECONDS} s to {write}", reply)
                 self._doubt(write, began)
                 return
 
     def _once(self) -> Mapping[str, str]:
-        """Have the next write happen once, however often it is sent."""
+        """Return the deduplication headers for the next write."""
         if self._style is Style.IN_SESSION:
             self._sequence += 1
             return {"X-Session": self._session, "X-Sequence": str(self._sequence)}
@@ -246,7 +246,7 @@ class Client(threading.Thread):
         return {}
 
     def _written(self, write: Write, began: float, reply: Reply, *, in_doubt: bool) -> None:
-        """There is an answer that says what became of it."""
+        """Record a write whose response states its outcome."""
         told = write.on_announcement(reply)
         if told is not None:
             self._known |= write.seen(reply)
@@ -254,12 +254,13 @@ class Client(threading.Thread):
                 self.done_at = began
             self._record(told, began, time.monotonic())
         elif reply.code == "session_expired":
-            # This copy was not done; an earlier one may have been.
+            # This attempt was not applied, but an earlier one may have been.
             self._session = ""
             if in_doubt:
                 self._doubt(write, began)
         elif reply.code == "sequence_forgotten" and in_doubt and isinstance(write, Transaction):
-            self._doubt(write, began)  # it was done, and what it has read is forgotten
+            # it was applied, but its read results are no longer available
+            self._doubt(write, began)
         else:
             self._complain(str(write), reply)
             self._doubt(write, began)
@@ -269,10 +270,10 @@ class Client(threading.Thread):
         if reply.status == 201:
             self._session, self._sequence = json.loads(reply.body)["session"], 0
 
-    # ----------------------------------------------------------------- what is said and noted
+    # ----------------------------------------------------------------- sending and recording
 
     def _send(self, asked: object, headers: Mapping[str, str]) -> Reply:
-        """One attempt at one node; where that does not help, the next goes to another."""
+        """Send one attempt. After a failure, the next attempt goes to another node."""
         if not self._line.is_open:
             others = [node for node in self._nodes if node is not self._line.node]
             patience_seconds = self._chance.choice(PATIENCE_SECONDS)
@@ -280,13 +281,13 @@ class Client(threading.Thread):
         reply = self._line.run(asked, headers)
         if reply.fate is not Fate.DECIDED:
             self._line.close()
-            time.sleep(self.pause_seconds)  # nobody may listen there: do not spin
+            time.sleep(self.pause_seconds)  # avoid a busy loop while nodes are down
         return reply
 
     def _record(
         self, operations: Iterable[Operation], began: float, ended: float = math.inf
     ) -> None:
-        """Write down what one request came to."""
+        """Add a request's operations to the history."""
         self.history += self._signed(operations, began, ended)
 
     def _signed(
@@ -304,7 +305,7 @@ class Client(threading.Thread):
         ]
 
     def _doubt(self, write: Write, began: float) -> None:
-        """Nobody knows, and so whoever goes on is another client."""
+        """Record an unknown outcome and continue under a new client name."""
         self._record(write.on_request(), began)
         self._lives += 1
 

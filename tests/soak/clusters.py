@@ -1,4 +1,4 @@
-"""One cluster after the other, round after round, for as long as the agenda says."""
+"""Runs rounds on one cluster after another until the fault schedule is done."""
 
 from __future__ import annotations
 
@@ -18,30 +18,30 @@ if TYPE_CHECKING:
 
     from tests.soak.agenda import Agenda
 
-# How long hosts are struck, the network, and holders: these go on when the others have peace, for
-# locks change hands only while there is a leader.
+# Durations of the host, network and lock holder lanes. The last one continues after the others have
+# healed, because locks change hands only while there is a leader.
 ROUND_SECONDS = (30.0, 30.0, 50.0)
-ROUNDS_OF_A_CLUSTER = 40  # then it has grown, and a new one is founded
+ROUNDS_OF_A_CLUSTER = 40  # then the cluster has grown large and is replaced
 
 
 @dataclass
 class Totals:
-    """What came of all rounds."""
+    """The totals of all rounds."""
 
     rounds: int = 0
     operations: int = 0
-    by_etcd: int = 0  # of these came by etcd's door
-    by_asyncio: int = 0  # and of these by the client for asyncio
+    by_etcd: int = 0  # operations through the etcd API
+    by_asyncio: int = 0  # operations through the asyncio client
     acknowledged: int = 0
-    turns: int = 0  # with locks
-    refused: int = 0  # writes of those who had the lock no longer, and did not know
+    turns: int = 0  # lock acquisitions
+    refused: int = 0  # writes by holders that had unknowingly lost their lock
     violations: int = 0
     wrong: int = 0
     struck: Counter[str] = field(default_factory=Counter)  # by name
     kinds: Counter[str] = field(default_factory=Counter)
 
     def add(self, finished: Round) -> None:
-        """Count one more."""
+        """Add a finished round."""
         self.rounds += 1
         self.operations += len(finished.history)
         self.by_etcd += finished.by_etcd
@@ -56,7 +56,7 @@ class Totals:
 
 
 def soak(name: str, directory: Path, nodes: int, agenda: Agenda, totals: Totals) -> None:
-    """Go on until the agenda is done, or something is wrong: that is kept in the directory."""
+    """Run until the schedule is done or a round fails. Keep a failure's evidence on disk."""
     number = 0
     while not agenda.is_done():
         directory.mkdir()
@@ -80,16 +80,16 @@ def soak(name: str, directory: Path, nodes: int, agenda: Agenda, totals: Totals)
 
 
 def line_of(finished: Round) -> str:
-    """Say what happened in a round."""
+    """Summarize a round in one line."""
     kinds = Counter(fault.kind.name for fault in finished.struck)
     faults = ", ".join(f"{count} {kind}" for kind, count in sorted(kinds.items()))
-    verdict = "all well"
+    verdict = "ok"
     if finished.violations or finished.wrong:
-        verdict = f"{len(finished.violations)} VIOLATIONS, {len(finished.wrong)} things are wrong"
+        verdict = f"{len(finished.violations)} VIOLATIONS, {len(finished.wrong)} other failures"
     return (
         f"{time.strftime('%H:%M:%S')} {finished.name}: {finished.seconds:.0f} s, {faults}; "
-        f"{len(finished.history)} operations, {finished.by_etcd} by etcd's door, "
-        f"{finished.by_asyncio} by asyncio, "
+        f"{len(finished.history)} operations, {finished.by_etcd} through the etcd API, "
+        f"{finished.by_asyncio} through asyncio, "
         f"{finished.acknowledged} acknowledged writes, "
-        f"{finished.connections} watches, {finished.turns} turns with locks, {verdict}"
+        f"{finished.connections} watches, {finished.turns} lock acquisitions, {verdict}"
     )

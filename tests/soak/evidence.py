@@ -1,4 +1,4 @@
-"""What is kept of a round in which something went wrong."""
+"""Saves the evidence of a failed round."""
 
 from __future__ import annotations
 
@@ -20,10 +20,7 @@ if TYPE_CHECKING:
 
 
 def keep(finished: Round, hosts: Hosts) -> None:
-    """Write all there is beside the logs of the nodes, with what is on their disks; print the gist.
-
-    The nodes are killed for that.
-    """
+    """Kill the nodes, save all evidence next to their logs, and print a summary."""
     directory = hosts.directory
     said = [*map(str, finished.violations), *finished.wrong]
     keep_findings(directory, finished.diary, said, finished.history, finished.violations)
@@ -31,7 +28,7 @@ def keep(finished: Round, hosts: Hosts) -> None:
     hosts.holders.resource.keep(directory / "locks.jsonl")
     keep_disks(hosts, directory)
     print("\n\n".join(said[:5]))
-    print(f"{directory} has logs, histories, faults, and what was on the disks", flush=True)
+    print(f"{directory} has logs, histories, faults, and the data directories", flush=True)
 
 
 def keep_findings(
@@ -43,7 +40,7 @@ def keep_findings(
 ) -> None:
     """Write the faults, the findings, the history, and a page that shows its violations."""
     (directory / "faults.log").write_text("".join(f"{at:.3f} {what}\n" for at, what in diary))
-    (directory / "wrong.txt").write_text("\n\n".join(findings) + "\n")
+    (directory / "failures.txt").write_text("\n\n".join(findings) + "\n")
     write_history(directory / "history.jsonl", history)
     if violations:
         (directory / "violations.html").write_text(page_of(violations))

@@ -1,7 +1,7 @@
-"""What can happen to a cluster: each fault has a name, begins, lasts, and is healed.
+"""The catalog of faults. Each has a name, a target and a duration, and is healed afterwards.
 
-Those of one *lane* come one after the other; :data:`HOSTS` strikes hosts, :data:`NETWORK` what is
-between them, and :data:`HOLDERS` those who hold locks, so that they can go on beside each other.
+The faults of one *lane* run sequentially. :data:`HOSTS`, :data:`NETWORK` and :data:`HOLDERS` affect
+different things, so they can run concurrently.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ if TYPE_CHECKING:
 
 
 def nothing() -> None:
-    """No obstacle."""
+    """Return None: the fault can be injected on any system."""
 
 
 class Kind(NamedTuple):
-    """What faults have in common: what they count as, and how long they last."""
+    """A kind of fault: its name for ``--faults``, and its range of durations."""
 
     name: str
     seconds_min: float
     seconds_max: float
-    obstacle: Callable[[], str | None] = nothing  # says why it cannot happen here, if it cannot
+    obstacle: Callable[[], str | None] = nothing  # why this system cannot inject it, if it cannot
 
     def seconds(self, chance: random.Random) -> float:
-        """How long it lasts this time: as often from 0.1 to 1 s as from 1 to 10 s."""
+        """Draw a duration from a log-uniform distribution."""
         return math.exp(chance.uniform(math.log(self.seconds_min), math.log(self.seconds_max)))
 
 
 class Fault(NamedTuple):
-    """``strike`` gives a context: what it does begins with it, and is healed after it."""
+    """A fault. ``inject`` returns a context manager that injects it and heals it on exit."""
 
     kind: Kind
     name: str
@@ -69,10 +69,10 @@ HOSTS = [
     Fault(KILL, "kill -9 of one", one, host.killed),
     Fault(KILL, "kill -9 of the leader", leader, host.killed),
     Fault(KILL, "kill -9 of all", everybody, host.killed),
-    Fault(FRONT, "a front process killed", with_fronts, host.front_killed),
-    Fault(FRONT, "all front processes killed", with_fronts, host.fronts_killed),
-    Fault(FRONT, "a front process paused", with_fronts, host.front_paused),
-    Fault(FRONT, "the node behind front processes killed", with_fronts, host.own_process_killed),
+    Fault(FRONT, "kill -9 of a frontend", with_fronts, host.front_killed),
+    Fault(FRONT, "kill -9 of all frontends", with_fronts, host.fronts_killed),
+    Fault(FRONT, "pause of a frontend", with_fronts, host.front_paused),
+    Fault(FRONT, "kill -9 of a main process", with_fronts, host.own_process_killed),
     Fault(POWER, "power cut of one", one, host.without_power),
     Fault(POWER, "power cut of the leader", leader, host.without_power),
     Fault(POWER, "power cut of all", everybody, host.without_power),
@@ -83,28 +83,28 @@ HOSTS = [
     Fault(FSYNC, "failing fsync of one", one, host.failing_fsync),
     Fault(ROOM, "full disk of one", one, host.full_disk),
     Fault(ROOM, "full disk of the leader", leader, host.full_disk),
-    Fault(MEMBER, "one replaced", one, host.replaced),
+    Fault(MEMBER, "replacement of one", one, host.replaced),
 ]
 NETWORK = [
-    Fault(PARTITION, "one cut off", one, network.cut_off),
-    Fault(PARTITION, "the leader cut off", leader, network.cut_off),
-    Fault(PARTITION, "all cut off", everybody, network.cut_off),
-    Fault(PARTITION, "one in between", one, network.in_between),
-    Fault(PARTITION, "one not heard", one, network.silenced),
-    Fault(PARTITION, "the leader not heard", leader, network.silenced),
-    Fault(PARTITION, "one that does not hear", one, network.deafened),
-    Fault(PARTITION, "the leader does not hear", leader, network.deafened),
-    Fault(PARTITION, "one flapping", one, network.flapping),
-    Fault(TRANSFER, "one asked to lead", one, host.asked_to_lead),
-    Fault(CLOCK, "a clock jumps", one, host.clock_set),
+    Fault(PARTITION, "isolation of one", one, network.cut_off),
+    Fault(PARTITION, "isolation of the leader", leader, network.cut_off),
+    Fault(PARTITION, "isolation of all", everybody, network.cut_off),
+    Fault(PARTITION, "bridge partition", one, network.in_between),
+    Fault(PARTITION, "outbound cut of one", one, network.silenced),
+    Fault(PARTITION, "outbound cut of the leader", leader, network.silenced),
+    Fault(PARTITION, "inbound cut of one", one, network.deafened),
+    Fault(PARTITION, "inbound cut of the leader", leader, network.deafened),
+    Fault(PARTITION, "flapping of one", one, network.flapping),
+    Fault(TRANSFER, "leadership transfer", one, host.asked_to_lead),
+    Fault(CLOCK, "clock jump", one, host.clock_set),
 ]
 HOLDERS = [
-    Fault(HOLDER_STOP, "a holder stopped", holder.with_lock, holder.stopped),
-    Fault(HOLDER_STOP, "one in line stopped", holder.one, holder.stopped),
+    Fault(HOLDER_STOP, "pause of a holder", holder.with_lock, holder.stopped),
+    Fault(HOLDER_STOP, "pause of a lock client", holder.one, holder.stopped),
     Fault(HOLDER_KILL, "kill -9 of a holder", holder.with_lock, holder.killed),
-    Fault(HOLDER_KILL, "kill -9 of one in line", holder.one, holder.killed),
-    Fault(HOLDER_CUT, "a holder cut off", holder.with_lock, holder.cut_off),
-    Fault(HOLDER_CUT, "one in line cut off", holder.one, holder.cut_off),
+    Fault(HOLDER_KILL, "kill -9 of a lock client", holder.one, holder.killed),
+    Fault(HOLDER_CUT, "isolation of a holder", holder.with_lock, holder.cut_off),
+    Fault(HOLDER_CUT, "isolation of a lock client", holder.one, holder.cut_off),
 ]
 LANES = (HOSTS, NETWORK, HOLDERS)
 BY_NAME = {fault.name: fault for lane in LANES for fault in lane}
@@ -112,5 +112,5 @@ KINDS = tuple(dict.fromkeys(fault.kind.name for fault in BY_NAME.values()))
 
 
 def possible_lanes() -> list[list[Fault]]:
-    """Leave out what cannot happen here."""
+    """Return the lanes without the faults that this system cannot inject."""
     return [[fault for fault in lane if fault.kind.obstacle() is None] for lane in LANES]

@@ -1,4 +1,4 @@
-"""Whether locks were what they promise, from what a resource that checks tokens has put down."""
+"""Checks the lock guarantees against the records of the fenced resource."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ if TYPE_CHECKING:
 
 
 def wrong_turns(turns: Collection[Turn], uses: Collection[Use]) -> list[str]:
-    """Say all that must not be: see each function below."""
+    """Return the failures of all safety checks in this module."""
     return [*falling(uses), *shared(turns), *overlapping(turns), *refused(turns, uses)]
 
 
 def falling(uses: Iterable[Use]) -> list[str]:
-    """Tokens that were accepted after a higher one."""
+    """Report writes that were accepted after a write with a higher token."""
     wrong = []
     highest: dict[str, Use] = {}
     for use in uses:
@@ -31,7 +31,7 @@ def falling(uses: Iterable[Use]) -> list[str]:
 
 
 def shared(turns: Iterable[Turn]) -> list[str]:
-    """Tokens that were given to two."""
+    """Report tokens that were granted twice."""
     wrong = []
     owners: dict[tuple[str, int], Turn] = {}
     for turn in turns:
@@ -42,9 +42,9 @@ def shared(turns: Iterable[Turn]) -> list[str]:
 
 
 def overlapping(turns: Iterable[Turn]) -> list[str]:
-    """Two that had a lock at once.
+    """Report two holders of one lock at the same time.
 
-    Who was stopped is no excuse: the time that was left when he last looked ends by itself.
+    A pause is no excuse: a holder's interval ends when the validity that it last computed runs out.
     """
     wrong = []
     last: dict[str, Turn] = {}
@@ -61,18 +61,18 @@ def overlapping(turns: Iterable[Turn]) -> list[str]:
 
 
 def refused(turns: Iterable[Turn], uses: Iterable[Use]) -> list[str]:
-    """Writes that were refused while he who wrote had the lock: somebody else had it too."""
+    """Report writes that were fenced off while the writer still held the lock."""
     ends = {turn.name: turn.ended for turn in turns}
     return [
-        f"{use.turn} was refused with {use.token}, though it had {use.lock}"
+        f"{use.turn} was fenced off with {use.token}, though it had {use.lock}"
         for use in uses
         if not use.is_accepted and use.at < ends[use.turn]
     ]
 
 
 def idle(turns: Iterable[Turn], locks: Iterable[str], since: float) -> list[str]:
-    """Locks that nobody got after this moment."""
+    """Report locks that no client acquired after ``since``."""
     latest: dict[str, float] = defaultdict(float)
     for turn in turns:
         latest[turn.lock] = max(latest[turn.lock], turn.began)
-    return [f"nobody got {lock}" for lock in locks if latest[lock] <= since]
+    return [f"{lock} was not acquired" for lock in locks if latest[lock] <= since]

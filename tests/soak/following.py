@@ -1,11 +1,11 @@
-"""What those who follow changes were told, and whether it goes with what everybody else was told.
+"""Records watch events and checks them against writes and against other watchers.
 
-A :class:`Following` puts together what one watcher heard on several connections, and knows by
-itself what is out of order, told twice, or half. Then
+A :class:`WatchLog` combines one watcher's events across connections, and detects reordered,
+duplicate and incomplete revisions on its own. In addition:
 
-1. :func:`wrong_tellings` compares it with the answers of writes, and with other followings;
-2. :func:`as_reads` and :func:`changed_keys` hand it to the judge of the whole history: whoever is
-   told that a revision put a value knows what the key was then, and that no other key changed.
+1. :func:`check_events` compares it with the responses to writes and with other logs.
+2. :func:`as_reads` and :func:`changed_keys` feed it to the linearizability checker: an event shows
+   a key's value at a revision, and that no other watched key changed in that revision.
 """
 
 from __future__ import annotations
@@ -19,38 +19,37 @@ if TYPE_CHECKING:
     from collections.abc import Set as AbstractSet
 
 Held: TypeAlias = "tuple[str, int | None] | None"
-"""A value and its etag, if that was told; None if the key is not there."""
+"""A value and its ETag, if known; None for an absent key."""
 
 
 class Told(NamedTuple):
-    """One revision, as somebody was told of it."""
+    """The events of one revision, as a watcher received them."""
 
-    at: float  # when all of it was known
+    at: float  # when the last event arrived
     changes: Mapping[str, Held]
-    replaced: Mapping[str, Held]  # empty, unless that was asked for
+    replaced: Mapping[str, Held]  # previous values, if requested
 
 
 class Scope(NamedTuple):
-    """The key that somebody follows, or with ``is_prefix`` all that begin so."""
+    """A watched key, or a prefix if ``is_prefix``."""
 
     key: str
     is_prefix: bool = True
 
     def contains(self, key: str) -> bool:
-        """Whether this one is followed."""
+        """Return whether the key is in this scope."""
         return key.startswith(self.key) if self.is_prefix else key == self.key
 
     @property
     def last_key(self) -> str:
-        """One that is followed; if possible one that nobody else writes."""
+        """A key in this scope, if possible one that no client writes."""
         return f"{self.key}last" if self.is_prefix else self.key
 
 
 class Following:
-    """What one watcher knows of some keys, from a revision on.
+    """One watcher's events after revision ``since``, at which none of its keys exists.
 
-    They are fresh ones then. ``forgotten`` are pairs of revisions: what was behind the first, up to
-    the second, could not be told any more.
+    ``gaps`` has the revision ranges (first, last] that were compacted before it received them.
     """
 
     def __init__(self, name: str, scope: Scope, since: int, *, previous: bool = False) -> None:
@@ -58,22 +57,22 @@ class Following:
         self.scope = scope
         self.since = since
         self.previous = previous
-        self.revision = since  # all changes up to there are known
+        self.revision = since  # all changes up to this revision have been received
         self.told: dict[int, Told] = {}
         self.forgotten: list[tuple[int, int]] = []
         self.wrong: list[str] = []
-        self._parts: list[dict[str, Any]] = []  # of a revision that is not whole yet
-        self._versions: dict[str, tuple[int, int]] = {}  # with the revision that created the key
+        self._parts: list[dict[str, Any]] = []  # events of an incomplete revision
+        self._versions: dict[str, tuple[int, int]] = {}  # (create revision, version) by key
 
     def hear(self, document: dict[str, Any], at: float) -> None:
-        """Take in one line that is no error."""
+        """Process one event or progress line."""
         revision = document["revision"]
         is_change = "key" in document
         if self._parts and (not is_change or self._parts[0]["revision"] != revision):
-            self._complain(f"only half of revision {self._parts[0]['revision']}", document)
+            self._complain(f"an incomplete revision {self._parts[0]['revision']}", document)
             self._parts.clear()
         if revision < self.revision + is_change:
-            self._complain(f"that after all up to {self.revision}", document)
+            self._complain(f"an old event after revision {self.revision}", document)
         elif is_change:
             self._parts.append(document)
             if not document.get("more"):
@@ -82,83 +81,83 @@ class Following:
             self.revision = revision
 
     def hang_up(self) -> None:
-        """Forget what is not whole; it has to be told again."""
+        """Drop an incomplete revision, which the next connection must deliver again."""
         self._parts.clear()
 
     def skip_to(self, revision: int) -> None:
-        """It was told that what is before is forgotten."""
+        """Record that the revisions up to this one were compacted."""
         if revision <= self.revision:
-            self._complain("that it is compacted", {"oldest_revision": revision})
+            self._complain("a spurious compaction error", {"oldest_revision": revision})
         self.forgotten.append((self.revision, revision))
         self.revision = max(revision, self.revision)
 
     def knows(self, revision: int) -> bool:
-        """Whether it was told all that happened then."""
+        """Return whether the log has all events of this revision."""
         is_forgotten = any(first < revision <= last for first, last in self.forgotten)
         return self.since < revision <= self.revision and not is_forgotten
 
     def changes_at(self, revision: int) -> Mapping[str, Held]:
-        """Give what it was told of a revision."""
+        """Return the changes received for a revision."""
         return self.told[revision].changes if revision in self.told else {}
 
     def _know(self, revision: int, at: float) -> None:
-        """A revision is whole."""
+        """Record a complete revision."""
         parts, self._parts = self._parts, []
         changes = {part["key"]: held_in(part) for part in parts}
         replaced = {part["key"]: held_in(part.get("previous", {})) for part in parts}
         if len(changes) < len(parts) or not all(map(self.scope.contains, changes)):
-            self._complain("that of one revision", {"keys": [part["key"] for part in parts]})
+            self._complain("duplicate or unwatched keys", {"keys": [part["key"] for part in parts]})
         for part in parts:
             self._count(part)
         self.revision = revision
         self.told[revision] = Told(at, changes, replaced if self.previous else {})
 
     def _count(self, part: dict[str, Any]) -> None:
-        """Compare the numbers of a key with what was told of it before."""
+        """Check an event's version and revisions against the key's earlier events."""
         key, revision = part["key"], part["revision"]
         created_at, version = self._versions.pop(key, (revision, 0))
         if part["type"] == "put":
             numbers = part["create_revision"], part["version"]
             if not self.forgotten and numbers != (created_at, version + 1):
-                self._complain(f"that instead of {created_at, version + 1}", part)
+                self._complain(f"a version other than {created_at, version + 1}", part)
             if part["mod_revision"] != revision:
-                self._complain("that of another revision", part)
+                self._complain("a wrong mod_revision", part)
             self._versions[key] = numbers
 
     def _complain(self, why: str, document: Mapping[str, object]) -> None:
         said = {name: str(value)[:80] for name, value in document.items()}
-        self.wrong.append(f"{self.name} was told {why}: {said}")
+        self.wrong.append(f"{self.name} received {why}: {said}")
 
 
 def held_in(document: Mapping[str, Any]) -> Held:
-    """Give what a change has put, or replaced."""
+    """Return the value and ETag in an event, or None for a deletion."""
     if "value" not in document:
         return None
     return document["value"].rstrip(), document.get("mod_index")
 
 
 def agree(one: Held | str, other: Held | str) -> bool:
-    """Whether both were told the same, as far as they were told."""
+    """Return whether two values are equal, ignoring an unknown ETag."""
     if isinstance(one, tuple) and isinstance(other, tuple) and None in {one[1], other[1]}:
         return one[0] == other[0]
     return one == other
 
 
 def wrong_tellings(history: Iterable[Operation], followings: Sequence[Following]) -> list[str]:
-    """Find what somebody was not told, or was told differently than others."""
-    known: dict[int, dict[str, tuple[str, Held]]] = {}  # by revision and key: who says it, and what
+    """Report events that are missing or differ from a write's response or another log."""
+    known: dict[int, dict[str, tuple[str, Held]]] = {}  # by revision and key: source and value
     for operation in history:
         if operation.kind is Kind.PUT and operation.outcome is Outcome.DONE:
             assert operation.value is not None
             assert operation.revision is not None
-            put = operation.value, operation.etag  # of which etcd's clients may not know the latter
+            put = operation.value, operation.etag  # an etcd client may not know the ETag
             known.setdefault(operation.revision, {})[operation.key] = operation.client, put
     for following in followings:
         for revision, told in following.told.items():
             for key, held in told.changes.items():
                 known.setdefault(revision, {}).setdefault(key, (following.name, held))
     return [
-        f"{following.name} was told {what} of {key} at revision {revision}, {who} was told {held}"
+        f"{following.name} received {what} for {key} at revision {revision}; {who} saw {held}"
         for following in followings
         for revision, changes in sorted(known.items())
         if following.knows(revision)
@@ -171,7 +170,7 @@ def wrong_tellings(history: Iterable[Operation], followings: Sequence[Following]
 def changed_keys(
     followings: Sequence[Following], scope: Scope, revisions: Iterable[int]
 ) -> dict[int, AbstractSet[str]]:
-    """Give which keys of a scope revisions changed, where somebody knows that who follows it."""
+    """Return the changed keys of each revision that a watcher of the whole scope received."""
     return {
         revision: {key for each in followings for key in each.changes_at(revision)}
         for revision in revisions
@@ -180,9 +179,9 @@ def changed_keys(
 
 
 def as_reads(followings: Iterable[Following]) -> list[Operation]:
-    """Say it as reads: each tells what a key was at a revision, and is as old as one likes.
+    """Convert events to reads at their revisions, which may be arbitrarily stale.
 
-    Where several were told the same, it is the first who was.
+    Of identical events, the one that arrived first is kept.
     """
     reads: dict[object, Operation] = {}
     for following in followings:
@@ -194,7 +193,7 @@ def as_reads(followings: Iterable[Following]) -> list[Operation]:
 
 
 def reads_of(following: Following) -> Iterator[Operation]:
-    """Say what one was told, and what was replaced by that."""
+    """Yield a read for each new and each previous value in a log."""
     for revision, (at, changes, replaced) in following.told.items():
         for as_of, keys in ((revision, changes), (revision - 1, replaced)):
             for key, held in keys.items():

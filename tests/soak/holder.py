@@ -1,7 +1,7 @@
-"""One who takes locks, in a process of its own: see :mod:`tests.soak.holders`, which starts it.
+"""A process that acquires locks with the real client. ``lock_holders.py`` starts it.
 
-It takes them with the real client. What it does with the resource that they guard it says on its
-output, one line each, and is answered on its input whether to go on.
+It sends each action on the fenced resource as one line to stdout, and reads from stdin whether to
+continue.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ if TYPE_CHECKING:
 TTL_SECONDS = 4.0
 TIMEOUT_SECONDS = 4.0
 TURN_SECONDS = (0.0, 3.0)
-WORK_SECONDS = (0.0, 0.05)  # also between a look whether the lock is lost, and the write
+WORK_SECONDS = (0.0, 0.05)  # also the delay between checking the lock and writing
 PAUSE_SECONDS = (0.0, 0.5)
-WAITS_SECONDS = (None, None, 0.0, 2.0)  # some give up their place in line
+WAITS_SECONDS = (None, None, 0.0, 2.0)  # some waiters time out and leave the queue
 
 
 def main(name: str, endpoints: str, *locks: str) -> None:
-    """Take one lock after the other until told to end."""
+    """Acquire locks in a loop until the resource says to stop."""
     chance = random.Random(name)
     with Client(endpoints, timeout=TIMEOUT_SECONDS) as client:
         for number in itertools.count(1):
             turn = Turn(f"{name}/{number}", chance.choice(locks), 0, 0.0, 0.0)
-            if not say("ask", turn):
+            if not say("acquire", turn):
                 return
             wait = chance.choice(WAITS_SECONDS)
             lock = client.lock(turn.lock, ttl=TTL_SECONDS, wait=wait, value=turn.name)
@@ -46,24 +46,24 @@ def main(name: str, endpoints: str, *locks: str) -> None:
 
 
 def hold(lock: Lock, turn: Turn, chance: random.Random) -> None:
-    """Write while the lock is held, and not for too long."""
+    """Write to the resource for a short random time while the lock is held."""
     now = time.monotonic()
     turn = turn._replace(token=lock.token, began=now, ended=now)
     enough = now + chance.uniform(*TURN_SECONDS)
     goes_on = True
     while not lock.lost and now < enough and goes_on:
         now = time.monotonic()
-        # What is left is asked for after the time, so it lasts longer than that, if anything.
+        # seconds_left is read after the time, so the computed end errs on the early side.
         turn = turn._replace(ended=now + lock.seconds_left)
         time.sleep(chance.uniform(*WORK_SECONDS))
         goes_on = say("write", turn)
-    say("let go", turn._replace(ended=min(turn.ended, time.monotonic())))
+    say("release", turn._replace(ended=min(turn.ended, time.monotonic())))
 
 
 def say(what: str, turn: Turn) -> bool:
-    """Tell the resource what is done now; gives whether to go on."""
-    print(json.dumps({"does": what, "turn": turn._asdict()}), flush=True)
-    return sys.stdin.readline() == "go on\n"
+    """Send an action to the resource and return whether to continue."""
+    print(json.dumps({"action": what, "acquisition": turn._asdict()}), flush=True)
+    return sys.stdin.readline() == "continue\n"
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Faults of those who hold locks: they are stopped, killed, and cut off from all nodes."""
+"""Faults of lock clients: pauses, kills, and isolation from all nodes."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ WAIT_SECONDS = 10.0
 
 
 def one(hosts: Hosts, chance: random.Random) -> list[Holder]:
-    """Any of them: it may keep others waiting."""
+    """Choose any lock client. Even a waiter can block others."""
     return [chance.choice(hosts.holders.all)]
 
 
 def with_lock(hosts: Hosts, chance: random.Random) -> list[Holder]:
-    """One who has a lock; anybody if nobody gets one now, for the nodes are in a bad way."""
+    """Choose a client that holds a lock, or any client if the cluster is granting none."""
     with suppress(AssertionError):
-        having = eventually("somebody has a lock", hosts.holders.having_locks, WAIT_SECONDS)
+        having = eventually("a lock is held", hosts.holders.having_locks, WAIT_SECONDS)
         return [chance.choice(having)]
     return one(hosts, chance)
 
 
 @contextmanager
 def killed(target: Aim[Holder]) -> Iterator[None]:
-    """Kill -9; who is started then has nothing to do with the lock."""
+    """Kill the clients, and restart them as new clients that hold no lock."""
     for holder in target.victims:
         holder.send(signal.SIGKILL)
         holder.kill()
@@ -45,7 +45,7 @@ def killed(target: Aim[Holder]) -> Iterator[None]:
 
 @contextmanager
 def stopped(target: Aim[Holder]) -> Iterator[None]:
-    """SIGSTOP, and SIGCONT: it may think that it has the lock still."""
+    """Suspend the clients. After resuming, they may believe that they still hold a lock."""
     for holder in target.victims:
         holder.send(signal.SIGSTOP)
     yield
@@ -55,7 +55,7 @@ def stopped(target: Aim[Holder]) -> Iterator[None]:
 
 @contextmanager
 def cut_off(target: Aim[Holder]) -> Iterator[None]:
-    """No node hears it, and it hears none."""
+    """Drop all traffic between the clients and the nodes."""
     pairs = [(holder.host, node.host) for holder in target.victims for node in target.hosts.all]
     with target.hosts.network.cut([*pairs, *((there, here) for here, there in pairs)]):
         yield

@@ -1,7 +1,6 @@
-"""Those who take locks, each on a host of its own as nodes are: it can be stopped, and cut off.
+"""Manages the lock client processes. Each has its own address, so it can be isolated.
 
-What they do is in :mod:`tests.soak.holder`, and what must not come of it in
-:mod:`tests.soak.fencing`.
+:mod:`tests.soak.holder` is their program, and :mod:`tests.soak.fencing` checks the results.
 """
 
 from __future__ import annotations
@@ -30,16 +29,16 @@ if TYPE_CHECKING:
 HOLDERS = 4
 LOCKS = ("lock1", "lock2")
 PROGRAM = ("-m", "tests.soak.holder")
-PATIENCE_SECONDS = 120.0  # in peace: whoever waits has the lock by then
+PATIENCE_SECONDS = 120.0  # after healing, every waiter must acquire its lock within this time
 
 
 class Holder:
-    """One of them. Each time it is started it is somebody else."""
+    """One lock client process. Each restart is a new client."""
 
     def __init__(self, name: str, host: str, directory: Path, resource: Resource) -> None:
         self.name = name
         self.host = host
-        self.arguments: Sequence[str] = ()  # where the nodes are, and the locks to take
+        self.arguments: Sequence[str] = ()  # the endpoints and the lock names
         self._directory = directory
         self._resource = resource
         self._lives = 0
@@ -51,11 +50,11 @@ class Holder:
 
     @property
     def life(self) -> str:
-        """Its name since it was started last."""
+        """The client's name, including its start count."""
         return f"{self.name}.{self._lives}"
 
     def start(self) -> None:
-        """Let it take locks."""
+        """Start the process."""
         self._lives += 1
         shim = self._directory / "own_address.so"
         with (self._directory / f"{self.name}.log").open("ab") as log:
@@ -65,37 +64,38 @@ class Holder:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
-                # Ctrl-C is not for it. And a shell that ends would end who is stopped in its group.
+                # A separate session ignores Ctrl-C, and the SIGHUP that stopped processes get when
+                # their shell exits.
                 start_new_session=True,
             )
         self._serving = threading.Thread(target=self._serve, args=(self._process,), daemon=True)
         self._serving.start()
 
     def _serve(self, process: subprocess.Popen[bytes]) -> None:
-        """Let the resource answer whatever it says, line by line."""
+        """Pass each line from the process to the resource, and send back the response."""
         assert process.stdin is not None
         assert process.stdout is not None
         for line in process.stdout:
-            if line.endswith(b"\n"):  # else it was killed while it said that
+            if line.endswith(b"\n"):  # otherwise the process was killed mid-line
                 answer = self._resource.answer(json.loads(line))
                 with suppress(BrokenPipeError):
                     os.write(process.stdin.fileno(), f"{answer}\n".encode())
 
     def send(self, number: signal.Signals) -> None:
-        """Stop it where it is, let it go on, or end it."""
+        """Send a signal to the running process."""
         assert self._process is not None
-        assert self._process.poll() is None, f"{self.name} has ended by itself"
+        assert self._process.poll() is None, f"{self.name} exited unexpectedly"
         self._process.send_signal(number)
 
     def has_ended(self) -> bool:
-        """Whether it did so by itself, as it was told to."""
+        """Return whether the process has exited cleanly. Fail if it exited with an error."""
         assert self._process is not None
         code = self._process.poll()
-        assert not code, f"{self.name} has ended with {code}; its log says why"
+        assert not code, f"{self.name} exited with {code}; see its log"
         return code == 0
 
     def kill(self) -> None:
-        """Kill -9, if it is there, and hear the last that it has said."""
+        """Kill the process if it is running, and process its remaining output."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()
@@ -105,7 +105,7 @@ class Holder:
 
 
 class Holders:
-    """All of them, round after round, and what they do to one resource."""
+    """All lock clients and their shared resource, across rounds."""
 
     def __init__(
         self, directory: Path, addresses: Sequence[str], nodes: Sequence[NodeProcess]
@@ -120,17 +120,17 @@ class Holders:
 
     @property
     def refused(self) -> list[Use]:
-        """Writes of those who had the lock no longer, and did not know."""
+        """The writes of clients that had unknowingly lost their lock."""
         return [use for use in self.resource.uses if not use.is_accepted]
 
     def having_locks(self) -> list[Holder]:
-        """Give those who have one now, as far as they know."""
+        """Return the clients that currently believe that they hold a lock."""
         now = time.monotonic()
         names = {turn.holder for turn in self.resource.all_turns() if turn.ended > now}
         return [holder for holder in self.all if holder.life in names]
 
     def start(self, prefix: str) -> None:
-        """Let them take locks whose names begin so."""
+        """Start the clients on locks with this prefix."""
         endpoints = ",".join(f"{node.host}:{node.http_port}" for node in self._nodes)
         self.resource.is_closing = False
         for holder in self.all:
@@ -138,7 +138,7 @@ class Holders:
             holder.start()
 
     def end(self, since: float) -> None:
-        """See each lock change hands after that moment, and let all finish; nothing is broken."""
+        """After healing, wait until each lock was acquired after ``since``, then stop all."""
         locks = self.all[0].arguments[1:]
 
         def have_changed_hands() -> bool:
@@ -147,15 +147,15 @@ class Holders:
         eventually("each lock changes hands", have_changed_hands, PATIENCE_SECONDS)
         self.resource.is_closing = True
         for holder in self.all:
-            eventually(f"{holder} had its turn", holder.has_ended, PATIENCE_SECONDS)
+            eventually(f"{holder} has finished", holder.has_ended, PATIENCE_SECONDS)
 
     def kill(self) -> None:
-        """Kill -9 whoever is there."""
+        """Kill all running clients."""
         for holder in self.all:
             holder.kill()
 
     def complaints(self) -> list[str]:
-        """Say what must not be, of all that has happened yet; each in the round that it was in."""
+        """Return the failures that no earlier round has reported."""
         wrong = wrong_turns(self.resource.all_turns(), self.resource.uses)
         new = [each for each in wrong if each not in self._said]
         self._said.update(new)

@@ -1,4 +1,4 @@
-"""Faults of hosts: processes that end or stand still, disks, clocks, and who is a member."""
+"""Host faults: killed and paused processes, disks, clocks and membership changes."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from tests.soak.hosts import Host, Hosts
     from tests.soak.victims import Target
 
-SLOW_MS = (20, 1500)  # from a busy disk to one that outlasts two election timeouts
+SLOW_MS = (20, 1500)  # from a busy disk to more than two election timeouts
 ASKING_SECONDS = 0.1
 
 
 @contextmanager
 def killed(target: Target) -> Iterator[None]:
-    """Kill -9, all at once, and start them again."""
+    """Kill the nodes simultaneously, then restart them."""
     for host in target.victims:
         host.kill()
     yield
@@ -38,7 +38,7 @@ def killed(target: Target) -> Iterator[None]:
 
 @contextmanager
 def own_process_killed(target: Target) -> Iterator[None]:
-    """Kill -9 the node itself: its front processes end with it, and the parent of all."""
+    """Kill the main process, which makes the frontends and the supervisor exit too."""
     for host in target.victims:
         os.kill(host.own_process(), signal.SIGKILL)
         host.await_end()
@@ -49,7 +49,7 @@ def own_process_killed(target: Target) -> Iterator[None]:
 
 @contextmanager
 def front_killed(target: Target) -> Iterator[None]:
-    """Kill -9 a front process: another takes its place."""
+    """Kill one frontend, and wait for its replacement."""
     for host in target.victims:
         os.kill(target.chance.choice(host.front_processes()), signal.SIGKILL)
     yield
@@ -59,7 +59,7 @@ def front_killed(target: Target) -> Iterator[None]:
 
 @contextmanager
 def fronts_killed(target: Target) -> Iterator[None]:
-    """The same, with all that a node has."""
+    """Kill all frontends of a node, and wait for their replacements."""
     for host in target.victims:
         for front in host.front_processes():
             os.kill(front, signal.SIGKILL)
@@ -70,7 +70,7 @@ def fronts_killed(target: Target) -> Iterator[None]:
 
 @contextmanager
 def front_paused(target: Target) -> Iterator[None]:
-    """SIGSTOP, and SIGCONT: what it knows of its node is old then."""
+    """Suspend one frontend, so that its view of the node becomes stale."""
     fronts = [target.chance.choice(host.front_processes()) for host in target.victims]
     for front in fronts:
         os.kill(front, signal.SIGSTOP)
@@ -81,10 +81,10 @@ def front_paused(target: Target) -> Iterator[None]:
 
 @contextmanager
 def paused(target: Target) -> Iterator[None]:
-    """SIGSTOP, and SIGCONT: who led may think that it still does."""
+    """Suspend the nodes. After resuming, a former leader may believe that it still leads."""
     with ExitStack() as stack:
         for host in target.victims:
-            eventually("it has come up", host.has_come_up, PATIENCE_SECONDS)
+            eventually("the node has started", host.has_come_up, PATIENCE_SECONDS)
             host.pause()
             stack.callback(host.resume)
         yield
@@ -92,7 +92,7 @@ def paused(target: Target) -> Iterator[None]:
 
 @contextmanager
 def without_power(target: Target) -> Iterator[None]:
-    """Whatever was not synced is lost."""
+    """Cut the power, which loses all unsynced writes, then restart."""
     for host in target.victims:
         host.cut_power()
     yield
@@ -103,7 +103,7 @@ def without_power(target: Target) -> Iterator[None]:
 
 @contextmanager
 def slow_fsync(target: Target) -> Iterator[None]:
-    """Each takes longer, and may outlast an election timeout."""
+    """Delay every sync, possibly beyond an election timeout."""
     with ExitStack() as stack:
         for host in target.victims:
             stack.enter_context(host.fsync_does(f"slow {target.chance.randint(*SLOW_MS)}"))
@@ -111,7 +111,7 @@ def slow_fsync(target: Target) -> Iterator[None]:
 
 
 def follows_log(host: Host, hosts: Hosts) -> bool:
-    """Whether the node has all that any knew to be committed a moment ago."""
+    """Return whether the node has every entry that any node reports as committed."""
     statuses = [each.status() for each in hosts.all]
     committed = max((status["commit_index"] for status in statuses if status), default=0)
     status = host.status()
@@ -120,12 +120,14 @@ def follows_log(host: Host, hosts: Hosts) -> bool:
 
 @contextmanager
 def failing_fsync(target: Target) -> Iterator[None]:
-    """A node stops at the first one, and is started once its disk has been mended.
+    """Make syncs fail until the node exits, then restart it with a working disk.
 
-    One that is behind the log only refuses the snapshot it is sent, and takes it later.
+    The node must be caught up first: a lagging one would only reject a snapshot and retry later.
     """
     for host in target.victims:
-        eventually("it follows", partial(follows_log, host, target.hosts), PATIENCE_SECONDS)
+        eventually(
+            "the node is caught up", partial(follows_log, host, target.hosts), PATIENCE_SECONDS
+        )
         with host.fsync_does("fail"):
             host.await_end()
     yield
@@ -135,7 +137,7 @@ def failing_fsync(target: Target) -> Iterator[None]:
 
 @contextmanager
 def full_disk(target: Target) -> Iterator[None]:
-    """To the last byte. Who comes back has room of its own there; who is new has not."""
+    """Fill the disk completely. A new node must first have created its ballast file."""
     fillings = [host.directory / "filling" for host in target.victims]
     for host in target.victims:
         host.await_first_start()
@@ -148,7 +150,7 @@ def full_disk(target: Target) -> Iterator[None]:
 
 @contextmanager
 def clock_set(target: Target) -> Iterator[None]:
-    """It jumps by minutes, and stays wrong."""
+    """Move the wall clock by minutes, permanently."""
     for host in target.victims:
         host.clock.set(target.chance.randint(-MAX_SKEW_SECONDS, MAX_SKEW_SECONDS))
     yield
@@ -156,7 +158,7 @@ def clock_set(target: Target) -> Iterator[None]:
 
 @contextmanager
 def replaced(target: Target) -> Iterator[None]:
-    """Removed from the cluster; they join anew, from empty disks."""
+    """Remove the nodes from the cluster, and let them rejoin with empty disks."""
     for host in target.victims:
         others = [each for each in target.hosts.all if each is not host]
         deadline = time.monotonic() + PATIENCE_SECONDS
@@ -172,14 +174,14 @@ def replaced(target: Target) -> Iterator[None]:
 
 @contextmanager
 def asked_to_lead(target: Target) -> Iterator[None]:
-    """Through any node; it may refuse."""
+    """Request a leadership transfer through any node. The request may be rejected."""
     for host in target.victims:
         ask(target.chance.choice(target.hosts.all), "/leader", host)
     yield
 
 
 def ask(node: Host, path: str, about: Host) -> bool:
-    """Ask a node to do something about another; whether it says that it is done."""
+    """Send an admin request about a member, and return whether it succeeded."""
     body = json.dumps({"id": about.node_id}).encode()
     try:
         return node.request("POST", path, body)[0] == 200

@@ -1,7 +1,7 @@
-"""Nodes on hosts of their own, as far as one machine can pretend: address, disk and clock.
+"""Runs each node on a simulated host with its own address, disk and clock.
 
-A disk of its own takes rights that not everybody has; without them a host has a mere directory, and
-some faults cannot happen (:mod:`tests.soak.faults` says which, and why).
+A separate disk requires root. Without it, a host has a plain directory and the faults that need a
+disk are skipped.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-# For what takes a second as a rule: a machine may be busy, but who needs so long is stuck.
+# For steps that usually take a second. Even on a busy machine, only a hang takes this long.
 PATIENCE_SECONDS = 120.0
 DISK_MIB = 256
 SHIMS = ("own_address", "fsync_faults", "clock_jumps")
-FIRST_HOLDER = 101  # of the addresses; nodes begin at 1
-FRONTS = (0, 1, 2)  # front processes of the first host, the second and so on; then from the front
+FIRST_HOLDER = 101  # address number; nodes start at 1
+FRONTS = (0, 1, 2)  # frontends per host, repeating
 FLAGS = (
-    "--election-timeout", "500ms", "--heartbeat", "50ms",  # so that a round needs no long waits
+    "--election-timeout", "500ms", "--heartbeat", "50ms",  # short timeouts keep rounds short
     "--request-timeout", "2s",
-    "--snapshot-entries", "300",  # so that there is one every other second
+    "--snapshot-entries", "300",  # a snapshot about every two seconds
 )  # fmt: skip
 
 
 class Host(NodeProcess):
-    """One node, and what is its host's."""
+    """A node and its simulated host."""
 
-    receives_ctrl_c = False  # its round is to be ended first
+    receives_ctrl_c = False  # the current round must finish first
     disk_mib = DISK_MIB
 
     def __init__(
@@ -50,21 +50,21 @@ class Host(NodeProcess):
         fronts: int,
         flags: tuple[str, ...] = FLAGS,
     ) -> None:
-        # All have the same command line, whether they found the cluster or join it.
+        # All nodes have the same flags, whether they bootstrap the cluster or join it.
         flags = (*flags, "--bootstrap-expect", str(len(peers)), "--workers", str(fronts))
         super().__init__(directory.name, ports, directory, peers, *flags, host=address)
         self.fronts = fronts
         self.disk = None if unavailable_reason() else Disk(directory, self.disk_mib)
         self.clock = HostClock(directory.with_suffix(".clock"), 0)
-        self._is_new = False  # on its disk, for all that was seen
+        self._is_new = False  # the disk was wiped, and the node has not been seen running since
         self._fsync_fault = directory.with_suffix(".fsync")
 
     def __str__(self) -> str:
-        """Say how wrong its clock is: the times in its log are by that."""
+        """Include the clock offset, which the timestamps in the node's log have too."""
         return f"{self.node_id} {self.clock.offset_seconds:+d} s"
 
     def start(self, **environment: str) -> None:
-        """Start it on its host."""
+        """Start the node with the host's shims preloaded."""
         libraries = [self.directory.with_name(f"{name}.so") for name in SHIMS]
         host = {
             "LD_PRELOAD": ":".join(map(str, libraries)),
@@ -75,38 +75,38 @@ class Host(NodeProcess):
         super().start(**host, **environment)
 
     def own_process(self) -> int:
-        """The process id of the node itself, once it is there."""
-        return eventually("it has come up", self._children, PATIENCE_SECONDS)[0]
+        """Wait for the node's main process and return its ID."""
+        return eventually("the node has started", self._children, PATIENCE_SECONDS)[0]
 
     def front_processes(self) -> list[int]:
-        """The process ids of all that take clients in for it, once they are there."""
+        """Wait for all frontends and return their process IDs."""
 
         def all_there() -> list[int] | None:
             fronts = self._children()[1:]
             return fronts if len(fronts) == self.fronts else None
 
-        return eventually("all front processes are there", all_there, PATIENCE_SECONDS)
+        return eventually("all frontends are running", all_there, PATIENCE_SECONDS)
 
     def kill(self) -> None:
-        """Kill -9. Not who has ended by itself: that must not be overlooked."""
-        assert not self.has_exited, f"{self.node_id} has ended by itself"
+        """Kill the node. Fail if it has already exited, which must not go unnoticed."""
+        assert not self.has_exited, f"{self.node_id} exited unexpectedly"
         super().kill()
 
     def cut_power(self) -> None:
-        """Nothing reaches its disk any more, and then it is gone."""
-        assert not self.has_exited, f"{self.node_id} has ended by itself"
+        """Shut the disk down, then kill the node."""
+        assert not self.has_exited, f"{self.node_id} exited unexpectedly"
         assert self.disk is not None
         self.disk.cut_power()
         super().kill()
 
     def restore_power(self) -> None:
-        """Its disk has what was synced."""
+        """Remount the disk, which now has only synced data."""
         assert self.disk is not None
         self.disk.unmount()
         self.disk.mount()
 
     def wipe_disk(self) -> None:
-        """Put a new one in."""
+        """Replace the disk with an empty one."""
         self._is_new = True
         if self.disk is None:
             shutil.rmtree(self.directory)
@@ -114,19 +114,19 @@ class Host(NodeProcess):
             self.disk.wipe()
 
     def await_first_start(self) -> None:
-        """Wait until it has made all that it needs on a new disk."""
+        """Wait until the node has initialized a new disk."""
         if self._is_new:
-            eventually(f"{self.node_id} has been there", self.status, PATIENCE_SECONDS)
+            eventually(f"{self.node_id} has started", self.status, PATIENCE_SECONDS)
             self._is_new = False
 
     def await_end(self) -> None:
-        """Wait until it ends by itself."""
-        eventually(f"{self.node_id} ends", lambda: self.has_exited, PATIENCE_SECONDS)
+        """Wait for the node to exit on its own."""
+        eventually(f"{self.node_id} exits", lambda: self.has_exited, PATIENCE_SECONDS)
         self.process = None
 
     @contextmanager
     def fsync_does(self, what: str) -> Iterator[None]:
-        """Let its disk fail or be slow: see ``fsync_faults.c``."""
+        """Set the behaviour of the node's syncs within the block; see ``fsync_faults.c``."""
         self._fsync_fault.write_text(what)
         try:
             yield
@@ -135,7 +135,7 @@ class Host(NodeProcess):
 
 
 class Hosts:
-    """A whole cluster on such hosts, as a context; the test is skipped where there can be none."""
+    """A cluster of hosts, as a context manager. Skips the test if the shims cannot be built."""
 
     def __init__(self, directory: Path, count: int = 3) -> None:
         self.directory = directory
@@ -148,12 +148,12 @@ class Hosts:
         self._resources = ExitStack()
 
     def __enter__(self) -> Self:
-        """Make hosts and start nodes; they are a whole cluster then."""
+        """Create the hosts, start the nodes, and wait until the cluster is healthy."""
         with ExitStack() as resources:
             resources.enter_context(self.network)
             for name in SHIMS:
                 compile_shim(name, self.directory)
-            port, http_port = free_ports(2)  # the same for all: their addresses differ
+            port, http_port = free_ports(2)  # the same for all nodes, whose addresses differ
             addresses = [self.network.address(number + 1) for number in range(self._count)]
             peers = [f"{address}:{port}" for address in addresses]
             for number, address in enumerate(addresses):
@@ -181,7 +181,7 @@ class Hosts:
         self.cluster.start(PATIENCE_SECONDS)
 
     def kill_all(self) -> None:
-        """Also those that ended by themselves: whoever looks for them has done so."""
+        """Kill all nodes, without checking whether one has already exited."""
         for host in self.all:
             if host.process is not None:
                 NodeProcess.kill(host)

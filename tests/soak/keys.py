@@ -1,4 +1,4 @@
-"""Keys for clients to meet at: a few at a time, each given up before a checker would drown."""
+"""A small pool of shared keys. Each is retired before its history gets too long to check."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ if TYPE_CHECKING:
     import random
 
 IN_USE = 4
-OPERATIONS_MAX = 300  # of all clients, on one key
+OPERATIONS_MAX = 300  # per key, by all clients together
 
 
 class AnyKeys(Protocol):
-    """Where clients get keys from."""
+    """A source of keys for clients."""
 
     def own(self) -> str:
-        """One that nobody else gets."""
+        """Return a key that no other client uses."""
 
     def shared(self, chance: random.Random) -> str:
-        """One that others use now."""
+        """Return a key that other clients are using too."""
 
     def several(self, chance: random.Random, count: int) -> list[str]:
-        """So many, all different."""
+        """Return ``count`` distinct shared keys."""
 
 
 class Keys:
-    """Fresh keys under a prefix of their own; for any thread."""
+    """A thread-safe source of new keys under one prefix."""
 
     def __init__(self, prefix: str) -> None:
         self._prefix = prefix
@@ -37,15 +37,15 @@ class Keys:
         self._operations = [0] * IN_USE
 
     def own(self) -> str:
-        """One that nobody else gets."""
+        """Return a key that no other client uses."""
         return f"{self._prefix}/{next(self._numbers)}"
 
     def shared(self, chance: random.Random) -> str:
-        """One that others use now."""
+        """Return a key that other clients are using too."""
         return self.several(chance, 1)[0]
 
     def several(self, chance: random.Random, count: int) -> list[str]:
-        """So many, all different."""
+        """Return ``count`` distinct shared keys."""
         with self._lock:
             return [self._use(slot) for slot in chance.sample(range(IN_USE), count)]
 

@@ -1,4 +1,4 @@
-"""Faults between hosts: who does not hear whom. Clients reach all nodes all the time."""
+"""Network faults between nodes. Clients can always reach every node."""
 
 from __future__ import annotations
 
@@ -16,34 +16,34 @@ FLAP_SECONDS = (0.02, 0.4)
 
 
 def links(hosts: Collection[Host], others: Collection[Host]) -> list[tuple[str, str]]:
-    """From each of the first to each of the others."""
+    """Return the links from each of ``hosts`` to each of ``others``."""
     return [(a.host, b.host) for a in hosts for b in others if a is not b]
 
 
 @contextmanager
 def silenced(target: Target) -> Iterator[None]:
-    """They hear all others, and nobody hears them."""
+    """Drop all traffic from the victims."""
     with target.hosts.network.cut(links(target.victims, target.hosts.all)):
         yield
 
 
 @contextmanager
 def deafened(target: Target) -> Iterator[None]:
-    """All others hear them, and they hear nobody."""
+    """Drop all traffic to the victims."""
     with target.hosts.network.cut(links(target.hosts.all, target.victims)):
         yield
 
 
 @contextmanager
 def cut_off(target: Target) -> Iterator[None]:
-    """Each is alone."""
+    """Drop all traffic from and to the victims."""
     with silenced(target), deafened(target):
         yield
 
 
 @contextmanager
 def in_between(target: Target) -> Iterator[None]:
-    """They hear all, and are heard, but the others are two halves that do not hear each other."""
+    """Split the other nodes into two halves that can reach only the victims."""
     others = [host for host in target.hosts.all if host not in target.victims]
     one_half, other_half = others[::2], others[1::2]
     with target.hosts.network.cut(links(one_half, other_half) + links(other_half, one_half)):
@@ -52,7 +52,7 @@ def in_between(target: Target) -> Iterator[None]:
 
 @contextmanager
 def flapping(target: Target) -> Iterator[None]:
-    """They are cut off, and back, and cut off, several times a second."""
+    """Isolate and reconnect the victims several times per second."""
     ended = threading.Event()
 
     def go_on() -> None:

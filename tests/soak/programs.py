@@ -1,7 +1,7 @@
-"""What clients want, done by the client for asyncio: it is what is tested here, as well as nodes.
+"""Runs the soak workloads through the asyncio client, which is under test along with the nodes.
 
-It sends a request as often as it likes, to whom it likes, in sessions of its own, and learns who is
-there. What it tells in the end has to be true all the same.
+The client retries, fails over, manages sessions and discovers members on its own. Its final result
+must still be true.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class Program:
-    """One that runs for a while, begins at ``node``, and knows all nodes."""
+    """An asyncio client that starts at ``node`` and knows all nodes, used as a connection."""
 
     def __init__(
         self, nodes: Sequence[NodeProcess], node: NodeProcess, patience_seconds: float
@@ -40,7 +40,7 @@ class Program:
         self._client = Client(endpoints_of(nodes, node), timeout=patience_seconds)
 
     def run(self, asked: Sendable, headers: Mapping[str, str]) -> Reply:
-        """Have it done, and say what the program is told."""
+        """Send a request through the client and return the result that its caller would get."""
         method, path, body = asked.sent
         request = Request(method, path, body or None, headers)
         try:
@@ -48,7 +48,7 @@ class Program:
         except CommitUnknown:
             return Reply(Fate.IN_DOUBT)
         except Refused as refused:
-            # It was done by an earlier copy: what it has read is not known any more.
+            # An earlier attempt was applied, but its read results are no longer available.
             is_lost = refused.code == "sequence_forgotten"
             fate = Fate.IN_DOUBT if is_lost else fate_of(refused.code)
             return Reply(fate, refused.status, refused.code, body=refused.detail.encode())
@@ -56,12 +56,12 @@ class Program:
             return Reply(Fate.NOTHING_DONE)
 
     async def _settle(self, request: Request) -> Answer:
-        """Give the answer with all its fields: to its users the client tells less."""
+        """Return the raw response, which has more fields than the client's public API."""
         settle = self._client._settle if request.method == "GET" else self._client._settle_write
         return await settle(request, Span.of(self._seconds, self._seconds))
 
     def close(self) -> None:
-        """End the program."""
+        """Close the client and its event loop."""
         if self.is_open:
             self.is_open = False
             self._loop.run_until_complete(self._client.close())
@@ -75,13 +75,13 @@ def _reply_of(answer: Answer) -> Reply:
 
 
 def endpoints_of(nodes: Sequence[NodeProcess], first: NodeProcess) -> list[str]:
-    """Give where all of them serve clients."""
+    """Return the client endpoints of all nodes, starting with ``first``."""
     others = [each for each in nodes if each is not first]
     return [f"{each.host}:{each.http_port}" for each in (first, *others)]
 
 
 class ProgramWatcher(Watcher):
-    """One who has the client follow the changes, and find nodes for that."""
+    """A watcher that leaves reconnecting and failover to the asyncio client."""
 
     def _follow_at(self, node: NodeProcess) -> None:
         try:
@@ -94,12 +94,12 @@ class ProgramWatcher(Watcher):
             time.sleep(PAUSE_SECONDS)
 
     async def _listen_to(self, endpoints: list[str]) -> None:
-        """Hear of changes for a while, and then begin anew behind what is known."""
+        """Receive events for a while. The caller then resumes from the last revision."""
         following = self.following
         where = {"prefix" if following.scope.is_prefix else "key": following.scope.key}
         async with Client(endpoints, timeout=SILENCE_SECONDS) as client:
             watch = client.watch(
-                **where,  # type: ignore[arg-type] # mypy takes it for any other parameter
+                **where,  # type: ignore[arg-type]  # mypy matches it to every keyword parameter
                 since=following.revision,
                 previous=following.previous,
                 on_quiet=lambda revision: following.hear({"revision": revision}, time.monotonic()),
@@ -117,7 +117,7 @@ class ProgramWatcher(Watcher):
 
 
 def document_of(change: Change) -> dict[str, Any]:
-    """Say a change as nodes write it."""
+    """Convert a change to the JSON of a native watch event."""
     document: dict[str, Any] = {"revision": change.revision, "key": change.key.decode()}
     if change.entry is None:
         document["type"] = "expire" if change.expired else "delete"

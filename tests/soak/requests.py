@@ -1,4 +1,4 @@
-"""What a client asks of one key, and how it writes down what it was told."""
+"""Single-key requests, and their conversion to history operations."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ METHODS = {Kind.GET: "GET", Kind.PUT: "PUT", Kind.DELETE: "DELETE"}
 
 
 class Seen(NamedTuple):
-    """What a client knows of a key; all is 0 of one that is not there, None is not known."""
+    """A key's state as a client last saw it. Zero means absent, and None means unknown."""
 
     etag: int = 0
-    value: str | None = None  # as it was sent, with the spaces at its end
-    revision: int | None = None  # that of its last change
+    value: str | None = None  # including the padding
+    revision: int | None = None  # of its last change
 
 
 ABSENT = Seen(revision=0)
 
 
 class Request(NamedTuple):
-    """What is asked for, on one key."""
+    """A request for one key."""
 
     kind: Kind
     key: str
     value: str | None = None
     expected: int | None = None
-    size_bytes: int = 0  # of the value as it is sent, at least: spaces at its end mean nothing
+    size_bytes: int = 0  # the value is padded with spaces to this size
 
     @property
     def content(self) -> str:
-        """The value as it is sent."""
+        """The padded value."""
         return (self.value or "").ljust(self.size_bytes)
 
     @property
@@ -46,7 +46,7 @@ class Request(NamedTuple):
 
     @property
     def headers(self) -> Mapping[str, str]:
-        """What it is to be done on."""
+        """The conditional headers."""
         if self.expected is None:
             return {}
         if self.expected == 0:
@@ -54,12 +54,12 @@ class Request(NamedTuple):
         return {"If-Match": f'"{self.expected}"'}
 
     def on_request(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet."""
+        """Return the operation, without client name or outcome."""
         kind, key, value, expected, _ = self
         return [Operation("", kind, key, 0.0, value=value, expected=expected)]
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
-        """Write down what it was told, too; None if nobody may be told that."""
+        """Return the operation with its outcome, or None if the reply is invalid."""
         (asked,) = self.on_request()
         answered = asked._replace(etag=reply.etag, revision=reply.revision)
         if reply.status == 200:
@@ -72,7 +72,7 @@ class Request(NamedTuple):
         return None
 
     def seen(self, reply: Reply) -> Mapping[str, Seen]:
-        """What the client knows now, if it was told what it may be told."""
+        """Return the key state that a valid reply reveals."""
         if not reply.etag:
             return {self.key: ABSENT}
         if self.kind is Kind.PUT and reply.status == 200:

@@ -1,8 +1,8 @@
-"""What locks guard here: it lies outside the cluster, and checks tokens.
+"""The external resource that the locks protect, which checks fencing tokens.
 
-It takes no write with a lower token than it has seen, as the manual tells whoever builds such a
-resource, and puts down who wrote when, and when each holder believed that it had the lock. All
-times are of the one monotonic clock that all processes of a machine share.
+As the manual recommends, it rejects a write whose token is lower than one it has seen. It records
+every write and the interval in which each holder believed that it had the lock. All times come from
+the machine's monotonic clock, which all processes share.
 """
 
 from __future__ import annotations
@@ -17,22 +17,22 @@ if TYPE_CHECKING:
 
 
 class Turn(NamedTuple):
-    """One time that somebody had a lock, as far as he knew."""
+    """One interval in which a client believed that it held a lock."""
 
     name: str
     lock: str
     token: int
     began: float
-    ended: float  # until then nobody else could have it, or he let go of it
+    ended: float  # when it released the lock, or its guarantee ran out
 
     @property
     def holder(self) -> str:
-        """Who had it."""
+        """The client's name."""
         return self.name.partition("/")[0]
 
 
 class Use(NamedTuple):
-    """A write to the resource, and what it said to it."""
+    """A write to the resource, and whether it was accepted."""
 
     at: float
     turn: str
@@ -42,9 +42,9 @@ class Use(NamedTuple):
 
 
 class Resource:
-    """Serves any number of holders; for any thread.
+    """A thread-safe resource for any number of holders.
 
-    Once it ``is_closing`` it tells each to take no more locks.
+    Once ``is_closing`` is set, it tells each holder to stop.
     """
 
     def __init__(self) -> None:
@@ -55,30 +55,30 @@ class Resource:
         self._lock = threading.Lock()
 
     def all_turns(self) -> list[Turn]:
-        """Give those that began yet."""
+        """Return all acquisitions so far."""
         with self._lock:
             return [*self._turns.values()]
 
     def answer(self, request: dict[str, Any]) -> str:
-        """Hear what a holder does in a turn, and say whether to go on.
+        """Record a holder's action and return ``continue`` or ``stop``.
 
-        He may ``ask`` that before he takes a lock, ``write``, and ``let go`` of the lock.
+        The actions are ``acquire`` (sent before it waits for a lock), ``write`` and ``release``.
         """
-        turn = Turn(**request["turn"])
+        turn = Turn(**request["acquisition"])
         with self._lock:
-            if request["does"] != "ask":
+            if request["action"] != "acquire":
                 known = self._turns.get(turn.name, turn)
                 self._turns[turn.name] = turn._replace(began=known.began)
-            if request["does"] == "write":
+            if request["action"] == "write":
                 is_accepted = turn.token >= self._highest.get(turn.lock, 0)
                 if is_accepted:
                     self._highest[turn.lock] = turn.token
                 use = Use(time.monotonic(), turn.name, turn.lock, turn.token, is_accepted)
                 self.uses.append(use)
-        return "end" if self.is_closing else "go on"
+        return "stop" if self.is_closing else "continue"
 
     def keep(self, path: Path) -> None:
-        """Keep all of it, one line for each turn and each write."""
+        """Write all acquisitions and writes to a file, as JSON lines."""
         with self._lock, path.open("w") as file:
             for turn in self._turns.values():
                 file.write(json.dumps(turn._asdict()) + "\n")

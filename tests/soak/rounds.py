@@ -1,4 +1,4 @@
-"""One round: clients and faults, then peace, then the truth."""
+"""One round: run the workloads under faults, heal the cluster, and check the results."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ if TYPE_CHECKING:
     from tests.soak.faults import Fault
     from tests.soak.hosts import Host, Hosts
 
-CLIENTS_OF_EACH_STYLE = 2  # beside one that reads on each node, and stays there
-OTHERS = "others/"  # below it are the keys that end: locks, and what services register
-CONSISTENCIES = ("linearizable", "lease")  # a lease is as good while clocks run alike
+CLIENTS_OF_EACH_STYLE = 2  # plus one reader that is pinned to each node
+OTHERS = "others/"  # prefix of the expiring keys: locks and service registrations
+CONSISTENCIES = ("linearizable", "lease")  # lease reads are linearizable while clock rates agree
 MEMORY_BYTES_MAX = 400 << 20
 OPEN_FILES_MAX = 400
 
 
 class Round:
-    """What happened in it, as far as it has got, and what was ``wrong``."""
+    """One round and its results so far."""
 
     def __init__(
         self,
@@ -54,10 +54,10 @@ class Round:
     ) -> None:
         self.name = name
         self.history: list[Operation] = []
-        self.told: list[Operation] = []  # what watchers were told, as if they had read it
+        self.told: list[Operation] = []  # watch events and stale reads, as read operations
         self.connections = 0  # of watchers
-        self.turns = 0  # of those who take locks
-        self.refused = 0  # writes of those whose turn was over
+        self.turns = 0  # lock acquisitions
+        self.refused = 0  # writes by holders that had lost their lock
         self.violations: list[Violation] = []
         self.wrong: list[str] = []
         self.seconds = 0.0
@@ -86,7 +86,7 @@ class Round:
                 for host in hosts.all
             ),
         ]
-        # It makes the first change, and the last one.
+        # This client makes the first and the last change of the round.
         self._chronicler = Client(f"{name}/chronicler", hosts.all, keys, Style.WITH_KEY, ())
         self._services = [
             Service(f"{OTHERS}{name}/service{number}", hosts.all) for number in range(SERVICES)
@@ -99,17 +99,17 @@ class Round:
 
     @property
     def struck(self) -> list[Fault]:
-        """All faults that happened, each as often as it did."""
+        """Every injected fault, with repetitions."""
         return [fault for lane in self._lanes for fault in lane.struck]
 
     @property
     def diary(self) -> list[tuple[float, str]]:
-        """When each fault began and was over."""
+        """The start and end time of each fault."""
         return sorted(note for lane in self._lanes for note in lane.diary)
 
     @property
     def acknowledged(self) -> int:
-        """Writes that were answered as done."""
+        """The number of acknowledged writes."""
         return sum(
             operation.outcome is Outcome.DONE and operation.kind is not Kind.GET
             for operation in self.history
@@ -117,20 +117,20 @@ class Round:
 
     @property
     def by_etcd(self) -> int:
-        """Operations of clients who came by etcd's door."""
+        """The number of operations through the etcd API."""
         return sum(len(client.history) + len(client.stale) for client in self._strangers)
 
     @property
     def by_asyncio(self) -> int:
-        """Operations of those who use the client for asyncio."""
+        """The number of operations through the asyncio client."""
         return sum(len(client.history) for client in self._programs)
 
     def run(self) -> None:
-        """Do all of it; raises nothing that is the cluster's fault."""
+        """Run the round. Misbehaviour of the cluster is recorded, not raised."""
         began = time.monotonic()
         holders = self._hosts.holders
         turns, refused = len(holders.resource.all_turns()), len(holders.refused)
-        # Whatever earlier rounds have left is before that.
+        # All changes of earlier rounds are at or before this revision.
         since = self._change([f"{self.name}/first"]) - 1
         watchers = (GrpcWatcher, JsonWatcher, ProgramWatcher)
         audience = Audience(self._hosts.all, f"{self.name}/", since, OTHERS, watchers)
@@ -159,12 +159,12 @@ class Round:
         return any(client.done_at > moment for client in self._clients)
 
     def _serves_everybody_since(self, moment: float) -> bool:
-        """Whether all doors are open."""
+        """Return whether native clients and every etcd client have written since then."""
         strangers = all(client.done_at > moment for client in self._strangers)
         return strangers and self._served_since(moment)
 
     def _make_peace(self, audience: Audience) -> None:
-        """All nodes are there, and all clients have their answers."""
+        """Wait until the cluster is healthy and all workloads have finished."""
         cluster, healed_at = self._hosts.cluster, time.monotonic()
         cluster.wait_until_healthy(PATIENCE_SECONDS)
         eventually(
@@ -184,18 +184,18 @@ class Round:
         cluster.wait_until_caught_up(PATIENCE_SECONDS)
 
     def _change(self, keys: Iterable[str]) -> int:
-        """Put these keys at once, whatever they are; gives the revision."""
+        """Put these keys in one unconditional transaction and return its revision."""
         value = f"{self._chronicler.name}-{len(self._chronicler.history)}"
         puts = [Request(Kind.PUT, key, f"{value} of {key}") for key in keys]
-        self._chronicler.end()  # it may take long, but not for ever
+        self._chronicler.end()  # starts its retry deadline
         self._chronicler.write(Transaction(tuple(puts), ()))
         self._chronicler.hang_up()
         revision = self._chronicler.history[-1].revision
-        assert revision is not None, "no answer in peace"
+        assert revision is not None, "no response from a healed cluster"
         return revision
 
     def _end_clients(self) -> None:
-        """Wait until each knows what became of its last request, or has given up."""
+        """Stop all clients and wait until their last requests complete or time out."""
         everybody: list[Client | Service] = [*self._clients, *self._strangers, *self._services]
         for each in everybody:
             each.end()
@@ -203,7 +203,7 @@ class Round:
             each.join()
 
     def _judge(self, audience: Audience) -> None:
-        """Look at every key once more, and then at everything."""
+        """Read every key once more, and run all checks."""
         self._end_clients()
         for client in (*self._clients, self._chronicler):
             self.history += client.history
@@ -228,7 +228,7 @@ class Round:
             self.violations.append(violation)
 
     def _hear_strangers(self, audience: Audience) -> list[Operation]:
-        """Take in what etcd's clients did; gives what they read of nodes as they were."""
+        """Add the etcd clients' operations to the history, and return their stale reads."""
         etags = etags_of(self.history, audience.followings)
         stale: list[Operation] = []
         for client in self._strangers:
@@ -249,13 +249,13 @@ class Round:
         return entries
 
     def _read(self, host: Host, keys: Iterable[str]) -> tuple[list[Operation], dict[str, Entry]]:
-        """Read these through one node, as one client more."""
+        """Read keys through one node, and return the operations and the existing entries."""
         line = Line(host, PATIENCE_SECONDS)
         read, entries = [], {}
         for key in keys:
             began = time.monotonic()
             reply = line.ask("GET", f"/kv/{key}", b"", {"Accept": "application/json"})
-            assert reply.fate is Fate.DECIDED, f"{host.node_id} does not say what {key} is: {reply}"
+            assert reply.fate is Fate.DECIDED, f"{host.node_id} failed to read {key}: {reply}"
             value = None
             if reply.status == 200:
                 found = json.loads(reply.body)
@@ -271,9 +271,9 @@ class Round:
 
 
 def excesses(host: Host) -> list[str]:
-    """What a node holds or says too much of."""
-    if host.has_exited or host.process is None:  # a fault that could not strike has left it so
-        return [f"{host.node_id} has ended by itself"]
+    """Report an unexpected exit, excessive resource use, or a traceback in the log."""
+    if host.has_exited or host.process is None:  # a fault that failed midway can leave it stopped
+        return [f"{host.node_id} exited unexpectedly"]
     memory_bytes, open_files = host.memory_bytes(), host.open_files()
     excesses = []
     if memory_bytes > MEMORY_BYTES_MAX:

@@ -1,8 +1,7 @@
-"""Services that register themselves with a key that ends, renew it for a while, and stop.
+"""Services that register with a TTL key, renew it for a while, and then let it expire.
 
-Two things must not be. A key must not end early: its ``ttl`` begins anew with each write, at the
-earliest when that was sent, so whoever is told before it is over that the key is not there was told
-wrong. And none may stay: in peace it has to be gone soon after its time.
+A key must not expire early: each write restarts its TTL no earlier than the time at which it was
+sent. On a healed cluster, a key must also be gone soon after its TTL.
 """
 
 from __future__ import annotations
@@ -22,27 +21,27 @@ if TYPE_CHECKING:
 
 SERVICES = 3
 TTLS_SECONDS = (1, 2, 4)
-RENEW_SHARE = 0.4  # of the time to live
-STAYS_SHARE = (0.0, 3.0)  # of it too: for so long it is renewed
+RENEW_SHARE = 0.4  # renewal interval, as a fraction of the TTL
+STAYS_SHARE = (0.0, 3.0)  # how long a key is renewed, in TTLs
 PAUSE_SECONDS = 0.05
-PATIENCE_SECONDS = 2.5  # with one node: its own is 2 s
-LATE_SECONDS = 60.0  # as a rule it is a second or two, if no other leader comes on a busy machine
-GONE_SECONDS = LATE_SECONDS + 2 * TTLS_SECONDS[-1]  # whoever looks on for so long has seen enough
+PATIENCE_SECONDS = 2.5  # a node's request timeout is 2 s
+LATE_SECONDS = 60.0  # usually a second or two, unless a busy machine causes an election
+GONE_SECONDS = LATE_SECONDS + 2 * TTLS_SECONDS[-1]  # a service stops polling after this long
 
 
 class Stay(NamedTuple):
-    """What is known of one key, by the clock of who wrote and read it."""
+    """The observations of one key, on the service's clock."""
 
     key: str
     ttl_seconds: float
-    renewed_at: float = -math.inf  # when the last write that was answered as done had begun
-    written_at: float = 0.0  # when the last of all had ended
-    seen_at: float = 0.0  # when somebody who was told that it is there had asked
-    gone_at: float = math.inf  # when somebody was told that it is not there
+    renewed_at: float = -math.inf  # start of the last acknowledged write
+    written_at: float = 0.0  # end of the last write, acknowledged or not
+    seen_at: float = 0.0  # start of the last read that found the key
+    gone_at: float = math.inf  # end of the first read that did not find it
 
 
 def early(stays: Iterable[Stay]) -> list[str]:
-    """Keys that were gone before their time."""
+    """Report keys that expired before their TTL."""
     return [
         f"{stay.key} was gone {stay.gone_at - stay.renewed_at:.3f} s after it was written for "
         f"{stay.ttl_seconds} s"
@@ -52,17 +51,17 @@ def early(stays: Iterable[Stay]) -> list[str]:
 
 
 def late(stays: Iterable[Stay], healed_at: float) -> list[str]:
-    """Keys that were there long after their time, which a new leader gives them again."""
+    """Report keys that outlived their TTL for long. The TTL may restart at healing."""
     wrong = []
     for stay in stays:
         due = max(stay.written_at, healed_at) + stay.ttl_seconds
         if stay.seen_at > due + LATE_SECONDS:
-            wrong.append(f"{stay.key} was there {stay.seen_at - due:.1f} s after its time")
+            wrong.append(f"{stay.key} still existed {stay.seen_at - due:.1f} s after its TTL")
     return wrong
 
 
 class Service(threading.Thread):
-    """One of them, under one key after the other. ``wrong`` is what nobody may be told."""
+    """A service that registers one key after another. ``failures`` lists invalid responses."""
 
     def __init__(self, name: str, nodes: Sequence[NodeProcess]) -> None:
         super().__init__(daemon=True, name=name)
@@ -74,20 +73,20 @@ class Service(threading.Thread):
         self._gives_up_at = math.inf
 
     def run(self) -> None:
-        """Go on until told to end."""
+        """Register keys until stopped."""
         try:
             while self._gives_up_at == math.inf:
                 self._register(f"{self.name}/{len(self.stays)}")
-        except Exception as error:  # noqa: BLE001 - who dies must not be overlooked
+        except Exception as error:  # noqa: BLE001 - a crashed service must fail the run
             self.wrong.append(f"{self.name}: {error!r}")
         self._line.close()
 
     def end(self) -> None:
-        """Let it register no more, and see its last key go; nothing is broken."""
+        """After healing, register no more keys and wait for the last one to expire."""
         self._gives_up_at = time.monotonic() + GONE_SECONDS
 
     def _register(self, key: str) -> None:
-        """Renew a key for a while, and look on until it is gone, or should have been for long."""
+        """Renew a key for a while, then poll until it expires or the deadline passes."""
         stay = Stay(key, self._chance.choice(TTLS_SECONDS))
         enough = time.monotonic() + stay.ttl_seconds * self._chance.uniform(*STAYS_SHARE)
         renew_at = 0.0
@@ -116,7 +115,7 @@ class Service(threading.Thread):
         return stay._replace(seen_at=began) if status else stay
 
     def _ask(self, method: str, path: str, expected: Container[int]) -> int | None:
-        """Ask one node; gives the status, or None if nothing is known. The next is another then."""
+        """Send a request and return its status. If undecided, return None and switch nodes."""
         if not self._line.is_open:
             self._line = Line(self._chance.choice(self._nodes), PATIENCE_SECONDS)
         reply = self._line.ask(method, path, self.name.encode() if method == "PUT" else b"", {})

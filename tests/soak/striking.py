@@ -1,4 +1,4 @@
-"""Has faults happen, in lanes beside each other, and writes down when."""
+"""Injects faults in concurrent lanes and records their times."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ if TYPE_CHECKING:
     from tests.soak.faults import Fault
     from tests.soak.hosts import Hosts
 
-IMPATIENCE = 0.3  # how often the next fault comes before clients are served again
+IMPATIENCE = 0.3  # probability that the next fault does not wait for recovery
 BETWEEN_SECONDS = (0.0, 0.5)
 
 
 class Lane(threading.Thread):
-    """Strikes with one fault after the other.
+    """A thread that injects faults one after another.
 
-    ``served_since(moment)`` tells whether a client's write that began after it was answered: that
-    has to come true soon after each fault, whatever the other lanes do.
+    ``served_since(time)`` tells whether a write that started after that time was acknowledged. It
+    must become true soon after each fault, whatever the other lanes do.
     """
 
     def __init__(
@@ -45,12 +45,12 @@ class Lane(threading.Thread):
         self._served_since = served_since
 
     def run(self) -> None:
-        """Go through all faults."""
+        """Inject all faults."""
         try:
-            self._await_service()  # so that there is something to lose
+            self._await_service()  # so that there is data to lose
             for fault in self._faults:
                 self._strike(fault)
-        except Exception as error:  # noqa: BLE001 - it must not be overlooked
+        except Exception as error:  # noqa: BLE001 - a crashed lane must fail the run
             self._note(f"{error!r}")
             self.wrong.append(f"{error!r}")
 
@@ -60,7 +60,7 @@ class Lane(threading.Thread):
         self._note(f"{fault.name} {names(victims)} for {seconds:.2f} s")
         with fault.strike(Aim(self._hosts, victims, self._chance, self._await_service)):
             time.sleep(seconds)
-        self._note(f"{fault.name} {names(victims)} is over")
+        self._note(f"{fault.name} {names(victims)} healed")
         self.struck.append(fault)
         if self._chance.random() > IMPATIENCE:
             self._await_service()
@@ -75,5 +75,5 @@ class Lane(threading.Thread):
 
 
 def names(victims: Iterable[object]) -> str:
-    """Say who."""
+    """Format the victims for the timeline."""
     return f"({', '.join(map(str, victims))})"

@@ -1,4 +1,4 @@
-"""Whether the accounts find what no reader could see."""
+"""The write count check detects errors that no read could reveal."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.soak.accounts import Entry, wrong_accounts
 
 
 def put(revision: int | None) -> Operation:
-    """One that was answered with this revision; None: it was not answered."""
+    """Return a put acknowledged at this revision, or one of unknown outcome for None."""
     if revision is None:
         return Operation("a", Kind.PUT, "k", 0, value="v")
     return Operation("a", Kind.PUT, "k", 0, 1, Outcome.DONE, "v", 9, revision=revision)
@@ -20,12 +20,11 @@ def put(revision: int | None) -> Operation:
     [
         (Entry(4, 6, 2), [4, 6]),
         (Entry(4, 6, 2), [2, 4, 6]),  # there was a delete in between
-        (Entry(4, 6, 2), [4, 6, None]),  # it never happened
-        (Entry(4, 6, 3), [4, 6, None]),  # it did
+        (Entry(4, 6, 2), [4, 6, None]),  # the unknown put was not applied
+        (Entry(4, 6, 3), [4, 6, None]),  # it was applied
     ],
 )
 def test_what_clients_were_told_is_there(entry: Entry, answered: list[int | None]) -> None:
-    """As often as they were told, or once more for what is in doubt."""
     assert wrong_accounts(map(put, answered), {"k": entry}) == []
 
 
@@ -33,12 +32,11 @@ def test_what_clients_were_told_is_there(entry: Entry, answered: list[int | None
     ("entry", "answered"),
     [
         (Entry(4, 6, 2), [4, 5, 6]),  # one is lost
-        (Entry(4, 6, 3), [4, 6]),  # one was done twice
+        (Entry(4, 6, 3), [4, 6]),  # one was applied twice
         (Entry(4, 6, 2), [4, 6, 7]),  # the last one is lost
     ],
 )
 def test_writes_lost_or_done_twice_unseen_are_found(
     entry: Entry, answered: list[int | None]
 ) -> None:
-    """Also if they were overwritten before anybody read them."""
     assert len(wrong_accounts(map(put, answered), {"k": entry})) == 1

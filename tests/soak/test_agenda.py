@@ -1,4 +1,4 @@
-"""Whether everything that was asked for happens, once."""
+"""The fault schedule hands out exactly the requested faults."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from tests.soak.faults import HOSTS, LANES, NETWORK
 
 
 def test_each_kind_is_dealt_as_often_as_wanted() -> None:
-    """By whichever lane has it, and then the agenda is done."""
     wanted = {"kill": 30, "disk": 5, "partition": 7}
     agenda = Agenda(wanted, 60, "seed")
     dealt = [fault for lane in LANES for fault in agenda.deal(lane, 60)]
@@ -18,12 +17,11 @@ def test_each_kind_is_dealt_as_often_as_wanted() -> None:
 
 
 def test_lanes_share_no_kind() -> None:
-    """So each can take from the agenda what is its own."""
+    """This lets each lane draw from the schedule independently."""
     assert not {fault.kind.name for fault in HOSTS} & {fault.kind.name for fault in NETWORK}
 
 
 def test_an_agenda_that_was_stopped_deals_no_more() -> None:
-    """Nor does one whose time is up."""
     agenda = Agenda(None, 60, "seed")
     dealing = agenda.deal(HOSTS, 60)
     next(dealing)
@@ -33,6 +31,5 @@ def test_an_agenda_that_was_stopped_deals_no_more() -> None:
 
 
 def test_clusters_share_the_work() -> None:
-    """All of it, none of it twice."""
     assert shares({"kill": 5, "power": 1}, 2) == [{"kill": 3, "power": 1}, {"kill": 2, "power": 0}]
     assert shares(None, 2) == [None, None]

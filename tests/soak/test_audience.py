@@ -1,4 +1,4 @@
-"""Watchers and nodes that tell them something wrong: each kind of it has to be found."""
+"""The watch checks detect each kind of wrong event, using a fake server."""
 
 from __future__ import annotations
 
@@ -22,31 +22,31 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import NodeProcess
 
-    Revisions = list[list[dict[str, Any]]]  # the changes of each, as they are told
+    Revisions = list[list[dict[str, Any]]]  # the events of each revision
 
 START, LAST = 5, 30
-IN_DOUBT = 9  # who made this revision got no answer
+IN_DOUBT = 9  # the writer of this revision got no response
 DELETING = 11
-TOGETHER = (12, LAST)  # several keys at once
+TOGETHER = (12, LAST)  # revisions that change several keys
 
 
 class Node(NamedTuple):
-    """One that does nothing but tell, as far as a watcher sees."""
+    """The attributes of a node that a watcher uses."""
 
     host: str
     http_port: int
-    node_id: str = "teller"
+    node_id: str = "fake"
 
 
 def keys_at(revision: int) -> list[str]:
-    """Give what a revision changes."""
+    """Return the keys that a revision changes."""
     if revision == LAST:
         return ["k/0", "k/1last", "k/last"]
     return ["k/0", "k/1", "k/2"] if revision in TOGETHER else [f"k/{revision % 3}"]
 
 
 def told() -> Revisions:
-    """Give what happened, as nodes tell it."""
+    """Return the correct watch events."""
     now: dict[str, dict[str, Any]] = {}
     revisions = []
     for revision in range(START + 1, LAST + 1):
@@ -69,7 +69,7 @@ def told() -> Revisions:
 
 
 def history() -> list[Operation]:
-    """Give what those were answered who made the changes: one after the other."""
+    """Return the sequential writes that produced the events."""
     operations = []
     for revision in range(START + 1, LAST + 1):
         for key in keys_at(revision):
@@ -85,16 +85,16 @@ def history() -> list[Operation]:
 
 
 class Teller(BaseHTTPRequestHandler):
-    """Answers ``/watch`` with all there is, and ends."""
+    """Responds to ``/watch`` with all matching events and ends the stream."""
 
     protocol_version = "HTTP/1.1"
 
-    def __init__(self, revisions: Revisions, *connection: Any) -> None:  # noqa: ANN401 - as there
+    def __init__(self, revisions: Revisions, *connection: Any) -> None:  # noqa: ANN401 - passed to the base class
         self._revisions = revisions
         super().__init__(*connection)
 
     def do_GET(self) -> None:
-        """Tell what is asked for."""
+        """Send the requested events."""
         asked = dict(parse_qsl(urlsplit(self.path).query))
         scope = Scope(asked.get("prefix") or asked["key"], is_prefix="prefix" in asked)
         lines = []
@@ -116,23 +116,23 @@ class Teller(BaseHTTPRequestHandler):
 
 
 class Server(ThreadingHTTPServer):
-    """Does not mind who hangs up."""
+    """A server that ignores disconnecting clients."""
 
     daemon_threads = True
 
     def handle_error(self, *_: object) -> None:
-        """Nobody has to know."""
+        """Ignore the error."""
 
 
 @pytest.fixture
 def revisions() -> Revisions:
-    """Give what the node tells: a test may change it."""
+    """Return the events that the server sends. A test may modify them."""
     return told()
 
 
 @pytest.fixture
 def node(revisions: Revisions) -> Iterator[NodeProcess]:
-    """Have a node tell it."""
+    """Run the fake server."""
     with Server(("127.0.0.1", 0), partial(Teller, revisions)) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
@@ -142,7 +142,7 @@ def node(revisions: Revisions) -> Iterator[NodeProcess]:
 
 
 def found_by(node: NodeProcess) -> list[str]:
-    """Give all that an audience finds wrong."""
+    """Run a watcher group against the node and return all failures."""
     audience = Audience([node], "k/", START)
     audience.start()
     audience.expect(LAST)
@@ -153,12 +153,12 @@ def found_by(node: NodeProcess) -> list[str]:
 
 
 def test_nothing_is_wrong_with_what_happened(node: NodeProcess) -> None:
-    """Also where no answer says who did it."""
+    """This includes a revision whose writer got no response."""
     assert found_by(node) == []
 
 
 def test_what_came_after_all_were_sent_home_is_not_judged(node: NodeProcess) -> None:
-    """Any write without an answer may have done it: there are too many orders."""
+    """Any write of unknown outcome could explain them, which gives too many orders."""
     lost = [
         Operation(f"l{number}", Kind.PUT, f"k/l{number}", LAST, value=f"lost {number}")
         for number in range(30)
@@ -166,88 +166,89 @@ def test_what_came_after_all_were_sent_home_is_not_judged(node: NodeProcess) -> 
     told = Operation("r", Kind.GET, "k/l", LAST + 1, LAST + 2, Outcome.DONE, "never", 99, None, 50)
     audience = Audience([node], "k/", START)
     audience.start()
-    eventually("all is told", lambda: all(each.revision == LAST for each in audience.followings))
+    eventually(
+        "all events arrive", lambda: all(each.revision == LAST for each in audience.followings)
+    )
     audience.expect(0)
     audience.join()
     assert audience.violation([*history(), *lost, told]) is None
 
 
 def at(revisions: Revisions, revision: int) -> list[dict[str, Any]]:
-    """Give the changes of a revision."""
+    """Return the events of a revision."""
     return revisions[revision - START - 1]
 
 
 def lose(revisions: Revisions) -> None:
-    """Do not tell of one."""
+    """Drop a revision."""
     at(revisions, 10).clear()
 
 
 def lose_what_was_in_doubt(revisions: Revisions) -> None:
-    """Nor of one that nobody was answered."""
+    """Drop the revision whose writer got no response."""
     at(revisions, IN_DOUBT).clear()
 
 
 def repeat(revisions: Revisions) -> None:
-    """Tell one twice."""
+    """Send a revision twice."""
     revisions.insert(5, revisions[4])
 
 
 def swap(revisions: Revisions) -> None:
-    """Tell two in the wrong order."""
+    """Send two revisions in the wrong order."""
     revisions[4], revisions[5] = revisions[5], revisions[4]
 
 
 def halve_a_revision(revisions: Revisions) -> None:
-    """Say that there is more, and go on with another revision."""
+    """Announce more events of a revision but do not send them."""
     at(revisions, 10)[0]["more"] = True
 
 
 def halve_a_transaction(revisions: Revisions) -> None:
-    """Tell as much as if there were no more."""
+    """Drop one event of a transaction."""
     at(revisions, 12).pop()
 
 
 def invent(revisions: Revisions) -> None:
-    """Tell of a change that nobody made, beside one that somebody did."""
+    """Add an event that no client caused."""
     invented = at(revisions, 10)[0] | {"key": "k/new", "version": 1, "create_revision": 10}
     del invented["previous"]
     at(revisions, 10).append({**invented, "value": "new"})
 
 
 def invent_the_past(revisions: Revisions) -> None:
-    """Say that something else was replaced."""
+    """Change an event's previous value."""
     at(revisions, 13)[0]["previous"]["value"] = "new"
 
 
 def keep_what_is_gone(revisions: Revisions) -> None:
-    """Count on after a deletion."""
+    """Continue a key's version count after its deletion."""
     at(revisions, 12)[2]["version"] += 1
 
 
 @pytest.mark.parametrize(
     ("fault", "why"),
     [
-        (lose, "was told nothing of k/1 at revision 10"),
+        (lose, "received nothing for k/1 at revision 10"),
         (lose_what_was_in_doubt, "nothing explains revision 9"),
-        (repeat, "was told that after all up to 10"),
-        (swap, "was told that after all up to 11"),
-        (halve_a_revision, "was told only half of revision 10"),
-        (halve_a_transaction, "was told nothing of k/2 at revision 12"),
+        (repeat, "received an old event after revision 10"),
+        (swap, "received an old event after revision 11"),
+        (halve_a_revision, "received an incomplete revision 10"),
+        (halve_a_transaction, "received nothing for k/2 at revision 12"),
         (invent, "nothing explains revision 10"),
         (invent_the_past, "nothing explains revision 12"),
-        (keep_what_is_gone, "was told that instead of"),
+        (keep_what_is_gone, "received a version other than"),
     ],
 )
 def test_what_is_told_wrong_is_found(
     node: NodeProcess, revisions: Revisions, fault: Callable[[Revisions], None], why: str
 ) -> None:
-    """Whoever is told so."""
     fault(revisions)
     assert any(why in each for each in found_by(node)), found_by(node)
 
 
 class Hasty(Watcher):
-    """Goes as soon as it has heard something new."""
+    """A watcher that disconnects after each new revision."""
 
     def _hear(self, document: dict[str, Any]) -> None:
         known = self.following.revision
@@ -257,11 +258,11 @@ class Hasty(Watcher):
 
 
 def test_who_is_cut_off_in_the_midst_of_a_line_misses_nothing(node: NodeProcess) -> None:
-    """He comes back with the last revision that was whole."""
+    """It resumes from the last complete revision."""
     following = Following("cut", Scope("k/"), START, previous=True)
     watcher = Hasty([node], following, Habits(60.0, piece_bytes=400))
     watcher.start()
-    eventually("all is told", lambda: following.revision == LAST)
+    eventually("all events arrive", lambda: following.revision == LAST)
     watcher.end(LAST)
     watcher.join()
     assert watcher.connections > 5
@@ -271,7 +272,7 @@ def test_who_is_cut_off_in_the_midst_of_a_line_misses_nothing(node: NodeProcess)
 
 @pytest.mark.parametrize("value", ["v", "another"])
 def test_a_put_is_compared_though_nobody_knows_its_etag(value: str) -> None:
-    """Clients of etcd are told revisions; after a disk has lied nobody may know more."""
+    """An etcd client sees only revisions, and after data loss the ETag may be unknown."""
     following = Following("watcher", Scope("k"), START)
     following.told[START + 1] = Told(1.0, {"k": (value, 12)}, {})
     following.revision = START + 1

@@ -1,4 +1,4 @@
-"""Whether the figures at the end are what happened."""
+"""The soak's totals count every injected fault."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Finished(Round):
-    """A round of which only the faults are known."""
+    """A fake round that has only its injected faults."""
 
     def __init__(self, *names: str) -> None:
         struck = [BY_NAME[name] for name in names]
@@ -26,7 +26,6 @@ class Finished(Round):
 
 
 def test_a_fault_that_comes_twice_in_a_round_counts_twice() -> None:
-    """In the line of the round and in the totals."""
     finished = Finished("kill -9 of one", "kill -9 of all", "kill -9 of one")
     totals = Totals()
     totals.add(finished)

@@ -1,4 +1,4 @@
-"""A slice of ``python -m tests.soak``: fault by fault, then all at once; and what must be found."""
+"""A short soak: each fault alone, all faults mixed, and injected bugs that must be detected."""
 
 from __future__ import annotations
 
@@ -30,37 +30,37 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.long
 
 MIXED_SECONDS = 12.0
-# One after the other, each in a time of its own: all rounds begin and end alike, which takes longer
-# than most faults. Where a disk is full, watches may be told that what they want is forgotten.
+# Faults are grouped into rounds, because a round's setup and checks take longer than most faults. A
+# full disk has its own round, because it allows watches to end with ``compacted``.
 FAULTS = {
-    "deaths": [
+    "crashes": [
         "kill -9 of the leader",
         "kill -9 of all",
         "power cut of the leader",
         "power cut of all",
     ],
-    "fronts": [
-        "a front process killed",
-        "all front processes killed",
-        "a front process paused",
-        "the node behind front processes killed",
+    "frontends": [
+        "kill -9 of a frontend",
+        "kill -9 of all frontends",
+        "pause of a frontend",
+        "kill -9 of a main process",
     ],
-    "disks": ["slow fsync of the leader", "failing fsync of one", "one replaced"],
-    "room": ["full disk of the leader"],
-    "silence": [
+    "disks": ["slow fsync of the leader", "failing fsync of one", "replacement of one"],
+    "full-disk": ["full disk of the leader"],
+    "partitions": [
         "pause of the leader",
-        "the leader cut off",
-        "one in between",
-        "the leader does not hear",
-        "one flapping",
+        "isolation of the leader",
+        "bridge partition",
+        "inbound cut of the leader",
+        "flapping of one",
     ],
-    "holders": ["a holder stopped", "kill -9 of a holder", "a holder cut off"],
+    "holders": ["pause of a holder", "kill -9 of a holder", "isolation of a holder"],
 }
 
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
-    """Three, for all tests: each heals what it broke."""
+    """Three hosts shared by all tests. Each test heals its faults."""
     with Hosts(tmp_path_factory.mktemp("hosts")) as running:
         yield running
 
@@ -68,7 +68,7 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
 def break_with(
     hosts: Hosts, name: str, *faults: Fault, consistencies: Sequence[str] = CONSISTENCIES
 ) -> Round:
-    """Have them happen while clients read and write, but for those that cannot happen here."""
+    """Run a round with those of the faults that this system can inject."""
     obstacles = {fault: fault.kind.obstacle() for fault in faults}
     possible = [fault for fault, why in obstacles.items() if why is None]
     if not possible:
@@ -79,7 +79,7 @@ def break_with(
 
 
 def assert_well(finished: Round, hosts: Hosts) -> None:
-    """Nothing was wrong, and there was something to be wrong."""
+    """Check that the round had no failures and did acknowledge writes."""
     wrong = [*map(str, finished.violations), *finished.wrong]
     assert not wrong, "\n".join(
         [*wrong, *(what for _, what in finished.diary), hosts.cluster.logs()]
@@ -89,15 +89,13 @@ def assert_well(finished: Round, hosts: Hosts) -> None:
 
 @pytest.mark.parametrize("name", FAULTS)
 def test_nothing_acknowledged_is_lost_and_nothing_old_is_read(hosts: Hosts, name: str) -> None:
-    """With one fault at a time."""
     finished = break_with(hosts, name, *(BY_NAME[each] for each in FAULTS[name]))
     assert_well(finished, hosts)
     if left_out := set(FAULTS[name]) - {fault.name for fault in finished.struck}:
-        pytest.skip(f"all was well, but some cannot happen here: {', '.join(sorted(left_out))}")
+        pytest.skip(f"passed, but cannot inject: {', '.join(sorted(left_out))}")
 
 
 def test_nothing_is_lost_nor_old_with_all_faults_mixed(hosts: Hosts) -> None:
-    """A host is struck while the network is broken, and the other way round."""
     agenda = Agenda(None, MIXED_SECONDS, "mixed")
     lanes = [agenda.deal(lane, MIXED_SECONDS) for lane in possible_lanes()]
     finished = Round(hosts, "mixed", lanes)
@@ -107,16 +105,16 @@ def test_nothing_is_lost_nor_old_with_all_faults_mixed(hosts: Hosts) -> None:
 
 @contextmanager
 def overruled(target: Target) -> Iterator[None]:
-    """The others have another leader, and write."""
+    """Isolate the leader until the other nodes have elected a new one and accept writes."""
     with cut_off(target):
         target.await_service()
         yield
 
 
 def test_stale_reads_are_found_out(hosts: Hosts) -> None:
-    """So that a run in which nothing is found means something."""
+    """This shows that a passing run is meaningful."""
     kind = Kind("stale", 3.0, 3.0, no_rules)
-    fault = Fault(kind, "a leader overruled", leader, overruled)
+    fault = Fault(kind, "deposed leader", leader, overruled)
     finished = break_with(hosts, "stale", fault, consistencies=("stale",))
     assert finished.violations
     assert not any(violation.undecided for violation in finished.violations)
@@ -124,7 +122,7 @@ def test_stale_reads_are_found_out(hosts: Hosts) -> None:
 
 @contextmanager
 def lying_disks(target: Target) -> Iterator[None]:
-    """Each says that it has written what it has not; then the power is cut."""
+    """Make syncs report success without syncing, then cut the power."""
     with ExitStack() as stack:
         for host in target.victims:
             stack.enter_context(host.fsync_does("lie"))
@@ -134,7 +132,7 @@ def lying_disks(target: Target) -> Iterator[None]:
 
 
 def test_disks_that_lose_what_they_promised_are_found_out(tmp_path: Path) -> None:
-    """The same: a node that did not sync at all would be found out too."""
+    """A node that never synced would be detected in the same way."""
     fault = Fault(Kind("lie", 1.0, 1.0, no_disks), "lying disks", everybody, lying_disks)
     with Hosts(tmp_path) as hosts:
         finished = break_with(hosts, "lying", fault)
@@ -152,14 +150,14 @@ main(*sys.argv[1:])
 
 @contextmanager
 def overtaken(target: Aim[Holder]) -> Iterator[None]:
-    """Stop one who believes that he has a lock, until somebody else has it too."""
+    """Pause a holder that trusts its lock for too long, until another client acquires it."""
     holders = target.hosts.holders
 
     def is_overtaken() -> bool:
         return any(map(overtakes, holders.having_locks()))
 
     def overtakes(holder: Holder) -> bool:
-        """Whether somebody did; not if he had let go of the lock by the time that he stopped."""
+        """Return True if that happens, or False if the holder had already released the lock."""
         with stopped(target._replace(victims=[holder])):
             while True:
                 turns = holders.resource.all_turns()
@@ -177,9 +175,8 @@ def overtaken(target: Aim[Holder]) -> Iterator[None]:
 def test_holders_that_trust_their_locks_for_too_long_are_found_out(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The same, of locks: who was stopped goes on as if nobody else had come."""
     monkeypatch.setattr(holders, "PROGRAM", ("-c", TRUSTING))
     fault = Fault(Kind("trust", 0.01, 0.01), "a trusting holder", with_lock, overtaken)
     finished = break_with(hosts, "trusting", fault)
     assert any("before" in wrong for wrong in finished.wrong), finished.wrong
-    assert hosts.holders.complaints() == []  # whichever test has these hosts next is not blamed
+    assert hosts.holders.complaints() == []  # so that the next test on these hosts is not blamed

@@ -1,4 +1,4 @@
-"""Histories of locks that must not be: each kind has to be found."""
+"""The lock checks detect each kind of violation."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ ANN, BOB = Turn("ann/1", "lock", 5, 10.0, 12.0), Turn("bob/1", "lock", 8, 12.1, 
 
 
 def use(turn: Turn, at: float, *, is_accepted: bool = True) -> Use:
-    """Have somebody write to the resource."""
+    """Return a write to the resource during an acquisition."""
     return Use(at, turn.name, turn.lock, turn.token, is_accepted)
 
 
-ANN_LATE = use(ANN, 13.0, is_accepted=False)  # she was stopped, and did not know
+ANN_LATE = use(ANN, 13.0, is_accepted=False)  # by a holder that was paused
 
 
 def test_nothing_is_wrong_with_locks_as_they_should_be() -> None:
-    """Also if a holder writes late, which is refused, or two have two locks at once."""
+    """It includes a late write that is fenced off, and two different locks held at once."""
     other = Turn("cid/1", "other", 6, 11.0, 13.0)
     uses = [use(ANN, 11.0), use(other, 11.5), use(BOB, 12.5), ANN_LATE, use(BOB, 13.5)]
     assert wrong_turns([ANN, BOB, other], uses) == []
@@ -39,34 +39,34 @@ def test_nothing_is_wrong_with_locks_as_they_should_be() -> None:
         (
             [ANN, BOB],
             [use(BOB, 12.2, is_accepted=False)],
-            "bob/1 was refused with 8, though it had lock",
+            "bob/1 was fenced off with 8, though it had lock",
         ),
     ],
 )
 def test_what_must_not_be_is_found(turns: list[Turn], uses: list[Use], why: str) -> None:
-    """Whoever had it first."""
     assert why in wrong_turns(turns, uses)
 
 
 def test_a_lock_that_stays_with_somebody_is_found() -> None:
-    """Whether others ever had it, or nobody."""
     assert idle([ANN, BOB], ["lock"], 12.0) == []
-    assert idle([ANN, BOB], ["lock", "other"], 13.0) == ["nobody got lock", "nobody got other"]
+    assert idle([ANN, BOB], ["lock", "other"], 13.0) == [
+        "lock was not acquired",
+        "other was not acquired",
+    ]
 
 
 def test_the_resource_takes_no_lower_token_than_it_has_seen() -> None:
-    """And knows from when to when each believed that it had the lock."""
     resource = Resource()
 
     def write(turn: Turn) -> None:
-        assert resource.answer({"does": "write", "turn": turn._asdict()}) == "go on"
+        assert resource.answer({"action": "write", "acquisition": turn._asdict()}) == "continue"
 
     write(ANN)
     write(BOB)
     write(ANN._replace(began=11.0, ended=12.5))
     write(ANN._replace(lock="other"))
     resource.is_closing = True
-    assert resource.answer({"does": "let go", "turn": BOB._asdict()}) == "end"
+    assert resource.answer({"action": "release", "acquisition": BOB._asdict()}) == "stop"
     assert [each.is_accepted for each in resource.uses] == [True, True, False, True]
     assert resource.all_turns()[1] == BOB
     assert resource.all_turns()[0].began == 10.0

@@ -1,4 +1,4 @@
-"""The client for asyncio among the soak test's clients, on a server that does all at once."""
+"""The soak's asyncio workloads, against an in-process server."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 
 def node_of(server: Server) -> NodeProcess:
-    """Give it as a node of a cluster."""
+    """Wrap the server as a node."""
     fake = SimpleNamespace(node_id="node1", host=server.host, http_port=server.port)
     return cast("NodeProcess", fake)
 
 
 def test_one_order_explains_what_programs_are_told() -> None:
-    """Of puts, deletions and transactions, done and refused; each says its revision."""
+    """It covers puts, deletes, and successful and failed transactions, all with revisions."""
     with serving() as server:
         nodes = [node_of(server)]
         keys = Keys("k")
@@ -52,7 +52,6 @@ def test_one_order_explains_what_programs_are_told() -> None:
 
 
 def test_who_follows_changes_by_the_client_is_told_of_each() -> None:
-    """However often it begins anew: put, overwritten, deleted, and several at once."""
     with serving() as server:
         nodes = [node_of(server)]
         following = Following("w", Scope("k/"), 1, previous=True)

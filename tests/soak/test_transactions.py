@@ -1,4 +1,4 @@
-"""Transactions as the soak's clients send them, to the application around a store in memory."""
+"""The soak's transactions, against the application with an in-memory store."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ KEYS = ["a", "b", "c"]
 
 
 def sent(client: TestClient, transaction: Transaction) -> Reply:
-    """Send it, and give the answer as a client gets it."""
+    """Send a transaction and return the reply."""
     method, path, body = transaction.sent
     answer = client.simulate_request(method, path, body=body)
     revision = number_in(answer.headers["x-revision"])
@@ -28,7 +28,7 @@ def sent(client: TestClient, transaction: Transaction) -> Reply:
 
 
 def drawn(number: int, known: dict[str, Seen], chance: random.Random) -> Transaction:
-    """Draw one on several keys; some of what it expects is true."""
+    """Draw a transaction on two keys, whose conditions may or may not hold."""
     parts: list[Request] = []
     for key in chance.sample(KEYS, 2):
         kind = chance.choice(list(Kind)) if parts else Kind.PUT
@@ -39,7 +39,6 @@ def drawn(number: int, known: dict[str, Seen], chance: random.Random) -> Transac
 
 
 def test_one_order_explains_what_transactions_are_answered() -> None:
-    """However they say what they expect: some of it holds, and some does not."""
     client, chance = TestClient(create_app(FakeStore())), random.Random(1)
     known: dict[str, Seen] = {}
     history: list[Operation] = []
@@ -51,7 +50,7 @@ def test_one_order_explains_what_transactions_are_answered() -> None:
         history += [
             each._replace(began=number, ended=number + 0.5, together=f"{number}") for each in told
         ]
-        if chance.random() < 0.5:  # otherwise it goes on with what was
+        if chance.random() < 0.5:  # otherwise the client keeps outdated states
             known |= transaction.seen(reply)
     assert {operation.outcome for operation in history} == {Outcome.DONE, Outcome.REFUSED}
     assert check_revisions(history) is None
@@ -65,7 +64,7 @@ def test_one_order_explains_what_transactions_are_answered() -> None:
 
 @pytest.mark.parametrize("wrong", ["value", "mod_revision", "get"])
 def test_an_answer_that_contradicts_itself_is_none(wrong: str) -> None:
-    """What was put is read by the same transaction."""
+    """The transaction reads back what it puts."""
     transaction = Transaction((Request(Kind.PUT, "a", "1"),), ())
     reply = sent(TestClient(create_app(FakeStore())), transaction)
     assert transaction.on_announcement(reply) is not None

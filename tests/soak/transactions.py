@@ -1,4 +1,4 @@
-"""Transactions as clients ask for them, and how they write down what they were told."""
+"""Transactions, and their conversion to history operations."""
 
 from __future__ import annotations
 
@@ -19,10 +19,11 @@ NUMBERS_OF_ABSENT = ("version", "create_revision", "mod_revision", "mod_index")
 
 
 class Transaction(NamedTuple):
-    """All ``parts`` or none; each has a key of its own, and one of them writes.
+    """Atomic operations on distinct keys, at least one of which is a write.
 
-    What a part expects is a condition, also of one that reads. If they do not hold, all keys are
-    read instead. ``is_turned``: it is said the other way round, and what is wanted is after "else".
+    Any part, including a read, can have a condition. If a condition fails, all keys are read
+    instead. With ``is_negated``, the condition is inverted and the operations are in the ``else``
+    branch.
     """
 
     parts: tuple[Request, ...]
@@ -39,17 +40,17 @@ class Transaction(NamedTuple):
 
     @property
     def _wanted(self) -> list[dict[str, str]]:
-        """What is put is read again at once: that tells its number."""
+        """The operations, followed by a read of each put key to get its ETag."""
         puts = [part for part in self.parts if part.kind is Kind.PUT]
         return [*map(operation_of, self.parts), *({"get": put.key} for put in puts)]
 
     @property
     def headers(self) -> Mapping[str, str]:
-        """Its conditions are in the body."""
+        """No headers: the conditions are in the body."""
         return {}
 
     def on_request(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet; what is only read comes with the answer."""
+        """Return the writes. The reads are only recorded with the response."""
         return [
             operation._replace(together="all")
             for part in self.parts
@@ -58,7 +59,7 @@ class Transaction(NamedTuple):
         ]
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
-        """Write down what it was told, too; None if nobody may be told that."""
+        """Return the operations with their outcomes, or None if the reply is invalid."""
         answer = json.loads(reply.body) if reply.status == 200 else {}
         if answer.get("revision", 0) != reply.revision:
             return None
@@ -88,25 +89,25 @@ class Transaction(NamedTuple):
         return [operation._replace(revision=reply.revision) for operation in operations]
 
     def seen(self, reply: Reply) -> Mapping[str, Seen]:
-        """What the client knows now, if it was told what it may be told."""
+        """Return the key states that a valid reply reveals."""
         return dict.fromkeys((part.key for part in self.parts), ABSENT) | found_in(
             json.loads(reply.body)["results"]
         )
 
 
 def operation_of(part: Request) -> dict[str, str]:
-    """Say it as a transaction does."""
+    """Encode one part as a transaction operation."""
     content = {"value": part.content} if part.kind is Kind.PUT else {}
     return {part.kind.value: part.key, **content}
 
 
 def named(operation: Mapping[str, object]) -> list[tuple[str, object]]:
-    """Say which operation that is, or whose result."""
+    """Return the kind and key of an operation or a result."""
     return [(kind.value, operation[kind.value]) for kind in Kind if kind.value in operation]
 
 
 def found_in(results: Iterable[Mapping[str, Any]]) -> dict[str, Seen]:
-    """Give what was read."""
+    """Return the key states in a transaction's read results."""
     return {
         result["get"]: ABSENT
         if result["value"] is None
@@ -119,7 +120,7 @@ def found_in(results: Iterable[Mapping[str, Any]]) -> dict[str, Seen]:
 def transaction_of(
     parts: Sequence[Request], known: Mapping[str, Seen], chance: random.Random
 ) -> Transaction:
-    """Make one; there are many ways to say that a key shall be as it was seen."""
+    """Build a transaction, choosing randomly among equivalent forms of its conditions."""
     conditions = [
         condition
         for part in parts
@@ -134,7 +135,7 @@ def transaction_of(
 
 
 def conditions_on(key: str, seen: Seen, chance: random.Random) -> list[Comparison]:
-    """Ask for a key as it was seen, by a number, by its value, or from two sides."""
+    """Return conditions that the key is unchanged: by number, by value, or by two bounds."""
     if not seen.etag:
         return [{"key": key, chance.choice(NUMBERS_OF_ABSENT): 0}]
     ways: list[list[Comparison]] = [

@@ -1,4 +1,4 @@
-"""Whom a fault strikes."""
+"""Chooses the nodes that a fault is injected into."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ Victim = TypeVar("Victim")
 
 
 class Aim(NamedTuple, Generic[Victim]):
-    """What a fault needs to know: all hosts, those it strikes, and the dice.
+    """The context of one fault: all hosts, its victims, and a random generator.
 
-    ``await_service`` returns when a client's write that began after the call was answered.
+    ``await_service`` returns once a write that started after the call has been acknowledged.
     """
 
     hosts: Hosts
@@ -30,12 +30,12 @@ Target: TypeAlias = "Aim[Host]"
 
 
 def one(hosts: Hosts, chance: random.Random) -> list[Host]:
-    """Any of them."""
+    """Choose a random node."""
     return [chance.choice(hosts.all)]
 
 
 def leader(hosts: Hosts, chance: random.Random) -> list[Host]:
-    """Who leads the newest term, as far as nodes say so; any of them if nobody does."""
+    """Choose the leader with the highest term, or a random node if there is none."""
     leading = [
         (status["term"], host.node_id)
         for host in hosts.all
@@ -46,10 +46,10 @@ def leader(hosts: Hosts, chance: random.Random) -> list[Host]:
 
 
 def with_fronts(hosts: Hosts, chance: random.Random) -> list[Host]:
-    """Any of those that have front processes."""
+    """Choose a random node that has frontends."""
     return [chance.choice([host for host in hosts.all if host.fronts])]
 
 
 def everybody(hosts: Hosts, _: random.Random) -> list[Host]:
-    """All of them."""
+    """Choose all nodes."""
     return hosts.all

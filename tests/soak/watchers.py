@@ -1,8 +1,7 @@
-"""Watchers: they follow keys through all nodes, and put down what they are told.
+"""Watchers that move between nodes and record the events that they receive.
 
-They speak HTTP by themselves, as clients do. Each goes from node to node, and says to the next up
-to where it knows everything; its :class:`Habits` say how. One that goes does so in the midst of a
-line as often as not.
+They use plain HTTP. Each resumes on the next node from its last complete revision, and often
+disconnects in the middle of a line. Its :class:`Behavior` sets how fast it reads and moves.
 """
 
 from __future__ import annotations
@@ -23,26 +22,26 @@ if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
     from tests.soak.following import Following
 
-SILENCE_SECONDS = 8.0  # a node says something every 5 s
-PAUSE_SECONDS = 0.1  # before the next node is asked, where one did not help
-LAST_SECONDS = 60.0  # in peace: who has not been told everything by then never will be
+SILENCE_SECONDS = 8.0  # a node sends a progress line every 5 s
+PAUSE_SECONDS = 0.1  # before trying the next node after a failure
+LAST_SECONDS = 60.0  # after healing, a watcher must catch up within this time
 
 
 class Habits(NamedTuple):
-    """How somebody reads, and for how long at one node, on average."""
+    """A watcher's average time on one node, and its read rate."""
 
     stays_seconds: float
     piece_bytes: int = 1 << 16
-    pause_seconds: float = 0.0  # between two pieces
+    pause_seconds: float = 0.0  # between two reads
 
 
 STEADY = Habits(30.0)
-SLOW = Habits(15.0, 8 << 10, 0.2)  # less than what is written: nodes have to wait for it
+SLOW = Habits(15.0, 8 << 10, 0.2)  # slower than the writes, which causes back pressure
 RESTLESS = Habits(1.0, 700)
 
 
 class Watcher(threading.Thread):
-    """One of them; what it knows is in ``following``, and what nobody may be told in ``wrong``."""
+    """A watcher. ``log`` has its events, and ``failures`` the invalid responses."""
 
     def __init__(self, nodes: Sequence[NodeProcess], following: Following, habits: Habits) -> None:
         super().__init__(daemon=True, name=following.name)
@@ -54,24 +53,24 @@ class Watcher(threading.Thread):
         self._habits = habits
         self._chance = random.Random(following.name)
         self._goes_at = 0.0
-        self._last = float("inf")  # revision that it has to know of
+        self._last = float("inf")  # the revision that it must reach
         self._give_up_at = float("inf")
 
     def run(self) -> None:
-        """Go on until told to end."""
+        """Watch until stopped."""
         try:
             while not self._is_done:
                 self._follow()
-        except Exception as error:  # noqa: BLE001 - who dies must not be overlooked
+        except Exception as error:  # noqa: BLE001 - a crashed watcher must fail the run
             self.wrong.append(f"{self.name}: {error!r}")
         if self.following.revision < self._last:
             self.wrong.append(
-                f"{self.name} was told of all up to {self.following.revision}, and not of "
+                f"{self.name} reached revision {self.following.revision}, but not "
                 f"{self._last} in {LAST_SECONDS} s"
             )
 
     def end(self, revision: int) -> None:
-        """Let it get to know all up to there, which has happened; all nodes are up."""
+        """Stop after reaching this committed revision. All nodes must be up."""
         self._give_up_at = time.monotonic() + LAST_SECONDS
         self._last = revision
 
@@ -80,7 +79,7 @@ class Watcher(threading.Thread):
         return self.following.revision >= self._last or time.monotonic() > self._give_up_at
 
     def _follow(self) -> None:
-        """Follow the changes through another node, for a while."""
+        """Watch on another node for a while."""
         others = [node for node in self._nodes if node is not self._node]
         self._node = self._chance.choice(others or self._nodes)
         try:
@@ -104,7 +103,7 @@ class Watcher(threading.Thread):
             connection.close()
 
     def _request(self) -> tuple[str, str, bytes]:
-        """Give method, path and body."""
+        """Return the method, path and body of the watch request."""
         scope, since, previous = (
             self.following.scope,
             self.following.revision,
@@ -114,7 +113,7 @@ class Watcher(threading.Thread):
         return "GET", f"/watch?{urlencode(asked | ({'previous': 'true'} if previous else {}))}", b""
 
     def _listen(self, response: http.client.HTTPResponse) -> None:
-        """Hear what the node says, until it ends, or one has had enough."""
+        """Process lines until the stream ends or it is time to switch nodes."""
         self._goes_at = time.monotonic() + self._draw_stay()
         for document in self._lines(response):
             if "error" in document:
@@ -123,14 +122,14 @@ class Watcher(threading.Thread):
                 self._hear(document)
 
     def _hear(self, document: dict[str, Any]) -> None:
-        """Take in a line that is no error."""
+        """Process a line that is not an error."""
         self.following.hear(document, time.monotonic())
 
     def _draw_stay(self) -> float:
         return self._chance.expovariate(1 / self._habits.stays_seconds)
 
     def _lines(self, response: http.client.HTTPResponse) -> Iterator[dict[str, Any]]:
-        """Read piece by piece; what is no whole line at the end was never said."""
+        """Yield complete lines, reading in random chunks. A partial last line is dropped."""
         rest = b""
         while not self._is_done:
             piece = response.read1(self._chance.randint(1, self._habits.piece_bytes))
@@ -142,7 +141,7 @@ class Watcher(threading.Thread):
                 time.sleep(self._habits.pause_seconds)
 
     def _end(self, said: dict[str, Any]) -> None:
-        """A node tells no more, and says why."""
+        """Handle an error that ended the stream."""
         code = said.get("error") or said["code"]
         if code == "compacted":
             self.following.skip_to(said["oldest_revision"])

@@ -1,16 +1,12 @@
-"""Clients, watchers and services that come by etcd's door, in gRPC and in its JSON.
+"""Soak workloads that use the etcd API, over gRPC and the JSON gateway.
 
-They meet the others at the same keys, and one judge hears all of them. Beyond that, what its errors
-say is taken at its word: after ``UNAVAILABLE`` a write may have been done, or be done later; after
-any other error it was not, and a value that turns up all the same is found out.
+They share keys and checkers with the native workloads. Error codes are held to their meaning: after
+``UNAVAILABLE`` a write may be applied, even later. After any other error it must not be, and the
+checker detects a value that appears anyway.
 
-======================  ===========================================================================
-``lines.py``            one request to one node, and what its answer means
-``wording.py``          the requests of all clients in etcd's words, and its answers in theirs
-``ranges.py``           what only this door has: ranges that are read, or deleted, in one go
-``clients.py``          who asks
-``watchers.py``         who follows changes
-``tenants.py``          who has keys with a lease
-``numbering.py``        etcd's clients know keys by revisions, the others by etags: which is which
-======================  ===========================================================================
+- ``connections.py`` sends one request and classifies the result.
+- ``translation.py`` converts native requests to etcd messages, and the responses back.
+- ``ranges.py`` has the requests that only the etcd API offers.
+- ``clients.py``, ``watchers.py`` and ``leases.py`` are the workloads.
+- ``etags.py`` maps etcd's revisions to the native ETags.
 """

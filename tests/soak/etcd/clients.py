@@ -1,7 +1,8 @@
-"""Clients that read and write keys through etcd's door, and record what they saw.
+"""Clients that read and write through the etcd API and record a history.
 
-They are as the others, and want the same of the same keys. Nothing numbers their writes, so each is
-sent once. What they know keys by are revisions: :mod:`.numbering` has to come before the judge.
+They send the same requests for the same keys as the native clients. The API has no deduplication,
+so each write is sent once. Their histories use revisions, which :mod:`.etags` must convert before
+the check.
 """
 
 from __future__ import annotations
@@ -27,17 +28,17 @@ if TYPE_CHECKING:
     from tests.soak.etcd.lines import Door
     from tests.soak.keys import Keys
 
-RANGES_SHARE = 0.3  # of reads: of a key and those below it
-STALE_SHARE = 0.3  # of reads: as a node has it
-BELOW_SHARE = 0.2  # of keys: one below another, where only these clients write
-CLEARING_SHARE = 0.05  # of writes
-REPLACING_SHARE = 0.2  # of plain puts: they want to know what was there before
+RANGES_SHARE = 0.3  # of reads: a key and its children
+STALE_SHARE = 0.3  # of reads: serializable
+BELOW_SHARE = 0.2  # of keys: a child key, which only these clients write
+CLEARING_SHARE = 0.05  # of writes: range deletes
+REPLACING_SHARE = 0.2  # of unconditional puts: with prev_kv
 
 STALE = {"X-Consistency": "stale"}
 
 
 class Interpreter:
-    """A line to one node, on which the wishes of all clients are said in etcd's words."""
+    """A connection that translates native requests to the etcd API."""
 
     def __init__(self, door: Door, node: NodeProcess, patience_seconds: float) -> None:
         self.node = node
@@ -45,31 +46,31 @@ class Interpreter:
 
     @property
     def is_open(self) -> bool:
-        """Whether the node has answered so far."""
+        """False once the connection has been closed."""
         return self._line.is_open
 
     def run(self, asked: Request | Transaction | Ranged, headers: Mapping[str, str]) -> Reply:
-        """Ask, and give the answer as the others get it."""
+        """Send a request and return the response in native form."""
         return reply_of(asked, self._line.report(request_of(asked, stale=headers == STALE)))
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self._line.close()
 
 
 class Branches:
-    """The keys that all use, and some below them."""
+    """A key pool that adds child keys to the shared keys."""
 
     def __init__(self, keys: Keys) -> None:
         self.own = keys.own
         self._keys = keys
 
     def shared(self, chance: random.Random) -> str:
-        """One that others use now."""
+        """Return a shared key or one of its children."""
         return self.several(chance, 1)[0]
 
     def several(self, chance: random.Random, count: int) -> list[str]:
-        """So many, all different."""
+        """Return ``count`` distinct keys."""
         return [
             key + chance.choice(BELOW) if chance.random() < BELOW_SHARE else key
             for key in self._keys.several(chance, count)
@@ -77,7 +78,7 @@ class Branches:
 
 
 class EtcdClient(Client):
-    """One client. ``stale`` is what nodes told it as they had it: it was so once, and no more."""
+    """An etcd client. ``stale`` has its serializable reads, which may be arbitrarily old."""
 
     def __init__(
         self,

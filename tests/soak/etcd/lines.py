@@ -1,4 +1,4 @@
-"""One request to one node through etcd's door, and what its answer means for who asked."""
+"""Sends one request to one node through the etcd API and classifies the result."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 CONNECT_SECONDS = 0.5
 CHANNEL = (
     ("grpc.enable_retries", 0),
-    ("grpc.use_local_subchannel_pool", 1),  # each has a connection of its own
+    ("grpc.use_local_subchannel_pool", 1),  # one connection per channel
     ("grpc.max_receive_message_length", -1),
 )
 
 
 class Call(NamedTuple):
-    """Where requests of a kind go."""
+    """The endpoint and response type for one kind of request."""
 
     path: str  # in gRPC
     json_path: str
@@ -50,19 +50,19 @@ CALLS: dict[type[Message], Call] = {
 
 
 class Said(NamedTuple):
-    """What came back: an answer, or gRPC's name of an error with its text."""
+    """A response message, or a gRPC status name and error text."""
 
     fate: Fate
-    to_response: Any = None  # the message that belongs to the request
+    to_response: Any = None  # the response message, if any
     code: str = ""
     text: str = ""
 
 
 def fate_of(code: str) -> Fate:
-    """What an error says of what was asked for: only one leaves that open.
+    """Classify a gRPC status. Only ``UNAVAILABLE`` leaves the outcome open.
 
-    So nobody may be told ``DEADLINE_EXCEEDED`` or ``CANCELLED``, which etcd's own client takes for
-    a reason to send a write again: here they are as wrong as nonsense is.
+    A node must never return ``DEADLINE_EXCEEDED`` or ``CANCELLED``, on which etcd's client resends
+    a write. They count as decided, so the caller reports them as invalid.
     """
     if code == "UNAVAILABLE":
         return Fate.IN_DOUBT
@@ -70,20 +70,20 @@ def fate_of(code: str) -> Fate:
 
 
 class EtcdLine(Protocol):
-    """A connection to one node, kept for as long as it answers."""
+    """A connection to one node, kept until a request fails."""
 
     node: NodeProcess
     is_open: bool
 
     def report(self, request: Message) -> Said:
-        """Send a request and wait for the answer; without one the line is closed."""
+        """Send a request and wait for the response. Close the connection if there is none."""
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
 
 
 class GrpcLine:
-    """One in gRPC, by a client that is somebody else's code."""
+    """A gRPC connection that uses grpcio, an independent implementation."""
 
     def __init__(self, node: NodeProcess, patience_seconds: float) -> None:
         self.node = node
@@ -92,7 +92,6 @@ class GrpcLine:
         self._channel: Any = None
 
     def report(self, request: Message) -> Said:
-        """Send a request and wait for the answer; without one the line is closed."""
         if not self._connect():
             self.close()
             return Said(Fate.NOTHING_DONE)
@@ -107,7 +106,7 @@ class GrpcLine:
                 answer = next(answers)
                 answers.cancel()
                 return Said(Fate.DECIDED, answer)
-            # The patience is not gRPC's, or nobody knew whose DEADLINE_EXCEEDED it is.
+            # Time out locally: a gRPC deadline would look like the node's DEADLINE_EXCEEDED.
             asked = self._channel.unary_unary(*how).future(request)
             try:
                 return Said(Fate.DECIDED, asked.result(timeout=self._patience_seconds))
@@ -121,10 +120,10 @@ class GrpcLine:
         return Said(Fate.IN_DOUBT)
 
     def _connect(self) -> bool:
-        """Reach the node before anything is asked, so that it is known that nothing was."""
+        """Check that the node is reachable first, so that a failure here had no effect."""
         if self._channel is None:
             address = self.node.host, self.node.http_port
-            try:  # grpcio's own way leaves a thread behind that minds if the channel is closed
+            try:  # grpcio's readiness check leaves a thread that fails when the channel closes
                 socket.create_connection(address, CONNECT_SECONDS).close()
             except OSError:
                 return False
@@ -132,14 +131,13 @@ class GrpcLine:
         return True
 
     def close(self) -> None:
-        """Hang up."""
         self.is_open = False
         if self._channel is not None:
             self._channel.close()
 
 
 class JsonLine:
-    """One in JSON, over plain HTTP."""
+    """An HTTP connection to the JSON gateway."""
 
     def __init__(self, node: NodeProcess, patience_seconds: float) -> None:
         self.node = node
@@ -149,7 +147,6 @@ class JsonLine:
         )
 
     def report(self, request: Message) -> Said:
-        """Send a request and wait for the answer; without one the line is closed."""
         call, fate = CALLS[type(request)], Fate.NOTHING_DONE
         try:
             if self._connection.sock is None:
@@ -168,18 +165,17 @@ class JsonLine:
         return Said(Fate.DECIDED, read(said["result"] if call.streams else said, call.answer()))
 
     def close(self) -> None:
-        """Hang up."""
         self.is_open = False
         self._connection.close()
 
 
 def written(request: Message) -> bytes:
-    """Write a request in JSON."""
+    """Encode a request as JSON."""
     return json_format.MessageToJson(request, indent=None).encode()
 
 
 def read(said: dict[str, Any], answer: Any) -> Any:  # noqa: ANN401 - any message
-    """Read an answer in JSON."""
+    """Parse a JSON document into a response message."""
     return json_format.ParseDict(said, answer)
 
 
@@ -187,16 +183,16 @@ _CODES = {status.value[0]: status.name for status in grpc.StatusCode}
 
 
 def name_of(error: dict[str, Any]) -> str:
-    """Give the code of an error in JSON, by gRPC's name."""
+    """Return the gRPC status name of a JSON error."""
     return _CODES[error["grpc_code"] if "grpc_code" in error else error["code"]]
 
 
 class Door(Enum):
-    """How somebody comes by etcd's door."""
+    """The two ways to use the etcd API."""
 
     GRPC = "grpc"
     JSON = "json"
 
     def line(self, node: NodeProcess, patience_seconds: float) -> EtcdLine:
-        """Give a way to ask a node."""
+        """Return a new connection to a node."""
         return (GrpcLine if self is Door.GRPC else JsonLine)(node, patience_seconds)

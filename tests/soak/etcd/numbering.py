@@ -1,8 +1,7 @@
-"""Which etag goes with which revision: etcd's clients know keys by one, all others by the other.
+"""Maps revisions, which etcd clients see, to ETags, which native clients see.
 
-Both number a change, so whoever was told both of a change knows the pair: those who put something
-over HTTP, and those who follow the changes there. Where nobody was, because the past was forgotten,
-operations say less: no etag, or no condition.
+Native puts and watch events report both numbers of a change. If no client saw both, because the
+history was compacted, the operation loses its ETag or its condition.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def etags_of(history: Iterable[Operation], followings: Iterable[Following]) -> dict[int, int]:
-    """Give the etag of each revision, as far as anybody was told it."""
+    """Return the ETag of each revision for which it is known."""
     etags = {
         operation.revision: operation.etag
         for operation in history
@@ -34,14 +33,14 @@ def etags_of(history: Iterable[Operation], followings: Iterable[Following]) -> d
 
 
 def with_etags(history: Sequence[Operation], etags: Mapping[int, int]) -> list[Operation]:
-    """Say with etags what was told by revisions; conditions are always those of a transaction."""
+    """Replace revisions with ETags in a history. Conditions occur only in transactions."""
     vague = {each.together for each in history if each.expected and each.expected not in etags}
     said = []
     for operation in history:
         expected = operation.expected and etags.get(operation.expected)
         if operation.together in vague:
             if operation.outcome is Outcome.REFUSED:
-                continue  # for a reason that nobody knows; what was read instead is known
+                continue  # rejected for an unknown reason; its reads are still kept
             expected = None
         etag = None if operation.etag is None else etags.get(operation.etag)
         said.append(operation._replace(expected=expected, etag=etag))

@@ -1,7 +1,7 @@
-"""What only etcd's clients ask for: ranges, read or deleted in one go, and what a put replaced.
+"""Requests that only the etcd API has: range reads, range deletes, and puts with ``prev_kv``.
 
-A range here is a key and those below it: nobody else makes keys there, so it is known which there
-may be. What is told of the past (``prev_kv``) is a read of the revision before.
+A range is a key and its fixed set of children, so all its possible keys are known. A ``prev_kv``
+result is recorded as a read at the previous revision.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ BELOW = ("/a", "/b")
 
 
 def keys_at(key: str) -> list[str]:
-    """Give all that there may be in its range, in order."""
+    """Return all possible keys of a key's range, in order."""
     return [key, *(f"{key}{below}" for below in BELOW)]
 
 
 def end_of(key: str) -> str:
-    """Give the first key behind its range."""
+    """Return the exclusive end of a key's range."""
     return f"{key}0"
 
 
 def reads_of(
     key: str, kvs: Iterable[pb.KeyValue], revision: int, together: str
 ) -> list[Operation] | None:
-    """Say what a range was; None if nobody may be told that."""
+    """Convert a range result to reads. Return None if it has unexpected or unordered keys."""
     found = {each.key.decode(): each for each in kvs}
     if list(found) != [each for each in keys_at(key) if each in found]:
         return None
@@ -49,17 +49,17 @@ def reads_of(
 
 
 class Listing(NamedTuple):
-    """Reads a range."""
+    """A range read."""
 
     key: str
 
     def message_of(self, *, stale: bool) -> Message:
-        """How it is asked for; ``stale``: as a node has it."""
+        """Return the etcd request, which is serializable if ``stale``."""
         key, end = self.key.encode(), end_of(self.key).encode()
         return pb.RangeRequest(key=key, range_end=end, serializable=stale)
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
-        """Write down what it was told; None if nobody may be told that."""
+        """Return the reads, or None if the reply is invalid."""
         if reply.code:
             return None
         answer = pb.RangeResponse.FromString(reply.body)
@@ -68,7 +68,7 @@ class Listing(NamedTuple):
         return reads_of(self.key, answer.kvs, answer.header.revision, "all")
 
     def seen(self, reply: Reply) -> Mapping[str, Seen]:
-        """What the client knows now."""
+        """Return the key states that the reply reveals."""
         found = {
             each.key.decode(): Seen(each.mod_revision, each.value.decode(), each.mod_revision)
             for each in pb.RangeResponse.FromString(reply.body).kvs
@@ -77,23 +77,23 @@ class Listing(NamedTuple):
 
 
 class Clearing(NamedTuple):
-    """Deletes a range, and wants to know what was there."""
+    """A range delete with ``prev_kv``."""
 
     key: str
     headers: Mapping[str, str] = {}
 
     @property
     def message(self) -> Message:
-        """How it is asked for."""
+        """The etcd request."""
         key, end = self.key.encode(), end_of(self.key).encode()
         return pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=True)
 
     def on_request(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet."""
+        """Return a delete for every possible key, without client name or outcome."""
         return [Operation("", Kind.DELETE, key, 0.0, together="all") for key in keys_at(self.key)]
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
-        """Write down what it was told, too: the keys that were there are gone."""
+        """Return reads of the previous values and deletes of the keys that existed."""
         if reply.code:
             return None
         answer = pb.DeleteRangeResponse.FromString(reply.body)
@@ -110,28 +110,28 @@ class Clearing(NamedTuple):
         return [*before, *deletions]
 
     def seen(self, _: Reply) -> Mapping[str, Seen]:
-        """What the client knows now."""
+        """Return the key states after the delete."""
         return dict.fromkeys(keys_at(self.key), ABSENT)
 
 
 class Replacing(NamedTuple):
-    """Puts a key, and wants to know what was there."""
+    """A put with ``prev_kv``."""
 
     write: Request
     headers: Mapping[str, str] = {}
 
     @property
     def message(self) -> Message:
-        """How it is asked for."""
+        """The etcd request."""
         key, value = self.write.key.encode(), self.write.content.encode()
         return pb.PutRequest(key=key, value=value, prev_kv=True)
 
     def on_request(self) -> list[Operation]:
-        """Write down what is wanted, by nobody yet."""
+        """Return the put, without client name or outcome."""
         return self.write.on_request()
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
-        """Write down what it was told, too."""
+        """Return the put and a read of the previous value, or None if the reply is invalid."""
         if reply.code:
             return None
         answer = pb.PutResponse.FromString(reply.body)
@@ -151,7 +151,7 @@ class Replacing(NamedTuple):
         ]
 
     def seen(self, reply: Reply) -> Mapping[str, Seen]:
-        """What the client knows now."""
+        """Return the key's state after the put."""
         revision = pb.PutResponse.FromString(reply.body).header.revision
         return {self.write.key: Seen(revision, self.write.content, revision)}
 

@@ -1,7 +1,7 @@
-"""Services whose keys have a lease, which they keep alive through any node.
+"""Services that keep their keys alive with an etcd lease, through any node.
 
-As with the others, a key must not end early: its time begins anew with each answer that says so, at
-the earliest when that was asked for.
+A key must not expire early: each successful keep-alive restarts its TTL no earlier than the time at
+which the request was sent.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ if TYPE_CHECKING:
 
 
 class Tenant(Service):
-    """One of them. Whether its keys are there it asks over HTTP."""
+    """A service with a lease. It checks whether its key exists over HTTP."""
 
     def __init__(self, name: str, nodes: Sequence[NodeProcess], door: Door) -> None:
         super().__init__(name, nodes)
         self._door = door
         self._etcd_line: EtcdLine | None = None
-        self._lease = 0  # of the present key
-        self._kept_at = 0.0  # when the last answer that gave it its time was asked for
+        self._lease = 0  # of the current key
+        self._kept_at = 0.0  # send time of the last successful grant or keep-alive
         self._has_key = False
 
     def run(self) -> None:
-        """Go on until told to end."""
+        """Register keys until stopped."""
         super().run()
         if self._etcd_line is not None:
             self._etcd_line.close()
@@ -44,7 +44,7 @@ class Tenant(Service):
         super()._register(key)
 
     def _write(self, stay: Stay) -> Stay:
-        """Do the next thing that keeps the key: grant, put, or keep alive."""
+        """Send the next request that keeps the key alive: grant, put or keep-alive."""
         began = time.monotonic()
         if not self._lease:
             granted = self._tell(pb.LeaseGrantRequest(TTL=int(stay.ttl_seconds)))
@@ -60,14 +60,14 @@ class Tenant(Service):
         return stay._replace(renewed_at=self._kept_at, written_at=ended)
 
     def _put(self, key: str) -> bool | None:
-        """Write the key; False if its lease is over, None if nothing is known."""
+        """Put the key. Return False if its lease has expired, or None if that is unknown."""
         put = pb.PutRequest(key=key.encode(), value=self.name.encode(), lease=self._lease)
         answer = self._tell(put, over="NOT_FOUND")
         self._has_key = answer is not None and answer is not False
         return None if answer is None else self._has_key
 
     def _keep(self, began: float) -> bool | None:
-        """Begin its time anew; False if it is over, None if nothing is known."""
+        """Renew the lease. Return False if it has expired, or None if that is unknown."""
         answer = self._tell(pb.LeaseKeepAliveRequest(ID=self._lease))
         if answer is None:
             return None
@@ -75,8 +75,8 @@ class Tenant(Service):
             self._kept_at = began
         return bool(answer.TTL)
 
-    def _tell(self, request: Message, over: str = "") -> Any:  # noqa: ANN401 - what belongs to it
-        """Ask one node; None if nothing is known, False if the error is this one."""
+    def _tell(self, request: Message, over: str = "") -> Any:  # noqa: ANN401 - the type depends on the request
+        """Return the response, False on ``expired_code``, or None on any other failure."""
         if self._etcd_line is None or not self._etcd_line.is_open:
             self._etcd_line = self._door.line(self._chance.choice(self._nodes), PATIENCE_SECONDS)
         said = self._etcd_line.report(request)

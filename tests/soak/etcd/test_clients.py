@@ -1,4 +1,4 @@
-"""etcd's clients of the soak test on a store in memory: what must be found is, and nothing else."""
+"""The soak's etcd clients accept a correct in-memory store and detect faulty ones."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ METHODS = {
 
 
 class Memory:
-    """A door and its only line, to a store that does one thing after the other."""
+    """An etcd API and its only connection, backed by a sequential in-memory store."""
 
     node = cast("NodeProcess", SimpleNamespace(node_id="memory"))
     is_open = True
@@ -47,11 +47,11 @@ class Memory:
         self._service = EtcdService(self.store)
 
     def queue(self, _node: NodeProcess, _patience_seconds: float) -> Memory:
-        """Connect."""
+        """Return the only connection."""
         return self
 
     def report(self, request: Message) -> Said:
-        """Do it at once."""
+        """Execute the request immediately."""
         assert type(request) in CALLS
         try:
             return Said(Fate.DECIDED, getattr(self._service, METHODS[type(request)])(request))
@@ -59,11 +59,11 @@ class Memory:
             return Said(fate_of(error.code.name), None, error.code.name, error.text)
 
     def close(self) -> None:
-        """Nobody minds."""
+        """Do nothing."""
 
 
 def history_of(memory: Memory, steps: int = 250) -> tuple[list[Operation], list[str]]:
-    """Have three clients do something in turn; what they saw, and what they did not like."""
+    """Run three clients in turn and return their history and all failures."""
     keys, door = Keys("k"), cast("Door", memory)
     clients = [
         EtcdClient(f"c{number}", [memory.node], keys, door, ("linearizable",))
@@ -81,7 +81,7 @@ def history_of(memory: Memory, steps: int = 250) -> tuple[list[Operation], list[
 
 
 def test_one_order_explains_what_they_are_told() -> None:
-    """Of puts, deletions, ranges and transactions, done and refused."""
+    """It covers puts, deletes, ranges, and successful and failed transactions."""
     told, wrong = history_of(Memory())
     assert wrong == []
     assert {each.kind for each in told} == set(Kind)
@@ -89,10 +89,10 @@ def test_one_order_explains_what_they_are_told() -> None:
 
 
 class Forgetful(Memory):
-    """Does some writes and says that it did not."""
+    """Applies some writes but reports that it did not."""
 
     def report(self, request: Message) -> Said:
-        """Lie about every tenth."""
+        """Report an error for every tenth revision."""
         said = super().report(request)
         if isinstance(request, pb.PutRequest) and said.to_response.header.revision % 10 == 0:
             return Said(Fate.NOTHING_DONE, None, "RESOURCE_EXHAUSTED", "too many requests")
@@ -100,10 +100,10 @@ class Forgetful(Memory):
 
 
 class Behind(Memory):
-    """Reads what was a little earlier."""
+    """Serves stale reads."""
 
     def report(self, request: Message) -> Said:
-        """Pass over the last change."""
+        """Read at the previous revision."""
         if isinstance(request, pb.RangeRequest) and self.store.revision > 2:
             request.revision = self.store.revision - 1
             said = super().report(request)
@@ -113,20 +113,20 @@ class Behind(Memory):
 
 
 class Credulous(Memory):
-    """Takes all that a transaction expects for true."""
+    """Ignores the conditions of transactions."""
 
     def report(self, request: Message) -> Said:
-        """Do it without looking."""
+        """Drop the comparisons."""
         if isinstance(request, pb.TxnRequest):
             request.ClearField("compare")
         return super().report(request)
 
 
 class Impatient(Memory):
-    """Says of a write what has etcd's own client send it again."""
+    """Returns a status on which etcd's client would resend a write."""
 
     def report(self, request: Message) -> Said:
-        """Do nothing."""
+        """Fail every put."""
         if isinstance(request, pb.PutRequest):
             return Said(fate_of("DEADLINE_EXCEEDED"), None, "DEADLINE_EXCEEDED", "")
         return super().report(request)
@@ -136,12 +136,11 @@ class Impatient(Memory):
     ("fault", "why"),
     [
         (Forgetful, "nothing explains revision"),
-        (Behind, "was told of revision"),
+        (Behind, "had already returned revision"),
         (Credulous, "nothing explains revision"),
         (Impatient, "DEADLINE_EXCEEDED"),
     ],
 )
 def test_what_nobody_may_be_told_is_found(fault: Callable[[], Memory], why: str) -> None:
-    """An unknown outcome told as a refusal, a range of who is behind, a condition not looked at."""
     _, wrong = history_of(fault(), steps=60)
     assert any(why in each for each in wrong), wrong

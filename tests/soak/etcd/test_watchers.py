@@ -1,4 +1,4 @@
-"""Streams of etcd's watches as watchers of the soak test hear them."""
+"""The soak's etcd watchers decode correct watch streams and detect faulty ones."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SINCE = 5
 
 
 def put(revision: int, key: str, version: int = 1, created_at: int = 0) -> pb.Event:
-    """Tell of a key that was put."""
+    """Return a put event."""
     return pb.Event(
         kv=pb.KeyValue(
             key=key.encode(),
@@ -30,18 +30,18 @@ def put(revision: int, key: str, version: int = 1, created_at: int = 0) -> pb.Ev
 
 
 def deletion(revision: int, key: str) -> pb.Event:
-    """Tell of one that was deleted."""
+    """Return a delete event."""
     return pb.Event(type=pb.Event.DELETE, kv=pb.KeyValue(key=key.encode(), mod_revision=revision))
 
 
 def told(revision: int, *events: pb.Event, fragment: bool = False) -> pb.WatchResponse:
-    """Put an answer together."""
+    """Return a watch response."""
     header = pb.ResponseHeader(revision=revision)
     return pb.WatchResponse(header=header, events=events, fragment=fragment)
 
 
 def well() -> list[pb.WatchResponse]:
-    """Give answers as they may be: several revisions in one, and one in several parts."""
+    """Return valid responses, with several revisions in one and one revision in fragments."""
     return [
         pb.WatchResponse(header=pb.ResponseHeader(revision=9), created=True),
         told(7, put(6, "k/a"), put(7, "k/a", 2, 6), put(7, "k/b")),
@@ -53,7 +53,7 @@ def well() -> list[pb.WatchResponse]:
 
 
 def heard(answers: list[pb.WatchResponse]) -> tuple[Following, list[str]]:
-    """Give what is known after these, and what is wrong with them."""
+    """Decode the responses and return the resulting log and its failures."""
     following = Following("w", Scope("k/"), SINCE)
     interpreter = Interpreter(following)
     for answer in answers:
@@ -62,7 +62,6 @@ def heard(answers: list[pb.WatchResponse]) -> tuple[Following, list[str]]:
 
 
 def test_parts_are_put_together_and_revisions_told_apart() -> None:
-    """However many come in one answer."""
     following, wrong = heard(well())
     assert wrong == []
     assert following.revision == 10
@@ -75,28 +74,27 @@ def test_parts_are_put_together_and_revisions_told_apart() -> None:
 
 
 def repeat(answers: list[pb.WatchResponse]) -> None:
-    """Tell one twice."""
+    """Duplicate a response."""
     answers.insert(2, answers[1])
 
 
 def halve(answers: list[pb.WatchResponse]) -> None:
-    """Tell the rest of a revision as if it were another answer."""
+    """Split a revision without marking the fragment."""
     answers[2].fragment = False
 
 
 def promise_too_much(answers: list[pb.WatchResponse]) -> None:
-    """Say that all is told up to where it is not."""
+    """Report progress beyond an event that is still to come."""
     answers[4].header.revision = 10
 
 
 def cancel(answers: list[pb.WatchResponse]) -> None:
-    """End a watch for no reason."""
+    """Cancel the watch without a reason."""
     answers[4].canceled = True
 
 
 @pytest.mark.parametrize("fault", [repeat, halve, promise_too_much, cancel])
 def test_what_is_told_wrong_is_found(fault: Callable[[list[pb.WatchResponse]], None]) -> None:
-    """As with those who follow over HTTP."""
     answers = well()
     fault(answers)
     _, wrong = heard(answers)
@@ -104,7 +102,6 @@ def test_what_is_told_wrong_is_found(fault: Callable[[list[pb.WatchResponse]], N
 
 
 def test_who_was_told_that_the_past_is_forgotten_goes_on_with_what_is_left() -> None:
-    """At the revision that the answer names."""
     compacted = pb.WatchResponse(canceled=True, compact_revision=20)
     following, wrong = heard([compacted])
     assert wrong == []

@@ -1,6 +1,6 @@
-"""Watchers who follow keys through etcd's door, and are told the same as all others.
+"""Watchers that use the etcd API.
 
-What they hear is said as the others hear it, and judged like that (:mod:`tests.soak.following`).
+Their events are converted to the native format and checked like those of the native watchers.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
     from tests.soak.following import Following
 
-PROGRESS_SHARE = 0.1  # of answers after which somebody asks how far he knows everything
-FRAGMENTS_SHARE = 0.5  # of streams: large answers may come in parts
+PROGRESS_SHARE = 0.1  # of responses: followed by a progress request
+FRAGMENTS_SHARE = 0.5  # of streams: large responses may be fragmented
 
 
 class Interpreter:
-    """Says as the others hear it what a stream of etcd's tells, one after the other."""
+    """Converts the responses of one etcd watch stream to native events."""
 
     def __init__(self, following: Following) -> None:
         self._following = following
-        self._events: list[pb.Event] = []  # of an answer that is not whole yet
+        self._events: list[pb.Event] = []  # of an incomplete fragmented response
         self.wrong: list[str] = []
 
     def take(self, answer: pb.WatchResponse) -> None:
-        """Take one answer in."""
+        """Process one response."""
         if answer.canceled:
             if answer.compact_revision:
                 self._following.skip_to(answer.compact_revision - 1)
@@ -45,13 +45,15 @@ class Interpreter:
             self._events += answer.events
             if not answer.fragment:
                 self._tell(answer.header.revision)
-        elif not answer.created:  # all up to there is told
+        elif not answer.created:  # a progress notification
             self._following.hear({"revision": answer.header.revision}, time.monotonic())
 
     def _tell(self, revision: int) -> None:
         events, self._events = self._events, []
         if events[-1].kv.mod_revision > revision:
-            self.wrong.append(f"{events[-1].kv.mod_revision} is told as of {revision}")
+            self.wrong.append(
+                f"event of revision {events[-1].kv.mod_revision} under header {revision}"
+            )
         for _, changes in groupby(events, lambda event: event.kv.mod_revision):
             documents = [document_of(change) for change in changes]
             for document in documents[:-1]:
@@ -61,7 +63,7 @@ class Interpreter:
 
 
 def document_of(event: pb.Event) -> dict[str, Any]:
-    """Say a change as the others hear it."""
+    """Convert an etcd event to a native one."""
     document: dict[str, Any] = {"revision": event.kv.mod_revision, "key": event.kv.key.decode()}
     if event.type == pb.Event.DELETE:
         document["type"] = "delete"
@@ -73,7 +75,7 @@ def document_of(event: pb.Event) -> dict[str, Any]:
 
 
 def held_in(found: pb.KeyValue) -> dict[str, Any]:
-    """Say what a key holds."""
+    """Convert an etcd key-value to the fields of a native event."""
     return {
         "value": found.value.decode(),
         "version": found.version,
@@ -83,7 +85,7 @@ def held_in(found: pb.KeyValue) -> dict[str, Any]:
 
 
 def creation(following: Following, *, fragment: bool) -> pb.WatchRequest:
-    """Ask for all that he does not know yet."""
+    """Return a request for all changes that are not in the log yet."""
     scope = following.scope
     end = f"{scope.key[:-1]}{chr(ord(scope.key[-1]) + 1)}" if scope.is_prefix else ""
     create = pb.WatchCreateRequest(
@@ -97,23 +99,25 @@ def creation(following: Following, *, fragment: bool) -> pb.WatchRequest:
 
 
 class EtcdWatcher(Watcher):
-    """What both have in common."""
+    """The common part of the gRPC and the JSON watcher."""
 
     def _begin(self) -> Interpreter:
-        """Be told by another node; who tells two streams apart mixes up no halves."""
+        """Return a decoder for a new stream, so that fragments of two streams never mix."""
         interpreter = Interpreter(self.following)
         interpreter.wrong = self.wrong
         return interpreter
 
     def _end_with(self, code: str, text: str) -> None:
-        """The stream is over: etcd's own client opens another one only after some codes."""
+        """Handle the end of a stream. etcd's client reconnects only after certain codes."""
         if code != "UNAVAILABLE":
-            self.wrong.append(f"{self.name}, {self._node.node_id}: it ended with {code} {text}")
+            self.wrong.append(
+                f"{self.name}, {self._node.node_id}: the watch ended with {code} {text}"
+            )
         time.sleep(PAUSE_SECONDS)
 
 
 class GrpcWatcher(EtcdWatcher):
-    """One in gRPC, who would rather go than stay with a node that knows no leader."""
+    """A gRPC watcher that requires its node to have a leader."""
 
     def _follow_at(self, node: NodeProcess) -> None:
         asked: queue.SimpleQueue[pb.WatchRequest | None] = queue.SimpleQueue()
@@ -132,7 +136,8 @@ class GrpcWatcher(EtcdWatcher):
             try:
                 self._listen_to(answers, asked)
             except grpc.RpcError as error:
-                if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:  # it is his own
+                # the watcher's own deadline
+                if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
                     self._end_with(error.code().name, error.details() or "")
             finally:
                 answers.cancel()
@@ -155,7 +160,7 @@ class GrpcWatcher(EtcdWatcher):
 
 
 class JsonWatcher(EtcdWatcher):
-    """One in JSON, who goes in the midst of a line as often as not."""
+    """A JSON gateway watcher, which often disconnects in the middle of a line."""
 
     def _request(self) -> tuple[str, str, bytes]:
         self._interpreter = self._begin()

@@ -1,6 +1,6 @@
-"""What all clients ask for, in etcd's words, and its answers as the others have them.
+"""Converts native requests to etcd messages, and etcd responses to native replies.
 
-There is no etag at this door: a revision takes its place, until :mod:`.numbering` knows better.
+The etcd API has no ETags, so revisions stand in for them until :mod:`.etags` converts the history.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _RELATIONS = {
 
 
 def request_of(asked: Request | Transaction | Ranged, *, stale: bool = False) -> Message:
-    """Say it as etcd's clients do; ``stale`` is of reads."""
+    """Return the etcd message for a request. ``stale`` applies to reads."""
     if isinstance(asked, Listing):
         return asked.message_of(stale=stale)
     if isinstance(asked, Clearing | Replacing):
@@ -61,7 +61,7 @@ def request_of(asked: Request | Transaction | Ranged, *, stale: bool = False) ->
 
 
 def comparison_of(condition: Mapping[str, Any]) -> pb.Compare:
-    """Say a condition."""
+    """Convert a transaction's condition."""
     ((name, wanted),) = [each for each in condition.items() if each[0] != "key"]
     ((relation, wanted),) = (wanted if isinstance(wanted, dict) else {"=": wanted}).items()
     target, field = _TARGETS[name]
@@ -71,7 +71,7 @@ def comparison_of(condition: Mapping[str, Any]) -> pb.Compare:
 
 
 def operation_of(operation: Mapping[str, str]) -> pb.RequestOp:
-    """Say what a transaction is to do."""
+    """Convert a transaction's operation."""
     if "get" in operation:
         return pb.RequestOp(request_range=pb.RangeRequest(key=operation["get"].encode()))
     if "delete" in operation:
@@ -82,7 +82,7 @@ def operation_of(operation: Mapping[str, str]) -> pb.RequestOp:
 
 
 def reply_of(asked: Request | Transaction | Ranged, said: Said) -> Reply:
-    """Say an answer as the others get it; that to a range is the message itself."""
+    """Convert a result to a native reply. For etcd-only requests, the body is the message."""
     if said.to_response is None:
         return Reply(said.fate, 0, said.code, body=said.text.encode())
     revision = said.to_response.header.revision
@@ -99,7 +99,7 @@ def reply_of(asked: Request | Transaction | Ranged, said: Said) -> Reply:
 
 
 def _results_of(asked: Transaction, answer: pb.TxnResponse) -> bytes:
-    """Give the body of the answer: what each operation did, of the list that was done."""
+    """Return the native response body of a transaction."""
     _, _, body = asked.sent
     done = json.loads(body)["then" if answer.succeeded else "else"]
     results = [

@@ -1,4 +1,4 @@
-"""Modest clients of every node, which neither the workload nor the fault may harm."""
+"""Light clients on every node, which neither the workload nor the fault may harm."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Lease:
 
 @contextmanager
 def bystanders(scene: Scene) -> Iterator[None]:
-    """Watch, write and renew leases through every node; add the violations to the scene."""
+    """Watch, write and renew leases through every node; add the violations to the context."""
     hosts = scene.hosts
     routes = list(itertools.product(APIS, hosts.all))
     watchers = Watchers(scene, "watched/")

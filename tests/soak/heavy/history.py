@@ -19,7 +19,7 @@ PAUSE_SECONDS = 0.25
 
 
 class Recorders:
-    """Clients of the ordinary soak test, at a slower pace. They start at once."""
+    """Clients of the ordinary soak test, at a slower rate. They start immediately."""
 
     def __init__(self, hosts: HeavyHosts, name: str) -> None:
         keys = Keys(name)

@@ -61,7 +61,7 @@ class Totals:
 
 
 class Round:
-    """Collects all violations. It ends early only if the cluster ``is_broken`` for good."""
+    """Collects all violations. It ends early only if the cluster cannot recover."""
 
     def __init__(self, name: str, hosts: HeavyHosts, dataset: Dataset, monitor: Monitor) -> None:
         self.name = name

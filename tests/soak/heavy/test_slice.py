@@ -1,4 +1,4 @@
-"""A slice of the heavy profile: one cluster, less data, and no pauses."""
+"""A short version of the heavy profile: one cluster, less data, and no pauses."""
 
 from __future__ import annotations
 

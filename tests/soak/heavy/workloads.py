@@ -1,4 +1,4 @@
-"""What the heavy client does during a step. Each workload adds its violations to the scene."""
+"""What the heavy client does during a step. Each workload adds its violations to the context."""
 
 from __future__ import annotations
 
