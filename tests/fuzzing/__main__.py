@@ -1,7 +1,7 @@
-"""Fuzz for as long as you like: ``python -m tests.fuzzing files member --minutes 60``.
+"""Run fuzzing campaigns: ``python -m tests.fuzzing files member --minutes 60``.
 
-Without a name all targets take turns, each for so long. What fails is kept in ``.cache/fuzzing``
-and printed with the command that replays it; the exit code is 1 then.
+Without a name, all targets run in turn, each for the given time. A failing input is saved in
+``.cache/fuzzing`` and printed with the command that replays it, and the exit code is 1.
 """
 
 from __future__ import annotations
@@ -16,32 +16,32 @@ from pathlib import Path
 from gevent import monkey
 
 TARGETS = {
-    "backups": "backup files, and restoring them",
-    "batches": "commands that nodes forward, and logs hold",
-    "calls": "bytes of peers' messages at a real port",
-    "door": "whatever etcd's clients may send over HTTP/2, to a real worker",
+    "backups": "backup files and their restore",
+    "batches": "command batches, forwarded or in the log",
+    "calls": "peer messages at a real port",
+    "door": "HTTP/2 and gRPC from etcd clients, at a real server",
     "files": "data directories with one damaged file",
     "foreign": "files of other tools, for import",
-    "fronts": "requests to a node with front processes, and without",
-    "hellos": "the first bytes of a connection, encrypted or not",
-    "member": "one member of a cluster among liars",
-    "papers": "certificates, tokens, access records and hellos",
-    "peers": "HTTP/2 at a node's port, and in answers to it",
-    "records": "what a node reads back, record by record",
-    "replies": "whatever a client may hear instead of an answer",
-    "requests": "whatever an HTTP client may send, to a real worker",
-    "snapshots": "snapshots whose checksums are right, and whose files are not",
-    "routes": "what stands in well-formed requests",
-    "settings": "command lines, variables and files of settings",
-    "slander": "harmless lies told to a whole cluster",
-    "wire": "bytes of peers' messages, through the codec to the core",
+    "fronts": "HTTP requests to nodes with and without frontends",
+    "hellos": "the first bytes of a connection, with or without TLS",
+    "member": "one Raft member that receives faulty messages",
+    "papers": "certificates, tokens, access records and TLS hellos",
+    "peers": "HTTP/2 at the peer port, and in responses from peers",
+    "records": "stored records that a node reads back",
+    "replies": "responses that the Python clients receive",
+    "requests": "raw HTTP/1 requests at a real server",
+    "snapshots": "damaged snapshots with valid checksums",
+    "routes": "the contents of well-formed HTTP requests",
+    "settings": "command lines, environment variables and configuration files",
+    "slander": "stale and foreign Raft messages in a whole cluster",
+    "wire": "peer messages, through the codec into the Raft core",
 }
-ON_GEVENT = {"calls", "hellos", "peers"}  # as a transport runs
+ON_GEVENT = {"calls", "hellos", "peers"}  # these use the real transport
 KEPT = Path(__file__).parents[2] / ".cache" / "fuzzing"
 
 
 def main() -> int:
-    """Do what the arguments ask; 1 if anything was found."""
+    """Run the command. Return 1 if any input failed."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.fuzzing",
         description=__doc__,
@@ -50,15 +50,17 @@ def main() -> int:
     )
     parser.add_argument("targets", nargs="*", metavar="TARGET", help="see below; default: all")
     parser.add_argument("--minutes", type=float, default=10.0, help="for each target")
-    parser.add_argument("--inputs", type=int, default=0, help="stop after so many")
+    parser.add_argument("--inputs", type=int, default=0, help="stop after this many inputs")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
-    parser.add_argument("--replay", type=Path, help="try this one input and nothing else")
-    parser.add_argument("--alone", action="store_true", help="begin without a real cluster")
+    parser.add_argument("--replay", type=Path, help="run only the input in this file")
+    parser.add_argument(
+        "--alone", action="store_true", help="do not record seeds from a real cluster"
+    )
     arguments = parser.parse_args()
     names = arguments.targets or list(TARGETS)
     if unknown := set(names) - TARGETS.keys():
         parser.error(f"no such target: {', '.join(sorted(unknown))}")
-    if len(names) > 1:  # each in a process of its own
+    if len(names) > 1:  # one process per target
         options = [option for option in sys.argv[1:] if option not in TARGETS]
         return max(run(name, *options) for name in names)
     if ON_GEVENT.intersection(names):
@@ -67,25 +69,25 @@ def main() -> int:
 
 
 def run(name: str, *options: str) -> int:
-    """Fuzz one target elsewhere."""
+    """Fuzz one target in a child process and return its exit code."""
     return subprocess.run(
         [sys.executable, "-m", "tests.fuzzing", name, *options], check=False
     ).returncode
 
 
 def recording() -> Path:
-    """Give what a real cluster said and wrote; it stays, for what is found with it."""
-    directory = KEPT / "heard"
+    """Return the seeds recorded from a real cluster. They are kept so that replays work."""
+    directory = KEPT / "recording"
     if not directory.exists():
-        from tests.fuzzing.heard import gather  # noqa: PLC0415 - once gevent has patched
+        from tests.fuzzing.heard import gather  # noqa: PLC0415 - after gevent's monkey patching
 
         gather(directory)
     return directory
 
 
 def fuzz(name: str, heard: Path | None, arguments: argparse.Namespace) -> int:
-    """Run a campaign, or replay one input; 1 if anything was found."""
-    from tests.fuzzing.campaign import Campaign  # noqa: PLC0415 - as above
+    """Run a campaign or replay one input. Return 1 if any input failed."""
+    from tests.fuzzing.campaign import Campaign  # noqa: PLC0415 - after gevent's monkey patching
 
     with import_module(f"tests.fuzzing.{name}").opened(heard) as target:
         if arguments.replay:

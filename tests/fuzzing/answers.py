@@ -1,4 +1,4 @@
-"""What came back over a connection, taken apart by the letter of RFC 9112."""
+"""A strict RFC 9112 parser for the responses on a connection."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2}) [ -~]+\r\n")
 _FIELDS = re.compile(rb"(?:[!#$%&'*+.^_`|~0-9A-Za-z-]+:[\t -~\x80-\xff]*\r\n)*\r\n")
 _CHUNK = re.compile(rb"([0-9A-Fa-f]{1,8})\r\n")
 _OWN_TO_A_PATH = {"date", "server", "connection", "transfer-encoding"}
-# Of several things that are wrong with a head, Gunicorn tells the one that arrived first.
+# If a request head has several errors, Gunicorn reports the one that it received first.
 _VARYING = re.compile(rb"[0-9a-f]{32}|[0-9]+|(?<= is malformed: )(?:[^\"\\]|\\.)*")
 
 ERRORS = (Path(__file__).parents[2] / "anchor/manual/errors.md").read_text()
@@ -26,42 +26,42 @@ CODES = {
 
 
 class Answer(NamedTuple):
-    """One answer; header names in lower case."""
+    """One response, with lower-case header names."""
 
     status: int
     headers: dict[str, str]
     body: bytes
 
     def check(self) -> str:
-        """Raise a Finding unless it is well-formed and a declared one; give what it says."""
+        """Return an outcome label. Raise Finding for a malformed or undeclared error."""
         if self.status < 400:
             return f"{self.status}"
         kind = self.headers.get("content-type")
-        require(kind == "application/problem+json", "an error that is no problem", self)
-        if not self.body:  # of a HEAD
+        require(kind == "application/problem+json", "an error is not a problem document", self)
+        if not self.body:  # the response to a HEAD
             return f"{self.status}"
         problem = json.loads(self.body)
         code = problem["code"]
-        require(problem["status"] == self.status, "an error of two minds", self)
+        require(problem["status"] == self.status, "status and body disagree", self)
         require(code in CODES, "a code that the manual does not declare", self)
-        require(self.status != 500, "a fault of anchor's", self)
+        require(self.status != 500, "internal server error", self)
         return f"{self.status} {code}: {_VARYING.sub(b'#', problem['detail'].encode())[:60]!r}"
 
     def comparable(self) -> tuple[object, ...]:
-        """Give what does not depend on the path it took, nor on what was asked before it."""
+        """Return the parts that depend neither on the code path nor on earlier requests."""
         owed = {name: value for name, value in self.headers.items() if name not in _OWN_TO_A_PATH}
         told = repr(sorted(owed.items())).encode() + self.body
         return self.status, _VARYING.sub(b"#", told)
 
 
 def taken_apart(received: bytes) -> list[Answer]:
-    """Give all answers; raises a Finding if that is not what it is.
+    """Parse all responses. Raise Finding if the bytes are not valid HTTP.
 
-    Whether an answer has a body depends on its question, which may be anything. So each way is
-    tried until all of it makes sense.
+    Whether a response has a body depends on its request, which is arbitrary here, so the parser
+    backtracks until all bytes are consumed.
     """
     found = _from(received, 0, {})
-    require(found is not None, "this is no HTTP", received[:2000])
+    require(found is not None, "not valid HTTP", received[:2000])
     assert found is not None
     return found
 
@@ -77,7 +77,7 @@ def _from(received: bytes, at: int, failed: dict[int, bool]) -> list[Answer] | N
         lines = fields[0].decode("latin-1").split("\r\n")[:-2]
         pairs = [each.partition(":") for each in lines]
         headers = {name.lower(): value.strip() for name, _, value in pairs}
-        require(len(headers) == len(pairs), "a field twice", lines)
+        require(len(headers) == len(pairs), "duplicate header", lines)
         for end, body in _bodies(received, fields.end(), int(line[1]), headers):
             rest = _from(received, end, failed)
             if rest is not None:
@@ -89,10 +89,10 @@ def _from(received: bytes, at: int, failed: dict[int, bool]) -> list[Answer] | N
 def _bodies(
     received: bytes, at: int, status: int, headers: dict[str, str]
 ) -> list[tuple[int, bytes]]:
-    """Give where the answer may end, and what is its body then."""
+    """Return the possible (end offset, body) pairs of a response."""
     if status < 200 or status in {204, 304}:
         return [(at, b"")]
-    ends = [(at, b"")]  # the question was a HEAD
+    ends = [(at, b"")]  # if the request was a HEAD
     if "content-length" in headers:
         end = at + int(headers["content-length"])
         if end <= len(received):

@@ -1,7 +1,7 @@
-"""Backup files that were changed on their way, or made by somebody who knows the format.
+"""Backup files that were corrupted, or crafted by someone who knows the format.
 
-An input is a byte and a backup. With 0 it is read as it is; with 1 its checksums are put right
-first, and what can be read then is restored too.
+An input is a mode byte and a backup. Mode 0 reads it unchanged. Mode 1 repairs its checksums first,
+and also restores it if it is readable.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ AS_IT_IS, PUT_RIGHT = b"\0", b"\1"
 
 
 def _whole() -> bytes:
-    """Make the backup of a state with sessions and keys, in many parts."""
+    """Return a multi-part backup of a state with sessions and keys."""
     found = machine()
     header = replace(
         HEADER,
@@ -52,27 +52,27 @@ def _whole() -> bytes:
 
 @contextmanager
 def opened(heard: Path | None = None) -> Iterator[Target]:
-    """Begin with one backup, read in both ways."""
+    """Yield the target, with valid backups in both modes as seeds."""
     whole = [_whole()] if heard is None else [_whole(), (heard / "backup").read_bytes()]
     seeds = [head + backup for head in (AS_IT_IS, PUT_RIGHT) for backup in whole]
     yield Target(partial(fuzz, whole=whole), seeds, head_bytes=1)
 
 
 def fuzz(given: bytes, whole: Sequence[bytes]) -> set[str]:
-    """A file. Declared: BackupError, which names it; StorageError of a restoration."""
+    """Read a file. Declared: BackupError, which names the file; StorageError from a restore."""
     if given[:1] == PUT_RIGHT:
         return _restored(put_right(given[1:]))
     try:
         _reader(given[1:]).verify()
     except BackupError as error:
-        require(str(error).startswith("f: "), "no file is named", error)
+        require(str(error).startswith("f: "), "the error names no file", error)
         return {kind_of(error)}
-    require(given[1:] in whole, "a backup was taken that is not as it was written")
-    return {"whole"}
+    require(given[1:] in whole, "an altered backup was accepted")
+    return {"intact"}
 
 
 def put_right(backup: bytes) -> bytes:
-    """Write the parts again, each with the checksum it has now."""
+    """Rewrite the parts with checksums that match their contents."""
     framing = _Framing()
     pieces = [framing.preamble()]
     at = PREAMBLE.size
@@ -91,14 +91,14 @@ def _restored(backup: bytes) -> set[str]:
     try:
         _reader(backup).verify()
     except BackupError as error:
-        return {f"put right: {kind_of(error)}"}
+        return {f"repaired: {kind_of(error)}"}
     with tempfile.TemporaryDirectory() as root:
         try:
             restore(_reader(backup), Path(root) / "new", FOUNDER)
         except StorageError as error:
-            require("\n" not in str(error), "more than a line", error)
-            return {f"put right: {kind_of(error, root)}"}
-    return {"put right: restored"}
+            require("\n" not in str(error), "multi-line error", error)
+            return {f"repaired: {kind_of(error, root)}"}
+    return {"repaired: restored"}
 
 
 def _reader(backup: bytes) -> BackupReader:

@@ -1,4 +1,4 @@
-"""What other nodes forward to the leader, and what stands in a log: batches of commands."""
+"""Command batches, as forwarded to the leader or stored in the log."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 TOKEN = 77
-SESSION = 1 << 20  # the one that the first entry opens
+SESSION = 1 << 20  # opened by the first entry
 CALLED = session_id(SESSION, TOKEN)
 DIGEST = b"d" * 16
 CLOCK_MS = 5000
@@ -69,20 +69,20 @@ FORWARDED = [
 
 @contextmanager
 def opened(heard: Path | None = None) -> Iterator[Target]:
-    """Begin with batches of all kinds."""
+    """Yield the target, with batches of all kinds as seeds."""
     seeds = [entry.payload for entry in FORWARDED]
     yield Target(fuzz, seeds + ([] if heard is None else list(recording.payloads(heard))))
 
 
 def fuzz(given: bytes) -> set[str]:
-    """A payload, forwarded or in the log. Declared: MalformedPayloadError; FsmError of ``apply``.
+    """Apply a payload. Declared: MalformedPayloadError; FsmError from ``apply``.
 
-    What ``check_batch`` lets pass can be applied, by all members alike, and they can go on from it.
-    What is refused has changed nothing. What is read by hand is what protobuf would read.
+    A batch that passes ``check_batch`` must apply identically on all members, also after a restart.
+    A rejected batch must change nothing. The fast decoder must agree with protobuf.
     """
     seen = _applied_unchecked(given)
     if read_writes(given)[0]:
-        require(_read(given) == _read_by_protobuf(given), "read by hand it is something else")
+        require(_read(given) == _read_by_protobuf(given), "the fast decoder disagrees")
     try:
         check_batch(given)
     except MalformedPayloadError as error:
@@ -101,7 +101,7 @@ def fuzz(given: bytes) -> set[str]:
 
 
 def _read(given: bytes) -> object:
-    """Give what a batch says, None if it is none."""
+    """Return the decoded batch, or None if it is malformed."""
     try:
         batch = commands.decode_batch(given)
     except MalformedPayloadError:
@@ -110,13 +110,13 @@ def _read(given: bytes) -> object:
 
 
 def _read_by_protobuf(given: bytes) -> object:
-    """Do the same as versions did that read nothing by hand."""
+    """Decode with protobuf only, as older versions do."""
     with mock.patch.object(commands, "read_writes", return_value=([], 0)):
         return _read(given)
 
 
 def _applied_unchecked(given: bytes) -> set[str]:
-    """As if a log had it: nobody checks that again."""
+    """Apply the payload as a log entry, which is not validated again."""
     one = machine()
     store = _store(one)
     before, digest = dict(store.records), one.digest
@@ -124,7 +124,7 @@ def _applied_unchecked(given: bytes) -> set[str]:
         one.apply([_entry(one, given)])
     except FsmError as error:
         unchanged = (store.records, one.digest, one.applied_index) == (before, digest, len(HISTORY))
-        require(unchanged, "what was refused has changed something")
+        require(unchanged, "a rejected batch changed the state")
         return {f"applied: {kind_of(error)}"}
     StateMachine(store).apply(
         [entry_of(len(HISTORY) + 2, Write(b"x", b"y", None, IdempotencyKey(b"f" * 16, 1)))]
@@ -133,7 +133,7 @@ def _applied_unchecked(given: bytes) -> set[str]:
 
 
 def machine() -> StateMachine:
-    """Make a state machine with sessions, keys and a remembered request."""
+    """Return a state machine with sessions, keys and an idempotency record."""
     return StateMachine(DictStore(dict(_RECORDS)))
 
 

@@ -1,6 +1,6 @@
-"""Peers' messages over a real connection: what stands between the port and the node.
+"""Peer messages over a real connection, which exercises the layers between port and node.
 
-An input is a byte that says which method is called, and the bytes of the one message sent there.
+An input is a byte that selects the method, followed by one message.
 """
 
 from __future__ import annotations
@@ -45,30 +45,30 @@ METHODS = {
 }
 PATHS = list(METHODS.values())
 STREAMS = {channels.APPEND_ENTRIES, channels.FORWARD_STREAM}
-OURS = {Status.INTERNAL, Status.UNKNOWN}  # statuses that nobody chose
+OURS = {Status.INTERNAL, Status.UNKNOWN}  # statuses that only a bug produces
 
 
 class Complaints(logging.Handler):
-    """Whatever is logged with a traceback, and what ends a greenlet."""
+    """Collects logged tracebacks and exceptions that end a greenlet."""
 
     def __init__(self) -> None:
         super().__init__()
         self.heard: list[str] = []
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Note it."""
+        """Record a log message that has a traceback."""
         if record.exc_info:
             self.heard.append(record.getMessage())
 
     def check(self) -> None:
-        """Raise a Finding if there was any."""
+        """Raise Finding if anything was collected since the last call."""
         heard, self.heard = self.heard, []
         require(not heard, "a traceback was logged", *heard)
 
 
 @contextmanager
 def complaints() -> Iterator[Complaints]:
-    """Hear them for as long as the block lasts."""
+    """Collect tracebacks within the block."""
     heard, log = Complaints(), logging.getLogger("anchor")
 
     def note(
@@ -85,7 +85,7 @@ def complaints() -> Iterator[Complaints]:
 
 
 class Port:
-    """A node that listens, and somebody who calls it."""
+    """A listening node and a client of its peer port."""
 
     def __init__(self, node: FakeNode, caller: Caller, complaints: Complaints) -> None:
         self._node = node
@@ -93,7 +93,7 @@ class Port:
         self._complaints = complaints
 
     def fuzz(self, given: bytes) -> set[str]:
-        """One call. Declared: the statuses of ``anchor.transport``; no traceback, no silence."""
+        """Make one call. Declared: the transport's statuses; no traceback and no hang."""
         if not given:
             return set()
         path = PATHS[given[0] % len(PATHS)]
@@ -101,7 +101,7 @@ class Port:
             self._say(path, given[1:])
             outcome = "OK"
         except CallFailed as error:
-            require(error.status not in OURS, "a status that nobody chose", error.status, error)
+            require(error.status not in OURS, "internal error status", error.status, error)
             outcome = f"{error.status.name} {kind_of(error)}"
         self._complaints.check()
         self._node.last_contacts.clear()
@@ -122,7 +122,7 @@ class Port:
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with what a member of its own cluster would say."""
+    """Yield the target, with the messages of a member of the same cluster as seeds."""
     options = TransportOptions(silence_timeout_ms=60_000)
     with complaints() as heard, running_network("b", options=options) as net:
         net.add_remote("a", 1)

@@ -1,8 +1,7 @@
-"""A campaign: one target, changed input after changed input, until the time is up.
+"""Runs mutated inputs against one target until the time is up.
 
-An input after which something is new (a word of the target that was not seen before) is kept among
-the seeds. One that fails is made smaller while it fails in the same way, written to a file, and
-reported once for each way of failing.
+An input that produces a new outcome label becomes a seed. A failing input is shrunk while it keeps
+failing in the same way, saved to a file, and reported once per failure signature.
 """
 
 from __future__ import annotations
@@ -30,13 +29,13 @@ HUNG_SECONDS = 60
 SHRINKING_SECONDS = 20.0
 
 
-class Hung(Exception):  # noqa: N818 - what it is
-    """An input that was not done with in a minute."""
+class Hung(Exception):  # noqa: N818 - named after the outcome
+    """An input exceeded its time limit."""
 
 
 @dataclass
 class Campaign:
-    """What was tried, and what came of it."""
+    """The state and results of one campaign."""
 
     name: str
     target: Target
@@ -44,13 +43,13 @@ class Campaign:
     found_in: Path
     tried: int = 0
     seen: set[str] = field(default_factory=set)
-    failures: dict[str, Path] = field(default_factory=dict)  # by the way in which they fail
+    failures: dict[str, Path] = field(default_factory=dict)  # by failure signature
 
     def __str__(self) -> str:
         return f"{self.tried} inputs, {len(self.seen)} outcomes, {len(self.failures)} failures"
 
     def run(self, seconds: float, inputs: int = 0) -> None:
-        """Go on for so long, or until so many were tried."""
+        """Run for ``seconds``, or until ``inputs`` have been tried if that is not 0."""
         mutator = Mutator(self.target)
         until = time.monotonic() + seconds
         for seed in self.target.seeds:
@@ -61,12 +60,12 @@ class Campaign:
                 mutator.add(given)
 
     def _try(self, given: bytes) -> bool:
-        """Whether anything about it is new."""
+        """Run one input and return whether it produced a new label."""
         self.tried += 1
         try:
             with limited():
                 words = self.target.fuzz(given)
-        except Exception as error:  # noqa: BLE001 - whatever it is, it is what we look for
+        except Exception as error:  # noqa: BLE001 - any exception is a finding
             self._keep(given, error)
             return False
         fresh = words - self.seen
@@ -86,7 +85,7 @@ class Campaign:
         print(f"*** {self.name}: {way}\n    python -m tests.fuzzing {self.name} --replay {path}\n")
 
     def _smaller(self, given: bytes, way: str) -> bytes:
-        """Leave out piece after piece, ever shorter ones, while it still fails in this way."""
+        """Remove ever smaller chunks while the input still fails with this signature."""
         until = time.monotonic() + SHRINKING_SECONDS
         size = len(given) // 2
         while size and time.monotonic() < until:
@@ -104,13 +103,13 @@ class Campaign:
         try:
             with limited():
                 self.target.fuzz(given)
-        except Exception as error:  # noqa: BLE001 - as above
+        except Exception as error:  # noqa: BLE001 - any exception is a finding
             return way_of_failing(error)
         return None
 
 
 def way_of_failing(error: Exception) -> str:
-    """Name the kind of error and the line that raised it; of a Finding, what it claims."""
+    """Return a Finding's claim, or an exception's type and the line that raised it."""
     if isinstance(error, Finding):
         return f"Finding: {str(error).partition(';')[0]}"
     frames = traceback.extract_tb(error.__traceback__)
@@ -120,7 +119,7 @@ def way_of_failing(error: Exception) -> str:
 
 @contextmanager
 def limited(seconds: float = HUNG_SECONDS) -> Iterator[None]:
-    """Raise Hung in here once the time is up; for the main thread."""
+    """Raise Hung in the block when the time is up. Works only in the main thread."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:
         raise Hung(f"not done after {seconds} s")

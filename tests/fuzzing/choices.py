@@ -1,6 +1,6 @@
-"""Decisions read from bytes: any bytes are a scenario, and nearly the same bytes nearly the same.
+"""Reads decisions from bytes, so that any input is a scenario and similar inputs are similar.
 
-So one engine that changes bytes (``mutation.py``) drives targets of every kind.
+This lets one byte-level mutator drive every kind of target.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class Choices:
-    """Reads one decision after the other from ``given``; at its end all are the first."""
+    """Reads decisions sequentially. After the end of the input, each is the first option."""
 
     def __init__(self, given: bytes) -> None:
         self._given = given
@@ -22,20 +22,20 @@ class Choices:
 
     @property
     def are_left(self) -> bool:
-        """Whether there are bytes that decide something."""
+        """Whether any unread bytes remain."""
         return self._position < len(self._given)
 
     def below(self, limit: int) -> int:
-        """Give a number from 0 on; it takes as many bytes as such a number may need."""
+        """Return a number in ``range(limit)``, consuming as many bytes as the limit needs."""
         size = ((limit - 1).bit_length() + 7) // 8
         taken = self._given[self._position : self._position + size]
         self._position += size
         return int.from_bytes(taken, "big") % limit
 
     def one_of(self, options: Sequence[T]) -> T:
-        """Give one of these; list what shall come often several times."""
+        """Return one of the options. Repeat an option to make it more likely."""
         return options[self.below(len(options))]
 
     def once_in(self, times: int) -> bool:
-        """Whether something rare happens."""
+        """Return True for one in ``times`` inputs."""
         return self.below(times) == times - 1

@@ -1,7 +1,7 @@
-"""What nodes say to each other, as bytes: by the decoder that reads it.
+"""Sample peer messages in wire format, each with the name of its decoder.
 
-A simulated cluster elects, writes, changes its members, hands over, and sends a snapshot to one who
-was away; the questions that nodes ask beside it are written by hand.
+The Raft messages come from a simulated cluster that elects a leader, commits entries, changes
+members, transfers leadership and sends a snapshot. The other peer requests are built by hand.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ ORDERS: list[admin_requests.AdminOperation] = [
 
 
 def said(header: codec.Header = HEADER) -> list[tuple[str, bytes]]:
-    """Give some of each kind, by the name of the decoder that reads it."""
+    """Return (decoder name, bytes) samples of every kind of message."""
     found = [_encoded(header, message) for message in _of_a_cluster()]
     others = [*_questions(header), *_joining(header)]
     return found + [(f"decode_{name}", wire) for name, wire in others]

@@ -1,4 +1,4 @@
-"""JSON, changed value by value, wherever it stands among other bytes."""
+"""Mutates JSON one value at a time, even if it is embedded in other bytes."""
 
 from __future__ import annotations
 
@@ -16,8 +16,9 @@ VALUES += [b'""', b'"\\ud800"', b'"\\u0000"', b"[]", b"{}", b'["a"]', b'{"a": 1}
 
 
 def with_another_value(rng: random.Random, text: bytes) -> bytes:
-    """Put something else in the place of one value or name."""
-    start = rng.choice([0, rng.randint(0, len(text))])  # into lists and objects too
+    """Replace one JSON value or member name."""
+    # a random start reaches into lists and objects
+    start = rng.choice([0, rng.randint(0, len(text))])
     found = list(_VALUE.finditer(text, start, start + (1 << 14)))
     if not found:
         return text

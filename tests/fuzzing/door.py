@@ -1,7 +1,7 @@
-"""Whatever one of etcd's clients may send over HTTP/2, to a real worker.
+"""Arbitrary HTTP/2 from an etcd client, sent to a real server.
 
-Its frames, the headers that are compressed in them (HPACK), gRPC's messages, and what these ask
-for. What comes back has to be the same three, and no fault of anchor's.
+The mutations cover frames, HPACK headers, gRPC messages and their contents. The responses must be
+valid at all of these layers, and the server must log no error.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-LIFE = 5000  # inputs; then it begins anew, for it forgets nothing
+LIFE = 5000  # the server is restarted after this many inputs, because its state only grows
 DRAWN = 150
 OF_STREAMS: list[Message] = [
     pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a", range_end=b"b", prev_kv=True)),
@@ -53,7 +53,7 @@ OF_STREAMS: list[Message] = [
 
 
 def asked(*requests: Message) -> bytes:
-    """Write calls as a client does, one after the other."""
+    """Encode the requests as consecutive gRPC calls on one connection."""
     encoder = Encoder()
     said = frame(SETTINGS, 0, 0) + frame(WINDOW, 0, 0, (1 << 20).to_bytes(4, "big"))
     for number, request in enumerate(requests):
@@ -84,13 +84,13 @@ def _seeds() -> list[bytes]:
 
 
 class Informed(Server):
-    """It."""
+    """A test server whose ``/status`` has the fields of a real node's."""
 
     program = "tests.fuzzing.informed"
 
 
 class Client:
-    """Says what it is told to, to a server that is another one now and then."""
+    """Sends inputs to a server that it restarts periodically."""
 
     def __init__(self) -> None:
         self._server: Server | None = None
@@ -98,7 +98,7 @@ class Client:
         self._logged = 0
 
     def fuzz(self, given: bytes) -> set[str]:
-        """All that one client sends. Declared: what gRPC says, and a goodbye by §7 of RFC 9113."""
+        """Send one connection's bytes. Declared: gRPC statuses, and GOAWAY (RFC 9113 §7)."""
         server = self._any_server()
         received = exchange(server, PREFACE + given)
         alive = server.ask(plain("GET", "none")).status
@@ -117,27 +117,27 @@ class Client:
         return self._server
 
     def close(self) -> None:
-        """End the server."""
+        """Stop the server."""
         if self._server is not None:
             self._server.stop()
 
 
 def understood(received: bytes) -> Iterator[str]:
-    """Say what came back; raises a Finding if that is no HTTP/2."""
+    """Yield outcome labels for the received frames. Raise Finding if they are invalid."""
     frames, rest = parse(received)
-    require(not rest, "a frame that was cut off", rest[:100])
+    require(not rest, "truncated frame", rest[:100])
     decoder = Decoder()
     for kind, flags, number, content in frames:
-        require(number == 0 or number % 2, "a stream that no client began", number)
+        require(number == 0 or number % 2, "server-initiated stream", number)
         if kind == HEADERS:
-            require(flags & END_HEADERS, "headers that go on")
+            require(flags & END_HEADERS, "unexpected CONTINUATION")
             try:
                 fields = dict(decoder.decode(content, raw=True))
             except HPACKError as error:
-                raise Finding(f"headers that cannot be read; {error}") from None
+                raise Finding(f"invalid HPACK; {error}") from None
             yield f"{fields.get(b':status')!r} {fields.get(b'grpc-status')!r}"
         elif kind == GOAWAY:
-            yield f"goodbye {int.from_bytes(content[4:8], 'big')}"
+            yield f"GOAWAY {int.from_bytes(content[4:8], 'big')}"
         elif kind == DATA:
             yield f"{min(len(content).bit_length(), 12)} bits of data"
         else:
@@ -147,7 +147,7 @@ def understood(received: bytes) -> Iterator[str]:
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with calls of all kinds, one by one and several on a connection."""
+    """Yield the target, with single and multiple calls of all kinds as seeds."""
     client = Client()
     try:
         yield Target(client.fuzz, _seeds(), changes=[with_another_frame])

@@ -1,10 +1,10 @@
-"""A node as ever, which also writes down what other nodes send to it. Run it like ``anchor.pyz``.
+"""A normal node that also records the peer messages it receives. Run it like ``anchor.pyz``.
 
-What it hears goes to the file that ``ANCHOR_TEST_HEARD`` names: the decoder's name and the bytes in
-hexadecimal, a line each.
+It appends them to the file named by ``ANCHOR_TEST_RECORDING``, one per line: the decoder's name and
+the bytes in hexadecimal.
 """
 
-# ruff: noqa: E402 - the path comes first, or nothing is found
+# ruff: noqa: E402 - sys.path must be set before the imports
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from unittest import mock
 
-sys.path[0] = str(Path(__file__).parents[2])  # not this directory, whose names are others' too
+# replace this directory, whose modules could shadow others
+sys.path[0] = str(Path(__file__).parents[2])
 
 from anchor.__main__ import main
 from anchor.api.server import application as server
@@ -22,14 +23,14 @@ from anchor.api.server import application as server
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-VARIABLE = "ANCHOR_TEST_HEARD"
+VARIABLE = "ANCHOR_TEST_RECORDING"
 MOST_OF_A_KIND = 300
 
 _load = server.NodeApplication._load
 
 
 def _listen_and_load(application: server.NodeApplication) -> object:
-    """In the worker, after the fork: nothing of gRPC may be imported before."""
+    """Patch the decoders in the worker. The transport must not be imported before the fork."""
     from anchor.transport import codec  # noqa: PLC0415
 
     for name in codec.__all__:
@@ -39,7 +40,7 @@ def _listen_and_load(application: server.NodeApplication) -> object:
 
 
 def _overheard(name: str, decode: Callable[[bytes], object]) -> Callable[[bytes], object]:
-    file = Path(os.environ[VARIABLE]).open("a", buffering=1)  # noqa: SIM115 - as long as the node
+    file = Path(os.environ[VARIABLE]).open("a", buffering=1)  # noqa: SIM115 - stays open until the node exits
     left = [MOST_OF_A_KIND]
 
     def listen_and_decode(wire: bytes) -> object:

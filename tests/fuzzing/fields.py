@@ -1,7 +1,7 @@
-"""Protobuf, changed field by field: what is made of it can still be parsed.
+"""Mutates protobuf one field at a time, so that the result still parses.
 
-The wire format alone is known here, no message: a tag says a field's number and type, and what has
-a length may be bytes, text or another message (protobuf.dev, "Encoding").
+It uses only the wire format, not the schemas: a tag has a field's number and type, and a
+length-delimited field may be bytes, text or a nested message (protobuf.dev, "Encoding").
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ EDGES = [0, 1, 2, 0x7F, 0x80, 0xFF, 0x7FFF, 0xFFFF, 2**31 - 1, 2**31, 2**32 - 1,
 EDGES += [2**62, 2**63 - 1, 2**63, 2**64 - 2, 2**64 - 1]
 _VARINT, _FIXED_64, _WITH_LENGTH, _FIXED_32 = 0, 1, 2, 5
 
-Field = tuple[int, int, bytes]  # number, type, content: a varint's as it is written
+Field = tuple[int, int, bytes]  # number, type, content (a varint stays encoded)
 
 
 def with_another_field(rng: random.Random, wire: bytes) -> bytes:
-    """Change, drop, double, move or renumber one field, at any depth; what is no message stays."""
+    """Change, drop, duplicate, move or renumber a field at any depth, if the input parses."""
     fields = parse(wire)
     if not fields:
         return wire
-    # The more there is in a field, the more can be wrong with it.
+    # Larger fields have more ways to be wrong, so they are chosen more often.
     (at,) = rng.choices(range(len(fields)), [1 + min(50, len(field[2])) for field in fields])
     change = rng.randrange(12)
     if change == 0:
@@ -38,7 +38,7 @@ def with_another_field(rng: random.Random, wire: bytes) -> bytes:
     elif change == 3:
         _, kind, content = fields[at]
         fields[at] = (rng.choice([1, 2, 3, 4, 5, 6, 7, 8, 9, 15, 100]), kind, content)
-    elif change == 4:  # what one field has, in another one
+    elif change == 4:  # copy the content of another field
         number, kind, _ = fields[at]
         alike = [content for _, other_kind, content in fields if other_kind == kind]
         fields[at] = (number, kind, rng.choice(alike))
@@ -49,7 +49,7 @@ def with_another_field(rng: random.Random, wire: bytes) -> bytes:
 
 
 def parse(wire: bytes) -> list[Field]:
-    """Take a message apart; nothing if it is none."""
+    """Split a message into fields. Return an empty list if it does not parse."""
     fields: list[Field] = []
     position = 0
     while position < len(wire):
@@ -72,7 +72,7 @@ def parse(wire: bytes) -> list[Field]:
 
 
 def varint(value: int) -> bytes:
-    """Write a number in base 128, the low digits first."""
+    """Encode a number as a base-128 varint."""
     written = bytearray()
     while value >= 0x80:
         written.append(value & 0x7F | 0x80)
@@ -97,7 +97,7 @@ def _changed(rng: random.Random, kind: int, content: bytes) -> bytes:
 
 
 def _read_varint(wire: bytes, position: int) -> tuple[int, int]:
-    """Give the number there and where it ends: behind the end of ``wire`` if it is cut."""
+    """Return a varint and its end offset, which is beyond ``wire`` if it is truncated."""
     value = shift = 0
     while position < len(wire):
         byte = wire[position]

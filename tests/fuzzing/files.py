@@ -1,8 +1,8 @@
-"""A data directory in which one file is not as it was written.
+"""A data directory with one damaged file.
 
-Either opening it gives all that was ever synced, or it is refused with a line that names a file of
-it. It is opened by another process (``opening.py``): what reads these files is native code, and a
-crash of it is a finding too.
+Opening it must either yield everything that was synced, or fail with a one-line error that names
+one of its files. A separate process opens it, because the reader is native code and a crash is a
+finding too.
 """
 
 from __future__ import annotations
@@ -30,12 +30,13 @@ if TYPE_CHECKING:
 DAMAGE_BYTES = 12
 SEEDS = 200
 LENGTHS = [1, 1, 2, 7, 64, 512, 4096, 32 << 10]
-MATTERING = ("0", "MANIFEST", "CURRENT", "synced", "manifest")  # what other files begin with
+# name prefixes of the files that are damaged more often
+MATTERING = ("0", "MANIFEST", "CURRENT", "synced", "manifest")
 _NUMBERS = re.compile(r"[0-9]+")
 
 
 class Victim(NamedTuple):
-    """A directory, digests of what it may hold, and others whose files may get in its way."""
+    """A directory, the digests of its valid contents, and directories to take files from."""
 
     path: Path
     may_hold: set[str]
@@ -43,7 +44,7 @@ class Victim(NamedTuple):
 
 
 class Damaged:
-    """Directories that differ from a victim in one file, opened one after the other."""
+    """Opens copies of a directory, each with one damaged file."""
 
     def __init__(self, victim: Victim, work: Path, opener: Opener) -> None:
         self.opener = opener
@@ -54,22 +55,22 @@ class Damaged:
         self.files = [path.relative_to(victim.path) for path in files]
 
     def fuzz(self, given: bytes) -> set[str]:
-        """One damaged file. Declared: a StorageError that names a file of the directory."""
+        """Damage one file. Declared: a StorageError that names a file in the directory."""
         choices = Choices(given)
         with self.copy(choices, choices.one_of(self.files)) as (where, work):
             answer = self.opener.open(work)
         require("failed" not in answer, where, answer.get("failed"))
         if "holds" in answer:
             require(answer["holds"] in self._victim.may_hold, where, "not what was written")
-            return {f"{where}: whole"}
-        line = answer["refused"]
-        require(line.startswith(f"{work}/"), where, "no file is named", line)
-        require("\n" not in line, where, "more than a line", line)
+            return {f"{where}: intact"}
+        line = answer["rejected"]
+        require(line.startswith(f"{work}/"), where, "the error names no file", line)
+        require("\n" not in line, where, "multi-line error", line)
         return {f"{where}: {answer['kind']}"}
 
     @contextmanager
     def copy(self, choices: Choices, damaged: Path) -> Iterator[tuple[str, Path]]:
-        """Make a copy in which this file is damaged: what and how, and where it is."""
+        """Yield a description of the damage and the path of a copy with this file damaged."""
         how, content = self._damage(choices, damaged)
         shutil.copytree(self._victim.path, self._work, copy_function=_copy)
         try:
@@ -81,7 +82,7 @@ class Damaged:
             shutil.rmtree(self._work)
 
     def _damage(self, choices: Choices, damaged: Path) -> tuple[str, bytes | None]:
-        """Say what has become of a file, and give its content; None: it is gone."""
+        """Return a description of the damage and the new content, or None to delete the file."""
         whole = (self._victim.path / damaged).read_bytes()
         start = choices.below(len(whole) + 1)
         end = min(len(whole), start + choices.one_of(LENGTHS))
@@ -103,11 +104,11 @@ class Damaged:
         others = self._of_the_same_kind(damaged)
         if others:
             other = choices.one_of(others).read_bytes()
-            ways += [("another's", other)] * 3 + [("half another's", before + other[start:])]
+            ways += [("swapped", other)] * 3 + [("spliced", before + other[start:])]
         return choices.one_of(ways)
 
     def _of_the_same_kind(self, damaged: Path) -> list[Path]:
-        """Find files that differ in nothing but the numbers in their names, here and elsewhere."""
+        """Return the files in all directories whose names differ from this one only in digits."""
         kind = _NUMBERS.sub("#", str(damaged))
         return [
             path
@@ -121,7 +122,7 @@ class Damaged:
 
 @contextmanager
 def opened(heard: Path | None = None) -> Iterator[Target]:
-    """Begin with noise: any bytes are some damage."""
+    """Yield the target, with random seeds: any bytes describe some damage."""
     rng = random.Random(1)
     seeds = [rng.randbytes(DAMAGE_BYTES) for _ in range(SEEDS)]
     with tempfile.TemporaryDirectory() as name, closing(Opener()) as opener:
@@ -132,9 +133,9 @@ def opened(heard: Path | None = None) -> Iterator[Target]:
 
 
 def _built(root: Path) -> Victim:
-    """Make a directory with a history, and copies from earlier.
+    """Build a directory with some history, and earlier copies of it.
 
-    The last entry was not synced when the process died: it may be there or not.
+    Its last entry was not synced before the crash, so it may or may not be present.
     """
     path = root / "d"
     for made in (path, root / "stranger"):
@@ -158,7 +159,7 @@ def _built(root: Path) -> Victim:
 
 
 def _of_a_node(heard: Path, root: Path) -> Victim:
-    """Take the directory of a node that was killed; the end of its log may be torn."""
+    """Use the directory of a killed node, whose log may end in a torn record."""
     path = heard / "node1"
     whole = _digest_of_a_copy(path, root / "copy")
     (log,) = (found for found in path.glob("raft.db/*.log") if found.stat().st_size)
@@ -180,7 +181,7 @@ def _digest_of_a_copy(path: Path, copy: Path) -> str:
 
 
 def _copy(source: str, target: str) -> None:
-    """Copy a file, but a table, which RocksDB never changes."""
+    """Copy a file. Hard-link tables instead, since RocksDB never modifies them."""
     if source.endswith(".sst"):
         Path(target).hardlink_to(source)
     else:

@@ -1,6 +1,6 @@
-"""Files of other tools, which ``import`` reads: their JSON, tables, variables and databases.
+"""Files of other tools that ``import`` reads: JSON, tables, environment files, etcd databases.
 
-An input is a byte and a file. With 1 it is a database of etcd whose checksums are put right first.
+An input is a mode byte and a file. Mode 1 treats it as an etcd database and repairs its checksums.
 """
 
 from __future__ import annotations
@@ -27,27 +27,27 @@ AS_IT_IS, PUT_RIGHT = b"\0", b"\1"
 PAGE = 1024
 DIGEST = 32
 META = struct.Struct("<QHHIIIIIQQQQQQ")
-SIZES = (1 << 20, 50)  # of the pieces that are read
+SIZES = (1 << 20, 50)  # read sizes
 TABLES = ['key,value\na,1\nb,"two\nlines"\n', "sep=;\nKey;Value\na;1;;\n", "key\tvalue\r\na\t1\r\n"]
 VARIABLES = ["# x\nexport A=1\nB='two'  # c\nC=\"$A\"\n\nD = 4\r\n"]
 
 
 def fuzz(given: bytes) -> set[str]:
-    """A file. Declared: Unreadable, in a line; and what a node says of a line that it refuses.
+    """Read a file. Declared: a one-line read error, and a node's rejection of a line.
 
-    Once it is taken for something, the pieces in which it is read make no difference.
+    Once the format is detected, the result must not depend on the read size.
     """
     file = given[1:]
     if given[:1] == PUT_RIGHT:
         file = put_right(file)
     one, other = (_read(file, size) for size in SIZES)
     if one.unit == other.unit and one.is_verbatim == other.is_verbatim:
-        require(one == other, "it depends on how much is read at once", one, other)
-    return {one.said or "whole", _taken(one.lines)}
+        require(one == other, "the result depends on the read size", one, other)
+    return {one.said or "complete", _taken(one.lines)}
 
 
 class Read(NamedTuple):
-    """What is sent of a file, and what is said at its end."""
+    """The detected format, the lines that would be sent, and the final error, if any."""
 
     unit: str
     is_verbatim: bool
@@ -63,24 +63,24 @@ def _read(file: bytes, size: int) -> Read:
         for piece in content.chunks:
             lines += piece
     except ImportFormatError as error:
-        require("\n" not in str(error), "more than a line", error)
+        require("\n" not in str(error), "multi-line error", error)
         return found._replace(lines=lines, said=kind_of(error))
     return found._replace(lines=lines)
 
 
 def _taken(lines: bytes) -> str:
-    """Say what a node makes of them."""
+    """Return an outcome label for how a node parses the lines."""
     reading = NdjsonReader(Limits())
     try:
         for _ in reading.read(lines + b"\n"):
             pass
     except Problem as problem:
         return kind_of(problem)
-    return "taken"
+    return "accepted"
 
 
 def database() -> bytes:
-    """Write a small one as etcd does: a root, and the bucket ``key`` over two leaves."""
+    """Build a small etcd database: a root page, and the bucket ``key`` on two leaves."""
     changes = [pb.KeyValue(key=b"k%d" % (number % 7), value=b"v" * number) for number in range(20)]
     elements = [
         (struct.pack(">QcQ", 2 + number, b"_", 0), change.SerializeToString())
@@ -103,7 +103,7 @@ def _meta(number: int) -> bytes:
 
 
 def _page(number: int, kind: int, children: list[tuple[bytes, int]]) -> bytes:
-    """Write a branch."""
+    """Encode a branch page."""
     heads, keys = b"", b""
     for place, (key, child) in enumerate(children):
         distance = 16 * (len(children) - place) + len(keys)
@@ -122,7 +122,7 @@ def _leaf(number: int, elements: list[tuple[bytes, bytes]], is_bucket: int = 0) 
 
 
 def put_right(file: bytes) -> bytes:
-    """Let the metas and the end say what the file is now."""
+    """Recompute the checksums of the meta pages and of the whole file."""
     content = bytearray(file[: len(file) - len(file) % 512])
     for at in (0, PAGE):
         meta = bytes(content[at + 16 : at + META.size])
@@ -135,7 +135,7 @@ def put_right(file: bytes) -> bytes:
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with a file of each kind."""
+    """Yield the target, with one file of each kind as seeds."""
     texts = [*FILES.values(), *TABLES, *VARIABLES, '{"key": "a", "value": "1"}\n{"delete": "b"}\n']
     seeds = [AS_IT_IS + text.encode() for text in texts]
     yield Target(fuzz, [*seeds, AS_IT_IS + database(), PUT_RIGHT + database()], head_bytes=1)

@@ -1,6 +1,6 @@
-"""HTTP/2, changed frame by frame: the frames behind a change are still found (RFC 9113 §4.1).
+"""Mutates HTTP/2 one frame at a time, so that later frames still parse (RFC 9113 §4.1).
 
-A message of gRPC in a frame is changed as protobuf, and its length is put right.
+A gRPC message in a DATA frame is mutated as protobuf, and its length prefix is updated.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 Frame = tuple[int, int, int, bytes]  # kind, flags, stream, content
 
 _HEAD_BYTES = 9
-_PREFIX_BYTES = 5  # of a message
+_PREFIX_BYTES = 5  # of a gRPC message
 _KINDS = [*range(11), 0x77]
 
 
 def with_another_frame(rng: random.Random, wire: bytes) -> bytes:
-    """Change, drop, double, move, split or renumber one frame; what has none stays."""
+    """Change, drop, duplicate, move, split or renumber one frame, if the input has any."""
     frames, rest = parse(wire)
     if not frames:
         return wire
@@ -51,7 +51,7 @@ def with_another_frame(rng: random.Random, wire: bytes) -> bytes:
 
 
 def parse(wire: bytes) -> tuple[list[Frame], bytes]:
-    """Take frames apart, and give what is behind the last whole one."""
+    """Return the complete frames and the remaining bytes."""
     frames: list[Frame] = []
     at = 0
     while len(wire) - at >= _HEAD_BYTES:
@@ -66,7 +66,7 @@ def parse(wire: bytes) -> tuple[list[Frame], bytes]:
 
 
 def _split(whole: Frame, at: int) -> list[Frame]:
-    """Say the same in two frames."""
+    """Split a frame into two equivalent ones."""
     kind, flags, number, content = whole
     if kind == HEADERS:
         rest: Frame = (CONTINUATION, flags & END_HEADERS, number, content[at:])

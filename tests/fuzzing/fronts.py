@@ -1,7 +1,7 @@
-"""The same as ``requests``, to a node with front processes, and to one without.
+"""Like the ``requests`` target, but compares a node with front-end processes to one without.
 
-Whatever a client sends passes from a front process to the node's own, and back: single keys in
-batches, anything else with its connection. Nobody may notice that.
+A frontend passes single-key requests to the main process in batches, and hands over the whole
+connection for any other request. Clients must not be able to tell the difference.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ OTHER = request("GET", "/livez")
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with requests that go here and there, and come back, on one connection."""
+    """Yield the target, with extra seeds that move a connection between the processes."""
     moving = [KEYS + OTHER, OTHER + KEYS, OTHER + KEYS * 6 + OTHER + KEYS, KEYS * 20]
     with ExitStack() as servers:
         alone = servers.enter_context(serving(kind=Informed))

@@ -1,7 +1,7 @@
-"""What a real cluster says and writes in some seconds: better to begin with than what tests make.
+"""Records the traffic and files of a real cluster, which make better seeds than test data.
 
-``gather`` leaves in a directory: ``calls``, all that three nodes heard (``eavesdropper.py``);
-``node1`` and ``node2``, the data directories of two that were killed; ``backup``, a file.
+``record`` leaves these in a directory: ``calls``, the peer messages that three nodes received;
+``node1`` and ``node2``, the data directories of two killed nodes; and ``backup``, a backup file.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ EAVESDROPPER = Path(__file__).with_name("eavesdropper.py")
 
 
 def gather(directory: Path) -> None:
-    """Run three nodes through all that they know, and keep what comes of it. Some 20 seconds."""
+    """Run three nodes through all their features and keep the results. Takes about 20 s."""
     (directory / "nodes").mkdir(parents=True)
     environment = {"FILE_UNDER_TEST": str(EAVESDROPPER), VARIABLE: str(directory / "calls")}
     with (
@@ -36,19 +36,19 @@ def gather(directory: Path) -> None:
         cluster.kill_all()
     for name in ("node1", "node2"):
         shutil.move(directory / "nodes" / name, directory / name)
-        (directory / name / "ballast").unlink()  # it has no content
+        (directory / name / "ballast").unlink()  # it has no meaningful content
     shutil.rmtree(directory / "nodes")
 
 
 def calls(directory: Path) -> Iterator[tuple[str, bytes]]:
-    """Give each thing once: who reads it, and the bytes."""
+    """Yield each distinct recorded message as (decoder name, bytes)."""
     for line in sorted(set((directory / "calls").read_text().splitlines())):
         name, wire = line.split(" ")
         yield name, bytes.fromhex(wire)
 
 
 def payloads(directory: Path) -> Iterator[bytes]:
-    """Give what the log's entries say."""
+    """Yield the payloads of the recorded command entries."""
     for name, wire in calls(directory):
         if name == "decode_append":
             _, message = codec.decode_append(wire)
@@ -63,12 +63,12 @@ def _live(cluster: Cluster) -> None:
         node3.request("DELETE", f"/kv/k{number % 7}", headers={"If-Match": "*"})
     node1.request("POST", "/sessions", b'{"ttl_seconds": 5}')
     node3.kill()
-    for number in range(150):  # until it needs a snapshot
+    for number in range(150):  # enough that node3 needs a snapshot
         node1.request("PUT", f"/kv/k{number}", b"x" * number)
     node3.start()
     cluster.wait_until_healthy()
     node2.request("POST", "/leader", b"{}")
     node1.request("POST", "/remove", b'{"id": "node3"}')
-    eventually("node3 is out", lambda: len((node1.status() or {})["peers"]) == 1)
-    for number in range(5):  # one by one: each is on the disk before the next
+    eventually("node3 is removed", lambda: len((node1.status() or {})["peers"]) == 1)
+    for number in range(5):  # sequential, so that each is synced separately
         node1.request("PUT", "/kv/last", b"%d" % number)

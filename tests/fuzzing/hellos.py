@@ -1,7 +1,7 @@
-"""The first bytes of a connection, by which encrypted ones are told from others.
+"""The first bytes of a connection, which distinguish TLS from plain text.
 
-An input is a byte that names a port, and what somebody says there: the port for clients or that for
-nodes, where all have to encrypt or where some may. What follows is the end: nobody has a key.
+An input is a byte that selects a port (client or peer, strict or permissive), followed by the bytes
+to send. The connection then closes, since the fuzzer has no key to finish a handshake.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ ALERT = 0x15
 
 
 class Ports:
-    """All of them, and who listens there."""
+    """The client and peer ports under test."""
 
     def __init__(self, servers: list[Server], others: list[int], heard: Complaints) -> None:
         self._servers = servers
@@ -42,13 +42,13 @@ class Ports:
         self._complaints = heard
 
     def fuzz(self, given: bytes) -> set[str]:
-        """One connection. Declared: an alert of TLS, an answer in plain text, or silence."""
+        """Make one connection. Declared: a TLS alert, a plain-text response, or no response."""
         number = given[0] % len(self._ports) if given else 0
         received = b""
         where = "127.0.0.1", self._ports[number]
         with (
             socket.create_connection(where, PATIENCE_SECONDS) as sock,
-            suppress(ConnectionError),  # it has heard enough
+            suppress(ConnectionError),  # the server may close early
         ):
             sock.sendall(given[1:])
             say_no_more(sock)
@@ -63,7 +63,9 @@ class Ports:
 
     def _check_server(self, number: int) -> None:
         server = self._servers[number]
-        require(server.ask(plain("GET", "none")).status in {400, 404}, "the next one is not heard")
+        require(
+            server.ask(plain("GET", "none")).status in {400, 404}, "the next client is not served"
+        )
         fresh = server.log[self._logged[number] :]
         self._logged[number] += len(fresh)
         wrong = any("ERROR" in line or "Traceback" in line for line in fresh)
@@ -72,7 +74,7 @@ class Ports:
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with clients of TLS, HTTP/1 and HTTP/2, at each port."""
+    """Yield the target, with the openings of TLS, HTTP/1 and HTTP/2 at each port as seeds."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "s"
         made_in(folder, "node1", "a", "b")

@@ -1,4 +1,4 @@
-"""The server of ``tests.api.serving``, whose node tells as much about itself as a real one."""
+"""The server of ``tests.api.serving``, with a status as detailed as a real node's."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ start_node = serving._start_node
 
 
 def inform() -> None:
-    """Let stores that are made from now on tell it."""
-    from tests.api.fakes import FakeStore  # noqa: PLC0415 - the worker's, after the fork
+    """Add the missing fields to the fake store's status."""
+    from tests.api.fakes import FakeStore  # noqa: PLC0415 - in the worker, after the fork
 
     short = FakeStore.status
 

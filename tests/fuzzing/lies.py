@@ -1,9 +1,8 @@
-"""Members that lie: messages of the right types in which anything may be wrong.
+"""Generates well-typed Raft messages in which any field may be wrong.
 
-A lie is told best beside the truth. So each begins as what an honest member would say to this one
-now, as an answer or as a leader, and then some of its fields are changed: to numbers around those
-that matter to the hearer (its terms, its log, its epochs), and to the edges of what a number can
-be.
+Nearly correct messages reach the most code. Each message therefore starts as what a correct member
+would send now, as a response or as a leader. Some fields are then set to values near those that
+matter to the recipient (its term, log indexes and epochs), or to boundary values.
 """
 
 from __future__ import annotations
@@ -48,11 +47,11 @@ CONFIGURATIONS = [
     Configuration(),
 ]
 PAYLOADS = [b"", b"x", b"{}", b"[" * 5000, bytes(50_000), *(c.encode() for c in CONFIGURATIONS)]
-OFTEN_NONE = [0, 0, 0, 1, 1, 1, 2, 3]  # fields that are wrong
+OFTEN_NONE = [0, 0, 0, 1, 1, 1, 2, 3]  # how many fields are wrong
 
 
 class Liar:
-    """Says what ``hearer`` might hear; ``sent`` is what that one said of late."""
+    """Generates messages for ``recipient``. ``sent`` has that member's recent messages."""
 
     def __init__(self, choices: Choices, hearer: Server, sent: Sequence[Message]) -> None:
         self._choices = choices
@@ -60,16 +59,16 @@ class Liar:
         self._sent = sent
 
     def lie(self) -> Message:
-        """Say something that may be wrong in some ways, or in none."""
+        """Return a message with zero or more wrong fields."""
         message = self._answer() if self._choices.below(2) else self._as_leader()
         for _ in range(self._choices.one_of(OFTEN_NONE)):
             message = self._changed(message)
         return message
 
-    # What honest members would say --------------------------------------------------------
+    # Correct messages ----------------------------------------------------------------------
 
     def _answer(self) -> Message:
-        """Answer one of the last messages that the hearer sent."""
+        """Return a response to one of the recipient's recent messages."""
         if not self._sent:
             return self._as_leader()
         asked = self._choices.one_of(self._sent[-8:])
@@ -89,7 +88,7 @@ class Liar:
         return self._as_leader()
 
     def _as_leader(self) -> Message:
-        """Speak as one who leads, or would like to."""
+        """Return a message from a leader or a candidate."""
         raft = self._hearer.raft
         term = raft.term + self._choices.below(2) or 1
         last = (raft.log.last_index, raft.log.last_term)
@@ -109,15 +108,15 @@ class Liar:
         terms = [term] * self._choices.one_of([0, 1, 1, 2, 5])
         return append_entries(term, previous, terms, commit=previous[0] + self._choices.below(3))
 
-    # What is wrong with it ----------------------------------------------------------------
+    # Mutations -----------------------------------------------------------------------------
 
     def _changed(self, thing: T) -> T:
-        """Change one field, at whatever depth."""
+        """Change one field, at any depth."""
         field = self._choices.one_of(fields(thing))  # type: ignore[arg-type]  # all are dataclasses
         value = self._wrong(getattr(thing, field.name))
         return replace(thing, **{field.name: value})  # type: ignore[type-var]
 
-    def _wrong(self, value: Any) -> Any:  # noqa: ANN401 - as wrong as can be, but for its type
+    def _wrong(self, value: Any) -> Any:  # noqa: ANN401 - returns a value of the same type
         choices = self._choices
         match value:
             case bool():

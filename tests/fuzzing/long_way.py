@@ -1,4 +1,4 @@
-"""The server of ``tests.api.serving``, in which every request goes Gunicorn's own way."""
+"""The server of ``tests.api.serving`` with the fast path disabled."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ start_node = serving._start_node
 
 
 def _start_node() -> Store:
-    """In the worker, after the fork: let no request be plain, once it is there."""
+    """Disable the fast path in the worker, after the fork."""
     from anchor.api.http import fast_parser  # noqa: PLC0415
     from anchor.api.server import dispatch  # noqa: PLC0415
 
     def never_plain(buffer: bytes, max_body_bytes: int) -> None:
-        fast_parser.parse_head(buffer, max_body_bytes)  # which may want more of it first
+        fast_parser.parse_head(buffer, max_body_bytes)  # it may still ask for more bytes first
 
     mock.patch.object(dispatch, "parse_head", never_plain).start()
     return start_node()

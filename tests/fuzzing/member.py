@@ -1,8 +1,8 @@
-"""One member among liars. Whatever they say, it keeps what it has promised by itself.
+"""One Raft member whose peers send arbitrary messages. Its local guarantees must still hold.
 
-That is all that can be asked of it: Raft trusts its members, and who believes a false leader takes
-false entries. But its own log and disk stay in order, what it knows to be committed stays so, and
-nothing that it hears makes it fail.
+Nothing more can be required: Raft trusts its members, so a false leader can replicate false
+entries. But the member's log and disk must stay consistent, committed entries must stay committed,
+and no message may crash it.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 SENT_KEPT = 20
-TERMS = [1, 1, 2, 2, 3]  # of the log to begin with
+TERMS = [1, 1, 2, 2, 3]  # of the initial log
 SEEDS = 60
 
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with noise: any bytes are a scenario."""
+    """Yield the target, with random seeds: any bytes are a scenario."""
     rng = random.Random(1)
     yield Target(
         fuzz, [rng.randbytes(rng.choice([20, 100, 300])) for _ in range(SEEDS)], bytes_max=400
@@ -51,7 +51,7 @@ def opened(_heard: Path | None = None) -> Iterator[Target]:
 
 
 def fuzz(given: bytes) -> set[str]:
-    """Lies, and time and work between them. Declared: InvalidMessage, and then nothing changed."""
+    """Run a scenario. Declared: InvalidMessage, which must leave the state unchanged."""
     scene = Scene(Choices(given))
     while scene.choices.are_left:
         scene.go_on()
@@ -59,7 +59,7 @@ def fuzz(given: bytes) -> set[str]:
 
 
 class Committed(invariants.CommittedEntries):
-    """Nothing that this member has committed changes or vanishes; what a quorum is, liars say."""
+    """Committed entries never change. The quorum is not checked, since peers can fake it."""
 
     def _check_quorum(self, leader: Server, commit: int) -> None:
         term = leader.disk.written.term(commit)
@@ -67,12 +67,12 @@ class Committed(invariants.CommittedEntries):
 
 
 class Disk(SimulatedDisk):
-    """Knows how long its log was at most during the last sync."""
+    """A disk that tracks the maximum length of its log during the last sync."""
 
     longest = 0
 
     def sync(self, count: int | None = None) -> int | None:
-        """Make the writes durable one by one: a liar may have had the next cut what one added."""
+        """Sync the writes one by one, because a later one may truncate an earlier one."""
         number, self.longest = None, self.durable.last_index
         for _ in list(self.queue)[:count]:
             number = super().sync(1)
@@ -81,7 +81,7 @@ class Disk(SimulatedDisk):
 
 
 class PromisesAreDurable(invariants.PromisesAreDurable):
-    """What is acknowledged is there, or was: two liars may claim to lead one term."""
+    """An acknowledged entry is or was durable. Two peers may claim to lead the same term."""
 
     @staticmethod
     def _holds(
@@ -92,16 +92,16 @@ class PromisesAreDurable(invariants.PromisesAreDurable):
 
 
 class NewestInForce(invariants.ConfigurationSafety):
-    """The newest configuration in the log is in force (§6)."""
+    """The newest configuration in the log is the active one (§6)."""
 
     def changed(self, server: Server) -> None:
-        """Compare."""
+        """Compare the active configuration with the log."""
         found = (server.raft.configuration, server.raft.configuration_index)
         invariants.require(found == self._newest(server), "not the newest configuration", found)
 
 
 class Scene:
-    """The member, what happens to it, and what was seen of it."""
+    """The member, the events that can happen to it, and the outcome labels so far."""
 
     def __init__(self, choices: Choices) -> None:
         self.choices = choices
@@ -135,14 +135,14 @@ class Scene:
         ]
 
     def _watchers(self) -> list[invariants.Checker]:
-        """What was committed is known for a life: a restarted member hears it anew, from liars."""
+        """Return new checkers. After a restart, faulty peers may dictate other commits."""
         committed = Committed({})
         self._reads = invariants.Reads(committed)
         return [*self._lasting, invariants.StateMachineSafety(), committed, self._reads]
 
     def go_on(self) -> None:
-        """Let one thing happen: mostly a lie."""
-        self._disk.longest = 0  # what a sync has covered was answered by now
+        """Run one event, usually a faulty message."""
+        self._disk.longest = 0  # the previous sync has been acknowledged by now
         if self.choices.below(3):
             self.hear(self._liar.lie())
             return
@@ -153,7 +153,7 @@ class Scene:
         del self.server.network.sent[:-SENT_KEPT], self.server.network.in_flight[:]
 
     def hear(self, message: Message) -> None:
-        """Let it arrive; raises what is not declared."""
+        """Deliver a message. Undeclared errors propagate."""
         server = self.server
         _expect_snapshot(server, message)
         role, before = server.raft.role.value, appearance(server.raft)
@@ -161,14 +161,14 @@ class Scene:
         try:
             server.raft.step(message)
         except InvalidMessage as error:
-            require(appearance(server.raft) == before, "what was refused has changed something")
+            require(appearance(server.raft) == before, "a rejected message changed the state")
             self.seen.add(f"{role}, {kind}: {kind_of(error, message.sender)}")
         else:
             server.settle()
             self.seen.add(f"{role}, {kind}: {server.raft.role.value}")
 
     def _be_slow(self) -> None:
-        """Let disk and state machine wait to be told, or not."""
+        """Switch syncing and applying between automatic and manual."""
         self.server.auto_persist = self.choices.below(2) == 1
         self.server.auto_apply = self.choices.below(2) == 1
 
@@ -181,7 +181,7 @@ class Scene:
         state, disk = self.server.state, self.server.disk
         snapshot = disk.durable.snapshot
         is_newer = snapshot is None or snapshot.last_included_index < state.index
-        # Not while what was written may be lost: an installed state could be among it.
+        # Not with unsynced writes, which could include an installed snapshot.
         if is_newer and state.configuration and not disk.queue:
             self.server.compact(tail=self.choices.below(4))
 
@@ -192,7 +192,7 @@ class Scene:
 
 
 def appearance(raft: Raft) -> tuple[object, ...]:
-    """All that a message could change."""
+    """Return all state that a message could change."""
     slots = [name for name in Progress.__slots__ if name != "_options"]
     elections, log = raft._elections, raft.log
     return (
@@ -215,7 +215,7 @@ def _disk(*, eager: bool, is_new: bool) -> Disk:
 
 
 def _expect_snapshot(server: Server, message: Message) -> None:
-    """Have the files of a snapshot here before the core hears of it, as the shell does."""
+    """Provide a snapshot's state before the core gets its message, as the node does."""
     if isinstance(message, InstallSnapshot):
         snapshot = message.snapshot
         index = snapshot.last_included_index

@@ -1,9 +1,8 @@
-"""Changes bytes the way disks, networks and enemies do: a little, and where it hurts.
+"""Derives new inputs by small mutations, like those of disks, networks and attackers.
 
-Three kinds of knowledge make the difference to noise: *seeds*, real inputs to begin with; *tokens*,
-what means something to who reads them; and numbers at the edges of their types, in all the ways in
-which numbers are written. What is protobuf is also changed field by field (``fields.py``), so that
-its lengths stay right and the change gets past the parser.
+Three things make this better than noise: *seeds*, which are real inputs; *tokens*, which are
+meaningful to the parser; and boundary values in every common number encoding. Protobuf is also
+mutated field by field, so that lengths stay valid and the change gets past the parser.
 """
 
 from __future__ import annotations
@@ -24,10 +23,10 @@ OTHER_HEADS = 0.02
 
 
 class Mutator:
-    """Makes new inputs for a target of its ``seeds``, to which others may be added."""
+    """Generates inputs from a target's seeds. More seeds can be added later."""
 
     def __init__(self, target: Target) -> None:
-        self._seeds: dict[bytes, list[bytes]] = {}  # by their heads: all get the same share
+        self._seeds: dict[bytes, list[bytes]] = {}  # by head; each head is drawn equally often
         self._target = target
         self._changes: list[Callable[[random.Random, bytes], bytes]] = [
             _flip, _flip, _overwrite, _number, _number, _cut_out, _cut_off, _double, _move, _noise,
@@ -42,12 +41,12 @@ class Mutator:
             self.add(seed)
 
     def add(self, seed: bytes) -> None:
-        """Begin with this too."""
+        """Add a seed."""
         at = self._target.head_bytes
         self._seeds.setdefault(seed[:at], []).append(seed[at:])
 
     def draw(self, rng: random.Random) -> bytes:
-        """Give a changed copy of one of the seeds; all chance is the caller's."""
+        """Return a mutated copy of a seed. All randomness comes from ``rng``."""
         head, rest = self._any(rng)
         if rng.random() < OTHER_HEADS:
             head, _ = self._any(rng)
@@ -66,13 +65,13 @@ class Mutator:
         return given[:start] + rng.choice(self._target.tokens) + given[end:]
 
     def _splice(self, rng: random.Random, given: bytes) -> bytes:
-        """Go on as another seed does."""
+        """Join a prefix of the input to a suffix of another seed."""
         _, other = self._any(rng)
         return given[: rng.randint(0, len(given))] + other[rng.randint(0, len(other)) :]
 
 
 def _piece(rng: random.Random, given: bytes) -> tuple[int, int]:
-    """Choose a piece, mostly a short one."""
+    """Choose a range of the input, usually a short one."""
     start = rng.randint(0, len(given))
     return start, min(len(given), start + rng.choice([1, 1, 2, 4, 8, 16, 64, 512, len(given)]))
 
@@ -90,7 +89,7 @@ def _overwrite(rng: random.Random, given: bytes) -> bytes:
 
 
 def _number(rng: random.Random, given: bytes) -> bytes:
-    """Write a number at the edge of its type over what is there."""
+    """Overwrite some bytes with an encoded boundary value."""
     value = rng.choice(EDGES)
     size = rng.choice([1, 2, 4, 8])
     order = rng.choice(["big", "little", "varint", "text"])

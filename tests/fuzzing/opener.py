@@ -1,4 +1,4 @@
-"""A process that opens directories, and may die of it: the near side of ``opening.py``."""
+"""The client of the helper process that opens data directories and may crash doing so."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ ANSWER_SECONDS = 50
 
 
 class Opener:
-    """Starts it when it is needed: another one, once it has died."""
+    """Starts the helper process on demand, and again after it has died."""
 
     def __init__(self) -> None:
         self._process: subprocess.Popen[str] | None = None
 
     def open(self, path: Path, *, install: bool = False) -> Mapping[str, str]:
-        """Let it open a directory, and perhaps install the snapshot there.
+        """Open a directory in the helper, and optionally install the snapshot in it.
 
-        Raises a Finding if it dies or says nothing.
+        Raises Finding if the helper dies or hangs.
         """
         process = self._process = self._process or _started()
         assert process.stdin is not None
@@ -45,7 +45,7 @@ class Opener:
         return answer
 
     def close(self) -> None:
-        """End it."""
+        """Stop the helper process."""
         process, self._process = self._process, None
         if process is not None:
             process.communicate()

@@ -1,9 +1,8 @@
-"""Opens data directories and says what they hold, in a process that may die of it.
+"""A helper process that opens data directories and reports their contents. It may crash.
 
-``python -m tests.fuzzing.opening`` reads a path a line and answers a JSON object a line:
-``holds``, a digest of all there is, or ``refused``, the one line of a StorageError, or ``failed``,
-a traceback: nobody declared that. With ``install`` before a path, the snapshot that is there takes
-the place of the state first.
+It reads lines of the form ``open PATH`` or ``install PATH``; the latter first installs the
+directory's snapshot. It responds to each with a JSON object that has one of ``holds`` (a digest of
+the contents), ``rejected`` (the message of a StorageError) or ``failed`` (any other traceback).
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from tests.storage.building import NODE_ID
 
 
 def digest_of(directory: DataDirectory) -> str:
-    """Read everything, after the state has caught up with the log, and all snapshots."""
+    """Apply the rest of the log, verify all snapshots, and return a digest of everything."""
     log, machine = directory.log, StateMachine(directory.state)
     last = log.last_index()
     if machine.applied_index < last:
@@ -39,7 +38,7 @@ def digest_of(directory: DataDirectory) -> str:
 
 
 def open_and_read(path: Path, *, install: bool) -> dict[str, str]:
-    """Say what comes of it."""
+    """Open a directory and return the result object."""
     try:
         directory = DataDirectory.open(path, NODE_ID)
         try:
@@ -49,13 +48,13 @@ def open_and_read(path: Path, *, install: bool) -> dict[str, str]:
         finally:
             directory.close()
     except StorageError as error:
-        return {"refused": str(error), "kind": type(error).__name__}
-    except Exception:  # noqa: BLE001 - whatever it is, it is what is looked for
+        return {"rejected": str(error), "kind": type(error).__name__}
+    except Exception:  # noqa: BLE001 - any other exception is a finding
         return {"failed": traceback.format_exc()}
 
 
 def main() -> None:
-    """Answer line by line."""
+    """Handle one command per line."""
     for line in sys.stdin:
         order, _, path = line.rstrip("\n").partition(" ")
         print(json.dumps(open_and_read(Path(path), install=order == "install")), flush=True)

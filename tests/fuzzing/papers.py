@@ -1,7 +1,7 @@
-"""By what somebody proves who it is: certificates and keys, tokens, access records, first bytes.
+"""Credentials: certificates, keys, tokens, access records and TLS hellos.
 
-Files come from people, who copy and edit them; records from members, whose version may be newer;
-tokens and hellos from anybody. An input is a byte that says who reads the rest.
+Files are copied and edited by people, records may come from members of a newer version, and tokens
+and hellos come from any client. An input is a byte that selects the parser, followed by its data.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ HASHED = hash_token(b"t")
 
 
 class Reader(NamedTuple):
-    """Who reads something, what that looks like, and the error declared for what is none."""
+    """A parser, a valid input for it, and its declared errors."""
 
     read: Callable[[bytes], object]
     example: bytes
@@ -64,7 +64,7 @@ def _records() -> dict[bytes, bytes]:
 
 
 def _use(records: dict[bytes, bytes], name: bytes, record: bytes) -> object:
-    """Have everybody's rights looked up where one record is another. Nothing is declared."""
+    """Replace one record and look up all users' permissions. No error is declared."""
     accounts = Accounts.load(3, {**records, name: record})
     rights = [accounts.permissions_of(user) for user in accounts.users]
     login = login_token("u", User().password or "x", KEY)
@@ -76,14 +76,14 @@ def _use(records: dict[bytes, bytes], name: bytes, record: bytes) -> object:
 
 
 class Folder:
-    """One that ``secure new`` has made, in which a file is another for a moment."""
+    """A directory made by ``secure new``, in which one file at a time is replaced."""
 
     def __init__(self, root: Path) -> None:
         self.path = made_in(root / "secure", "node1")
         self.node = self.path / "node1"
 
     def readers(self) -> Iterator[Reader]:
-        """Give who reads its files."""
+        """Yield a parser for each of its files."""
         files = files_in(self.node)
         for name in (*NODE_FILES, CA_FILE):
             use = partial(self._with, self.node / name, lambda: load(files, "node1"))
@@ -110,13 +110,13 @@ class Folder:
 
 
 class Papers:
-    """All readers."""
+    """Dispatches inputs to the parsers."""
 
     def __init__(self, readers: list[Reader]) -> None:
         self.readers = readers
 
     def fuzz(self, given: bytes) -> set[str]:
-        """Something to be read. Declared: for each reader what it names, and in one line."""
+        """Parse one input. Declared: the parser's own errors, with one-line messages."""
         if not given:
             return set()
         number = given[0] % len(self.readers)
@@ -124,14 +124,14 @@ class Papers:
         try:
             found = reader.read(given[1:])
         except reader.declared as error:
-            require("\n" not in str(error), "more than a line", error)
+            require("\n" not in str(error), "multi-line error", error)
             return {f"{number}: {kind_of(error)}"}
         return {f"{number}: {found!r}"[:50]}
 
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with good ones."""
+    """Yield the target, with a valid input for each parser as seeds."""
     records = _records()
     readers = [Reader(partial(_use, records, name), record) for name, record in records.items()]
     readers.append(Reader(lambda given: parse_authorization(given) is None, b"Bearer anchor_x"))

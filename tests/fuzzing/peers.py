@@ -1,7 +1,7 @@
-"""HTTP/2 between members, as whoever reaches a node's port may speak it: frames, headers, messages.
+"""Arbitrary HTTP/2 on peer connections: frames, headers and messages.
 
-An input is a byte and frames. With 0 a node is called in this way, with 1 a call of its own is
-answered so. ``calls`` says what is right by HTTP/2, and wrong by what the messages mean.
+An input is a mode byte and frames. Mode 0 sends them to a node's peer port; mode 1 uses them as the
+response to a node's own call. The ``calls`` target covers valid HTTP/2 with invalid messages.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ IDENTIFY = codec.encode_identify(CLUSTER, "a", 1)
 
 
 class Neighbour:
-    """Calls a node, and is called by it."""
+    """A fake peer that both calls a node and responds to its calls."""
 
     def __init__(self, port: int, caller: Caller, heard: Complaints) -> None:
         self._port = port
@@ -62,7 +62,7 @@ class Neighbour:
         self._called = Caller(f"127.0.0.1:{self._server.server_port}")
 
     def fuzz(self, given: bytes) -> set[str]:
-        """One connection. Declared: CallFailed, and what HTTP/2 and gRPC can say; no traceback."""
+        """Use one connection. Declared: CallFailed, HTTP/2 and gRPC errors; no traceback."""
         seen = self._be_answered(given[1:]) if given[:1] == ANSWERED else self._call(given[1:])
         self._complaints.check()
         return seen
@@ -76,9 +76,9 @@ class Neighbour:
                 while more := sock.recv(1 << 16):
                     received += more
             except ConnectionError:
-                pass  # it has heard enough
+                pass  # the node may close early
         known = self._caller.channel.call(channels.IDENTIFY, IDENTIFY, PATIENCE_SECONDS)
-        require(known, "the next one is not answered")
+        require(known, "the next call is not served")
         return set(understood(received))
 
     def _be_answered(self, frames: bytes) -> set[str]:
@@ -86,11 +86,11 @@ class Neighbour:
         try:
             answer = self._called.channel.call(channels.IDENTIFY, IDENTIFY, PATIENCE_SECONDS)
         except CallFailed as error:
-            require(not error.is_timeout, "it waits for who is gone")
+            require(not error.is_timeout, "the call hangs after the peer closed")
             return {f"answered: {error.status.name} {kind_of(error)}"}
         return {f"answered: {min(len(answer).bit_length(), 12)} bits"}
 
-    def _converse(self, sock: Any, _address: object) -> None:  # noqa: ANN401 - gevent's own
+    def _converse(self, sock: Any, _address: object) -> None:  # noqa: ANN401 - gevent's socket type
         try:
             sock.recv(1 << 16)
             sock.sendall(self._answer)
@@ -98,17 +98,17 @@ class Neighbour:
             while sock.recv(1 << 16):
                 pass
         except OSError:
-            pass  # it has heard enough
+            pass  # the caller may close early
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection and stop the server."""
         self._called.close()
         self._server.stop()
 
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with what members say, and how they answer."""
+    """Yield the target, with valid calls and responses as seeds."""
     options = TransportOptions(silence_timeout_ms=60_000)
     with complaints() as heard, running_network("b", options=options) as net:
         net.add_remote("a", 1)

@@ -1,7 +1,7 @@
-"""What a node reads back that it, or another version of it, once wrote: record by record.
+"""Stored records that a node reads back, which another version may have written.
 
-RocksDB vouches for the bytes of its records, and a checksum for those of a manifest; but a newer
-version may have written them. An input is a byte that says who reads the rest.
+RocksDB and the manifest's checksum protect against corruption, but not against a newer format. An
+input is a byte that selects the parser, followed by the record.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ MANIFEST = SnapshotManifest("c", snapshot(9), (checked_file("000009.sst", 99, "5
 
 
 class Reader(NamedTuple):
-    """Who reads something, what that looks like, and the error declared for what is none."""
+    """A parser, a valid input for it, and its declared error."""
 
     read: Callable[[bytes], object]
     example: bytes
@@ -48,7 +48,7 @@ def _manifest_with_right_checksum(encoded: bytes) -> object:
 
 
 def _state_with(key: bytes) -> Callable[[bytes], object]:
-    """Read a state whose record at ``key`` is another."""
+    """Return a parser that loads a state in which the record at ``key`` is replaced."""
 
     def read(record: bytes) -> object:
         store = DictStore({**_STATE, key: record})
@@ -78,13 +78,13 @@ READERS = [
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with a record of each kind."""
+    """Yield the target, with a record of each kind as seeds."""
     seeds = [bytes([number]) + reader.example for number, reader in enumerate(READERS)]
     yield Target(fuzz, seeds, head_bytes=1)
 
 
 def fuzz(given: bytes) -> set[str]:
-    """A record. Declared: for each reader the one error that its docstring names."""
+    """Parse a record. Declared: the one error that each parser documents."""
     if not given:
         return set()
     number = given[0] % len(READERS)

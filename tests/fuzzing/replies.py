@@ -1,9 +1,9 @@
-"""What a client's library hears: any bytes in the place of an answer, from whatever listens there.
+"""Arbitrary bytes in place of a response, as received by the Python clients.
 
-Both clients get them: the one that blocks reads with ``http.client``, that for asyncio with
-``anchor.client.aio.framing``, a few bytes at a time. They have to understand the same.
+The blocking client parses them with ``http.client``, and the asyncio client with
+``anchor.client.aio.framing``, a few bytes at a time. Both must get the same result.
 
-An input is a byte that says what was asked, and the answer.
+An input is a byte that selects the request, followed by the response.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ if TYPE_CHECKING:
 ENDPOINT = "h:1"
 PIECE_BYTES = 7
 BROKEN = (OSError, http.client.HTTPException, ValueError)
-"""What ends an exchange, and is no answer: whoever made it says so, and tries again."""
+"""Transport errors, which the client reports and retries."""
 
 
 class Question(NamedTuple):
-    """Something that was asked, who reads the answer, and what that looks like."""
+    """A request, the function that reads its response, and a valid response body."""
 
     request: Request
     read: Callable[[Answer], object]
@@ -51,31 +51,31 @@ class Question(NamedTuple):
 
 
 class Calls:
-    """One call is answered, and all others are refused for good."""
+    """A fake call layer that returns one response and then fails permanently."""
 
     def __init__(self, answer: Answer) -> None:
         self._answer: Answer | None = answer
 
     async def call(self, *_: object) -> Answer:
-        """Give it."""
+        """Return the response once."""
         answer, self._answer = self._answer, None
         if answer is None:
             raise Refused("enough", "", 400)
         return answer
 
     async def keep_up(self, *_: object) -> None:
-        """Know who else is there."""
+        """Skip member discovery."""
 
     def backoff(self, _span: Span) -> Calls:
-        """Wait in no way."""
+        """Return a backoff that does not wait."""
         return self
 
     async def pause(self) -> None:
-        """Go on at once."""
+        """Return immediately."""
 
 
 class Pieces:
-    """What a watch reads from."""
+    """A fake response stream for a watch."""
 
     endpoint = ENDPOINT
 
@@ -83,19 +83,19 @@ class Pieces:
         self._said = said
 
     async def more(self, _seconds: float) -> bytes:
-        """Give a few lines at a time, or a part of one."""
+        """Return the next 100 bytes, which may end in the middle of a line."""
         piece, self._said = self._said[:100], self._said[100:]
         return piece
 
     def cut(self) -> None:
-        """There is nobody to be told."""
+        """Do nothing."""
 
     def close(self) -> None:
-        """The same."""
+        """Do nothing."""
 
 
 def _follow(answer: Answer) -> object:
-    """Read it as a watch does, to its end."""
+    """Read the response as a watch, until it ends."""
     given = Answer(answer.status, answer.headers, b"", Pieces(answer.body))
     following = Following(Calls(given), {}, (1.0, 1.0), None, None)  # type: ignore[arg-type]
     at_once(following.begin())
@@ -153,7 +153,7 @@ QUESTIONS = [
 
 
 def fuzz(given: bytes) -> set[str]:
-    """An answer. Declared: ``BROKEN``; what ``judge`` raises; a ClientError of who reads it."""
+    """Read a response. Declared: transport errors, retry signals and ClientError."""
     if not given:
         return set()
     number = given[0] % len(QUESTIONS)
@@ -170,15 +170,20 @@ def fuzz(given: bytes) -> set[str]:
 
 
 def _heard(request: Request, said: bytes) -> Answer | str:
-    """Give what both clients make of it, or what is wrong with it."""
+    """Parse with both clients and compare. Return the response or an error label."""
     one, other = _by_blocking(request, said), _by_asyncio(request, said)
-    if not _is_http(said):  # what then is understood is nobody's duty
+    if not _is_http(said):  # the clients may disagree about invalid HTTP
         return one
     if isinstance(one, Answer) and isinstance(other, Answer):
         same = [(a.status, a.headers.items(), a.body) for a in (one, other)]
-        require(same[0] == same[1], "both clients understand something else", *same)
+        require(same[0] == same[1], "the clients parse it differently", *same)
     else:
-        require(isinstance(one, str) and isinstance(other, str), "one understands it", one, other)
+        require(
+            isinstance(one, str) and isinstance(other, str),
+            "only one client accepts it",
+            one,
+            other,
+        )
     return one
 
 
@@ -206,7 +211,7 @@ def _by_blocking(request: Request, said: bytes) -> Answer | str:
 
 
 class _Slow:
-    """A socket on which a few bytes come at a time."""
+    """A socket that delivers a few bytes at a time."""
 
     deadline = 0.0
 
@@ -228,7 +233,7 @@ def _by_asyncio(request: Request, said: bytes) -> Answer | str:
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with a good answer to each question, whole and in chunks."""
+    """Yield the target, with a valid response to each request in each framing as seeds."""
     seeds = []
     for number, question in enumerate(QUESTIONS):
         body = _body_of(question.example)

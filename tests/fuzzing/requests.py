@@ -1,7 +1,7 @@
-"""Whatever a client may send, over a socket, to a real worker.
+"""Arbitrary HTTP/1 bytes, sent over a socket to a real server.
 
-Two servers get the same bytes: one as it is, and one that knows no short path. What comes back has
-to be HTTP, errors have to be declared ones, and both have to say the same.
+Two servers get the same bytes: a normal one, and one without the fast path. Their responses must be
+valid HTTP, contain only declared errors, and be equal.
 """
 
 from __future__ import annotations
@@ -55,20 +55,20 @@ TOKENS += [b"Transfer-Encoding: identity, chunked\r\n", b"ffffffffffffffff\r\n",
 
 
 class LongWay(Server):
-    """A server that knows no short path."""
+    """A server without the fast path."""
 
     program = "tests.fuzzing.long_way"
 
 
 class Worker:
-    """Both servers."""
+    """Sends each input to two servers and compares their responses."""
 
     def __init__(self, short: Server, long: Server) -> None:
         self._servers = (short, long)
         self._logged = [0, 0]
 
     def fuzz(self, given: bytes) -> set[str]:
-        """All that one client sends. Declared: the codes in the manual, but for ``internal``."""
+        """Send one connection's bytes. Declared: the manual's error codes except ``internal``."""
         conversations = [self._converse(number, given) for number in range(2)]
         said = [answer.check() for answers in conversations for answer in answers]
         short, long = ([answer.comparable() for answer in answers] for answers in conversations)
@@ -89,9 +89,9 @@ class Worker:
 
 
 def exchange(server: Server, given: bytes) -> bytes:
-    """Send it, in one piece or in some, and give all that comes back until the server closes."""
+    """Send the bytes, sometimes in two parts, and return everything until the server closes."""
     pieces = [given]
-    checksum = zlib.crc32(given)  # the same bytes are cut in the same way
+    checksum = zlib.crc32(given)  # makes the split deterministic
     if checksum % 4 == 0:
         at = checksum // 4 % (len(given) + 1)
         pieces = [given[:at], given[at:]]
@@ -100,11 +100,12 @@ def exchange(server: Server, given: bytes) -> bytes:
         client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         try:
             for number, piece in enumerate(pieces):
-                time.sleep(number * PAUSE_SECONDS)  # nothing tells when the server has read
+                # there is no signal that the server has read the first part
+                time.sleep(number * PAUSE_SECONDS)
                 client.send(piece)
             client.sock.shutdown(socket.SHUT_WR)
         except OSError:
-            pass  # it has heard enough
+            pass  # the server may close early
         while more := client.sock.recv(1 << 16):
             received += more
     return received
@@ -112,7 +113,7 @@ def exchange(server: Server, given: bytes) -> bytes:
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with requests of all kinds, good and bad."""
+    """Yield the target, with valid and invalid requests of all kinds as seeds."""
     with ExitStack() as servers:
         short = servers.enter_context(serving())
         long = servers.enter_context(serving(kind=LongWay))

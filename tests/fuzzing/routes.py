@@ -1,9 +1,9 @@
-"""What stands in a request of HTTP that is well-formed: its route, parameters, fields and body.
+"""The contents of well-formed HTTP requests: route, parameters, headers and body.
 
-``requests`` has the bytes around that. Here a body is as long as it says, whatever was changed in
-it, and there is no socket: so many more lines, transactions and questions of etcd's are read.
+The ``requests`` target covers the framing. Here the content length is always correct and there is
+no socket, so far more bulk lines, transactions and etcd requests get parsed.
 
-An input is a byte that says who asks, a method, a target, fields, an empty line and a body.
+An input is a byte that selects the user, then a method, a target, headers, a blank line and a body.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 CALLERS = ["", "admin", "writer", "nobody"]
 PIECES_MAX = 1000
-LIFE = 300  # inputs; then all begins anew
+LIFE = 300  # the application is recreated after this many inputs
 _HEAD = re.compile(
     rb"([A-Z]{1,20}) (/[!-~]*)\n((?:[A-Za-z0-9-]+:[\t -~\x80-\xff]*\n)*)\n(.*)", re.DOTALL
 )
@@ -82,14 +82,14 @@ MORE: list[tuple[str, str, str, str | bytes]] = [
 
 
 class Asking:
-    """Asks an application, which is another one now and then."""
+    """Sends requests to a WSGI application that it recreates periodically."""
 
     def __init__(self, heard: Complaints) -> None:
         self._complaints = heard
         self._tried = 0
 
     def fuzz(self, given: bytes) -> set[str]:
-        """One request. Declared: the codes in the manual and those of etcd, but for faults."""
+        """Send one request. Declared: the manual's and etcd's errors, except internal ones."""
         found = _HEAD.fullmatch(given[1:])
         if found is None:
             return set()
@@ -106,9 +106,9 @@ class Asking:
             self._apps[bool(caller)], _environ(method, target, fields, body, caller)
         )
         self._complaints.check()
-        if status == 400 and not target.startswith(b"/kv"):  # of many lines, some may be done
+        if status == 400 and not target.startswith(b"/kv"):  # a bulk load may be partially applied
             unchanged = before == self._door.store.content()
-            require(unchanged, "what was refused has changed something")
+            require(unchanged, "a rejected request changed the state")
         route = target[: max(4, target.find(b"/", 1))].partition(b"?")[0]
         return {f"{method!r} {route!r}: {_told(target, Answer(status, headers, said))}"}
 
@@ -116,7 +116,7 @@ class Asking:
 def _environ(
     method: bytes, target: bytes, fields: bytes, body: bytes, caller: str
 ) -> dict[str, Any]:
-    """Write it down as Gunicorn does."""
+    """Build the WSGI environment as Gunicorn does."""
     path, _, query = target.partition(b"?")
     environ: dict[str, Any] = {
         "REQUEST_METHOD": method.decode(),
@@ -149,7 +149,7 @@ def _ask(app: Any, environ: dict[str, Any]) -> tuple[int, dict[str, str], bytes]
         environ, lambda status, headers, _=None: begun.append((status, headers))
     )
     try:
-        said = b"".join(islice(pieces, PIECES_MAX))  # some have no end
+        said = b"".join(islice(pieces, PIECES_MAX))  # some responses are streams
     finally:
         if hasattr(pieces, "close"):
             pieces.close()
@@ -158,7 +158,7 @@ def _ask(app: Any, environ: dict[str, Any]) -> tuple[int, dict[str, str], bytes]
 
 
 def _told(target: bytes, answer: Answer) -> str:
-    """Say what it says; raises a Finding if it is none that is declared."""
+    """Return an outcome label. Raise Finding for an undeclared response."""
     if (
         not target.startswith((b"/v3/", b"/v3beta/"))
         or answer.headers.get("content-type") == "application/problem+json"
@@ -166,15 +166,15 @@ def _told(target: bytes, answer: Answer) -> str:
         if answer.headers.get("content-type") == "application/json":
             json.loads(answer.body or b"0")
         return answer.check()
-    require(answer.status != 500, "a fault of anchor's", answer)
+    require(answer.status != 500, "internal server error", answer)
     told = [json.loads(line) for line in answer.body.splitlines()]
-    require(all(type(each) is dict for each in told), "no object", answer)
+    require(all(type(each) is dict for each in told), "not a JSON object", answer)
     return f"{answer.status} {told[0].get('code') if told else ''}"
 
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with something at each route; nobody waits long."""
+    """Yield the target, with a seed for each route and with all waits shortened."""
     inform()
     with (
         complaints() as heard,

@@ -1,6 +1,7 @@
-"""Command lines, variables and files of settings, as people write them.
+"""Command lines, environment variables and configuration files, as users might write them.
 
-An input is words, one a line; an empty line; variables, one a line; an empty line; a file.
+An input has three sections separated by blank lines: arguments (one per line), variables (one per
+line), and a configuration file.
 """
 
 from __future__ import annotations
@@ -81,13 +82,13 @@ TOKENS += [
 
 
 class People:
-    """Write their settings to ``file`` and start the program."""
+    """Parses inputs as anchor does at startup, using ``file`` as the configuration file."""
 
     def __init__(self, file: Path) -> None:
         self._file = file
 
     def fuzz(self, given: bytes) -> set[str]:
-        """All that is read before anything is done. Declared: Mistakes, each in a line."""
+        """Parse all settings without running anything. Declared: one-line usage errors."""
         words, _, rest = given.partition(b"\n\n")
         variables, _, content = rest.partition(b"\n\n")
         arguments = [word.decode(errors="surrogateescape") for word in words.split(b"\n")]
@@ -101,10 +102,10 @@ class People:
             environ["ANCHOR_CONFIG"] = str(self._file)
         plan = parse_command_line(arguments, environ, "anchor")
         for line in getattr(plan, "warnings", ()):
-            require(_is_line(line), "a warning that is no line", line)
+            require(_is_line(line), "a warning is not one printable line", line)
         if isinstance(plan, UsageErrors):
             for line in plan.lines:
-                require(_is_line(line), "a mistake that is no line", line)
+                require(_is_line(line), "an error is not one printable line", line)
             return {kind_of(ValueError(line.partition(": ")[2])) for line in plan.lines}
         settings: Settings | None = getattr(plan, "settings", None)
         if settings is not None:
@@ -116,23 +117,27 @@ class People:
 
 
 def _is_line(text: str) -> bool:
-    """Whether a terminal shows it as one, and does nothing else."""
+    """Return whether the text is one line without terminal control characters."""
     return printable(text, 1 << 20) == text
 
 
 def _check_file(text: str, changes: Mapping[str, Setting]) -> None:
-    """Change settings in a file: they have to be there, and all others too."""
+    """Check that editing a file applies the changes and keeps all other settings."""
     try:
         before = settings_file.parse_settings(text)
-    except ValueError:  # who installs is told before
+    except ValueError:  # ``install`` reports an invalid file earlier
         return
     after = settings_file.apply_changes(text, changes)
-    require(settings_file.parse_settings(after) == {**before, **changes}, "not as wanted", after)
+    require(
+        settings_file.parse_settings(after) == {**before, **changes},
+        "wrong settings after the edit",
+        after,
+    )
     settings_file.differences(text, after)
 
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with what is right, one of each kind."""
+    """Yield the target, with a valid command of each kind as seeds."""
     with tempfile.TemporaryDirectory() as directory:
         yield Target(People(Path(directory) / "c.toml").fuzz, SEEDS, TOKENS)

@@ -1,9 +1,9 @@
-"""Lies that can do no harm, told to a whole cluster: it goes on as if nobody had said them.
+"""Injects Raft messages that a correct member must ignore into a whole simulated cluster.
 
-A member believes its leader and its voters, so some lies change things as they must. But nobody
-has to believe an answer to a question of another epoch, a leader of an old term, or the vote of a
-stranger. These are told to the members of ``tests.raft.simulation``, amid everything else that goes
-wrong there; all that it checks has to hold, and at the end all members have to agree.
+A member trusts its leader and its voters, so some forged messages do change its state. But it must
+ignore a response from another epoch, a leader of an old term, and a vote from a non-member. These
+are injected into ``tests.raft.simulation`` along with its other faults. All its invariants must
+hold, and the members must converge.
 """
 
 from __future__ import annotations
@@ -38,37 +38,37 @@ LIE_BYTES = 60
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin anywhere: the bytes are a seed."""
+    """Yield the target. An input is just the simulation's seed."""
     yield Target(fuzz, [b"%d" % number for number in range(20)], bytes_max=8)
 
 
 def fuzz(given: bytes) -> set[str]:
-    """One seed. Nothing is declared: a simulation raises when something is broken."""
+    """Run one simulation. No error is declared."""
     simulation = Slandered(int.from_bytes(given, "big"))
     simulation.run()
-    return {what for what in simulation.seen if what.startswith("lie")}
+    return {what for what in simulation.seen if what.startswith("forged")}
 
 
 class Remembered(Checker):
-    """What each member said of late, so that a lie can be an answer to it."""
+    """Records each member's recent messages, so that responses to them can be forged."""
 
     def __init__(self) -> None:
         self.said: dict[str, deque[Message]] = {}
 
     def before_send(self, server: Server, messages: Sequence[Message]) -> None:
-        """Note it."""
+        """Record the messages."""
         self.said.setdefault(server.id, deque(maxlen=8)).extend(messages)
 
 
 class Slandered(Simulation):
-    """A simulation in which somebody lies."""
+    """A simulation that also injects forged messages."""
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
         self._remembered = Remembered()
         for server in self.servers:
             server.watchers = [*server.watchers, self._remembered]
-        # There is such a name, and nobody answers to it.
+        # The non-member's ID must exist in the network, but it never responds.
         self.cluster.add(STRANGER).crash()
 
     def _ask_for_something(self) -> None:
@@ -85,13 +85,13 @@ class Slandered(Simulation):
         try:
             server.step(message)
         except InvalidMessage:
-            self.seen[f"lie refused: {type(message).__name__}"] += 1
+            self.seen[f"forged and rejected: {type(message).__name__}"] += 1
         else:
-            self.seen[f"lie: {type(message).__name__}"] += 1
+            self.seen[f"forged: {type(message).__name__}"] += 1
 
 
 def is_harmless(message: Message, hearer: Server) -> bool:
-    """Whether nobody may believe this, or whoever does loses nothing by it."""
+    """Return whether the recipient must ignore the message, or can accept it safely."""
     term = hearer.raft.term
     match message:
         case AppendEntriesResponse(epoch=epoch) | InstallSnapshotResponse(epoch=epoch):
@@ -103,5 +103,5 @@ def is_harmless(message: Message, hearer: Server) -> bool:
             return True
         case RequestVote(pre_vote=pre_vote):
             return pre_vote or message.sender not in IDS
-        case _:  # a leader's word
+        case _:  # a message from a leader
             return message.term < term

@@ -1,7 +1,7 @@
-"""Snapshots that another node sends, with checksums that are right whatever the files are.
+"""Received snapshots whose checksums are valid although a file is damaged.
 
-What was damaged on its way is found by its checksum (``files.py``). This is what a sender makes of
-its own damage, or on purpose: RocksDB opens such files before anybody has looked into them.
+Checksums catch damage in transit. This covers a sender that checksums its own damaged or crafted
+files, which RocksDB opens before anything has validated them.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 
 
 class Received(Damaged):
-    """Nodes that get a snapshot in which one file is not as it was."""
+    """Installs snapshots, each with one damaged file."""
 
     def fuzz(self, given: bytes) -> set[str]:
-        """One such file. Declared: a StorageError, at the installation or when it is read."""
+        """Damage one file. Declared: a StorageError, during the install or a later read."""
         choices = Choices(given)
         damaged = choices.one_of(self.files)
         with self.copy(choices, damaged) as (where, work):
@@ -44,7 +44,7 @@ class Received(Damaged):
 
 @contextmanager
 def opened(_heard: Path | None = None) -> Iterator[Target]:
-    """Begin with noise: any bytes are some damage."""
+    """Yield the target, with random seeds: any bytes describe some damage."""
     rng = random.Random(2)
     seeds = [rng.randbytes(DAMAGE_BYTES) for _ in range(SEEDS)]
     with tempfile.TemporaryDirectory() as name, closing(Opener()) as opener:
@@ -56,7 +56,7 @@ def opened(_heard: Path | None = None) -> Iterator[Target]:
 
 
 def _built(root: Path) -> Path:
-    """Make a node that was let into a cluster, and has a snapshot of another one's."""
+    """Build the directory of a new member that has received another node's snapshot."""
     with building.opened(root / "sender") as directory:
         directory.bootstrap("c", building.configuration())
         fill(directory, 2, 60)
@@ -70,7 +70,7 @@ def _built(root: Path) -> Path:
 
 
 def _put_right(snapshot: Path) -> None:
-    """Let the manifest say what the files are now."""
+    """Update the manifest to match the current files."""
     fields = json.loads((snapshot / "manifest.json").read_bytes())
     files = [path for path in sorted((snapshot / "state").iterdir()) if path.is_file()]
     fields["files"] = [astuple(describe_file(path)) for path in files]

@@ -1,4 +1,4 @@
-"""What a target is: something that takes bytes, and says what came of them."""
+"""The interface of a fuzzing target, and helpers for reporting outcomes."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ _PARTICULARS = re.compile(r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|b?['\"].*|0x[
 
 
 class Target(NamedTuple):
-    """``fuzz`` raises what is no declared error; its docstring says which are.
+    """A function to fuzz and its seeds. ``fuzz`` raises on any error that it does not declare.
 
-    It gives words for what came of an input. One that brings a new word is worth changing further:
-    that is all the guidance there is, and it costs nothing.
+    ``fuzz`` returns labels for the outcome. An input with a new label is mutated further; that is
+    the only guidance.
 
-    The first ``head_bytes`` of an input say who gets the rest, and are seldom changed. ``changes``
-    are made as often as all others together: they know what such an input consists of.
+    The first ``head_bytes`` of an input select who gets the rest, and are rarely mutated.
+    ``mutations`` are format-specific and are applied as often as all generic ones together.
     """
 
     fuzz: Callable[[bytes], set[str]]
@@ -30,8 +30,8 @@ class Target(NamedTuple):
     changes: Sequence[Callable[[random.Random, bytes], bytes]] = ()
 
 
-class Finding(AssertionError):  # noqa: N818 - what it is
-    """Something came out that nobody declared, or something changed that must not."""
+class Finding(AssertionError):  # noqa: N818 - named after the outcome
+    """An undeclared error or a forbidden state change."""
 
 
 def require(holds: object, claim: str, *facts: object) -> None:
@@ -41,6 +41,6 @@ def require(holds: object, claim: str, *facts: object) -> None:
 
 
 def kind_of(error: Exception, name: str = "") -> str:
-    """Say what an error says, less what is particular to one input, such as this name."""
+    """Return an error's type and message, without ``name`` and other input-specific parts."""
     text = str(error).removeprefix(name)
     return f"{type(error).__name__}: {_PARTICULARS.sub('#', text)[:80]}"

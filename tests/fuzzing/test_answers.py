@@ -1,4 +1,4 @@
-"""What judges answers has to come to an end, whatever they are."""
+"""The response parser terminates on any input."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from tests.fuzzing.target import Finding
 
 
 def test_a_head_of_many_fields_that_does_not_end_is_no_http() -> None:
-    """If the blank behind a name can be read in two ways, each field doubles what is tried."""
-    with limited(), pytest.raises(Finding, match="this is no HTTP"):
+    """An ambiguous pattern for the space after a name would backtrack exponentially."""
+    with limited(), pytest.raises(Finding, match="not valid HTTP"):
         taken_apart(b"HTTP/1.1 200 OK\r\n" + b"Name: value\r\n" * 100)

@@ -1,4 +1,4 @@
-"""The machinery itself: it finds what is there to be found, and hands it over in a small piece."""
+"""The fuzzing engine finds, shrinks and reports failures."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STORY = b"a long story that comes to a bad end, as such stories do"
 
 
 def read(given: bytes) -> set[str]:
-    """Fail at some words."""
+    """Fail if the input contains ``bad``."""
     if b"bad" in given:
         raise KeyError("bad")
     return {word.decode("latin-1") for word in given.split()[:1]}
@@ -30,7 +30,6 @@ def read(given: bytes) -> set[str]:
 def test_a_failing_input_is_made_small_kept_and_reported_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """With the command that replays it."""
     campaign = Campaign("x", Target(read, [STORY]), random.Random(1), tmp_path / "found")
     campaign.run(60, inputs=200)
     assert campaign.tried == 200
@@ -40,13 +39,11 @@ def test_a_failing_input_is_made_small_kept_and_reported_once(
 
 
 def test_an_input_that_takes_for_ever_is_a_failure() -> None:
-    """It is interrupted where it is."""
     with pytest.raises(Hung), limited(0.01):
         Event().wait(60)
 
 
 def test_messages_are_changed_field_by_field() -> None:
-    """What was protobuf is protobuf still, and nearly always something else than before."""
     rng = random.Random(1)
     changed = [(wire, with_another_field(rng, wire)) for _, wire in said() for _ in range(20)]
     assert all(parse(after) or len(after) < len(before) for before, after in changed)
@@ -54,7 +51,6 @@ def test_messages_are_changed_field_by_field() -> None:
 
 
 def test_any_bytes_are_decisions() -> None:
-    """They are read one after the other; when they are used up, all is decided."""
     choices = Choices(b"\x05\x01\x00\xff")
     assert choices.one_of("abc") == "c"
     assert choices.below(1000) == 256

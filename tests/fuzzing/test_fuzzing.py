@@ -1,4 +1,4 @@
-"""The slice for every day: ``python -m tests.fuzzing`` goes on for as long as you like."""
+"""A short run of every target. ``python -m tests.fuzzing`` runs longer campaigns."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.fuzzing.mutation import Mutator
 if TYPE_CHECKING:
     import random
 
-# How many inputs each target gets: a few seconds' worth.
+# Inputs per target, enough for a few seconds each.
 INPUTS = {
     "backups": 200,
     "batches": 1000,
@@ -40,7 +40,6 @@ INPUTS = {
 
 @pytest.mark.parametrize("name", INPUTS)
 def test_only_declared_errors_come_out(name: str) -> None:
-    """Whatever goes in; each target says which errors are declared, and what else it checks."""
     with import_module(f"tests.fuzzing.{name}").opened() as target:
         mutator = Mutator(target)
 
@@ -61,7 +60,7 @@ def test_only_declared_errors_come_out(name: str) -> None:
 
 
 def test_what_a_liar_takes_back_before_it_is_synced_may_be_acknowledged() -> None:
-    """He sends entry 6, then another entry 5 in the same term; one sync covers both writes."""
+    """A faulty leader sends entry 6 and then replaces entry 5; one sync covers both writes."""
     scenario = bytes.fromhex(
         "5d30759246fcd1435d3075730692e527f546fc3c94060606e8d35c7bb54b28732b03ee199dea18a0ab916db9"
         "03958b789364dd697c889c58a35217c99df4f7fcd696f58bc76bd71067eb0d0851c0409110c9bd2de344ed57"
@@ -72,7 +71,7 @@ def test_what_a_liar_takes_back_before_it_is_synced_may_be_acknowledged() -> Non
 
 @pytest.mark.parametrize("name", ["calls", "hellos", "peers"])
 def test_only_declared_errors_come_out_of_a_port(name: str) -> None:
-    """The same on gevent, as a transport runs: in a process of its own."""
+    """These need gevent's monkey patching, so they run in a separate process."""
     command = [sys.executable, "-m", "tests.fuzzing", name, "--alone", "--inputs", "600"]
     run = subprocess.run(
         [*command, "--seed", "1"], capture_output=True, text=True, timeout=240, check=False

@@ -1,6 +1,6 @@
-"""The bytes that peers send, through the codec and on to whoever deals with what it makes of them.
+"""Peer messages, passed through the codec to the component that handles them.
 
-An input is a byte that says which decoder reads it, and the wire's bytes.
+An input is a byte that selects the decoder, followed by the message.
 """
 
 from __future__ import annotations
@@ -36,18 +36,18 @@ DECODERS = sorted(name for name in codec.__all__ if name.startswith("decode_"))
 
 @contextmanager
 def opened(heard: Path | None = None) -> Iterator[Target]:
-    """Begin with what a cluster says."""
+    """Yield the target, with the messages of a cluster as seeds."""
     found = [*said(), *([] if heard is None else recording.calls(heard))]
     yield Target(fuzz, [seed_of(name, wire) for name, wire in found], head_bytes=1)
 
 
 def seed_of(decoder: str, wire: bytes) -> bytes:
-    """Write down who is to read these bytes."""
+    """Return the input that passes these bytes to this decoder."""
     return bytes([DECODERS.index(decoder)]) + wire
 
 
 def fuzz(given: bytes) -> set[str]:
-    """Any bytes for any decoder. Declared: Malformed; then what the one who is told declares."""
+    """Decode and handle a message. Declared: Malformed, and the handler's own errors."""
     if not given:
         return set()
     name = DECODERS[given[0] % len(DECODERS)]
@@ -62,7 +62,7 @@ def fuzz(given: bytes) -> set[str]:
 
 
 def _told(part: object) -> set[str]:
-    """Tell the one whom it concerns, who may refuse it in its own way."""
+    """Pass a decoded message to its handler, and return the outcome labels."""
     match part:
         case Message():
             return _heard(part)
@@ -78,7 +78,7 @@ def _told(part: object) -> set[str]:
 
 
 def _heard(message: Message) -> set[str]:
-    """Let a member hear it, and then speak to whoever is a member in its eyes."""
+    """Deliver a Raft message, then encode a header for every member that the core knows."""
     scene = Scene(Choices(b"\1"))
     scene.hear(message)
     for member in scene.server.raft.configuration.members.values():
@@ -97,7 +97,7 @@ def _files(manifest: SnapshotManifest) -> set[str]:
 
 
 def _answered(order: admin_requests.AdminOperation) -> set[str]:
-    """Whatever is said of it has to travel back."""
+    """Check that a response that quotes the request can be encoded."""
     if isinstance(order, admin_requests.Replace):
         texts = [f"{each.id} {each.address} {each.http_address}" for each in order.targets]
     else:

@@ -1,29 +1,29 @@
-"""Judges whether a recorded history is linearizable.
+"""Checks whether a recorded history is linearizable.
 
 ::
 
     for violation in check(history):  # tests.linearizability.checker
         print(violation)
 
-Or, for what ``recording.write_history`` has put into a file::
+Or, for a file written by ``recording.write_history``::
 
     python -m tests.linearizability FILE
 
-Keys are judged one by one. Where answers tell revisions, ``revisions.check_revisions`` judges all
-keys together, and with them transactions.
+``check`` checks each key separately. If responses include revisions, ``revisions.check_revisions``
+checks all keys together, which covers transactions.
 
-A history is a list of :class:`Operation`: what clients asked for, when, and what they were told.
-Whoever records one keeps these rules, or the checker cannot decide it in time:
+A history is a list of :class:`Operation`: the clients' requests, their times and their results. A
+recorder must follow these rules, or the checker may not finish in time:
 
-1. Times are of one clock for all clients, and ``began < ended``.
-2. No two writes of a history put the same value.
-3. A client has one operation under way at a time. One whose write's fate is unknown goes on under a
-   new name.
-4. Keys are fresh ones, with at most 500 operations and 10 concurrent clients each.
-5. What certainly had no effect and told nothing (a read that timed out, a write refused with
-   ``no_leader``) is left out. In doubt, a write is UNKNOWN.
-6. A write expects 0 or an etag that some answer in the history told. A store that goes ahead on
-   another one is taken to be wrong, not lucky.
+1. All clients use the same clock, and ``began < ended``.
+2. No two writes put the same value.
+3. A client has one operation in flight at a time. After a write of unknown outcome, it continues
+   under a new name.
+4. Keys are initially absent, with at most 500 operations and 10 concurrent clients each.
+5. Requests that certainly had no effect and returned nothing (a read that timed out, a write
+   rejected with ``no_leader``) are omitted. If in doubt, a write is UNKNOWN.
+6. A condition expects 0 or an ETag that some response in the history returned. A write that
+   succeeds on any other ETag counts as a violation, not as a lucky guess.
 """
 
 from __future__ import annotations

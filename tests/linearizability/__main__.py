@@ -1,8 +1,8 @@
-"""``python -m tests.linearizability FILE…``: judge recorded histories, and draw what is wrong.
+"""``python -m tests.linearizability FILE…``: check recorded histories and draw violations.
 
-Says what it found and writes it as a page beside each file. The exit status is 1 if an order was
-not found for all, 2 for a file that holds no history. ``--measure`` makes a history of 100,000
-operations on 500 keys instead, and tells how long it takes to judge it.
+Prints the result and writes it as an HTML page next to each file. The exit status is 1 if a history
+is not linearizable, and 2 if a file is not a history. ``--measure`` instead generates a history of
+100,000 operations on 500 keys and times the check.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Do what the command line asks; the exit status."""
+    """Run the command and return the exit status."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.linearizability",
         description=__doc__,
@@ -40,12 +40,12 @@ def main(arguments: list[str] | None = None) -> int:
     if asked.measure:
         return measure()
     if not asked.files:
-        parser.error("which FILE?")
+        parser.error("no FILE given")
     return max(judge(file) for file in asked.files)
 
 
 def judge(file: Path) -> int:
-    """Judge one file; the exit status."""
+    """Check one file and return the exit status."""
     try:
         history = read_history(file)
         violations = check(history)
@@ -60,7 +60,7 @@ def judge(file: Path) -> int:
 
 
 def verdict_on(history: Sequence[Operation], violations: Sequence[Violation]) -> str:
-    """Say in a few words what was found."""
+    """Summarize the result in one line."""
     keys = len({operation.key for operation in history})
     what = f"{len(history)} operations on {keys} keys"
     if not violations:
@@ -69,7 +69,7 @@ def verdict_on(history: Sequence[Operation], violations: Sequence[Violation]) ->
 
 
 def measure() -> int:
-    """Judge a large history that is linearizable, and tell how long that takes."""
+    """Time the check of a large linearizable history."""
     history = made_history(seed=1, operations=100_000, keys=500)
     began = time.process_time()
     violations = check(history)

@@ -1,4 +1,4 @@
-"""The same question answered without any cleverness, for tiny histories of one key."""
+"""A naive linearizability check for tiny single-key histories, used to test the real one."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ UNTOLD = -1
 
 
 class Register(NamedTuple):
-    """What the key holds; ``etag`` is 0 where it is not there."""
+    """A key's state. ``etag`` is 0 if the key is absent."""
 
     value: str | None = None
     etag: int = 0
@@ -22,17 +22,17 @@ class Register(NamedTuple):
 
 
 def told_etags(operations: Sequence[Operation]) -> set[int]:
-    """Give all etags that any answer told."""
+    """Return all ETags that any response returned."""
     return {operation.etag for operation in operations if operation.etag is not None}
 
 
 def is_linearizable(operations: Sequence[Operation], told: AbstractSet[int]) -> bool:
-    """Try all orders, and for a put without an answer all etags that were ``told``."""
+    """Try all orders, and all ``observed`` ETags for each put of unknown outcome."""
     return explains(Register(), list(operations), [*told, UNTOLD])
 
 
 def explains(register: Register, missing: list[Operation], etags: list[int]) -> bool:
-    """Whether the missing operations can go on from here."""
+    """Return whether some order of the remaining operations is valid from this state."""
     if all(operation.outcome is Outcome.UNKNOWN for operation in missing):
         return True
     return any(
@@ -44,12 +44,12 @@ def explains(register: Register, missing: list[Operation], etags: list[int]) -> 
 
 
 def ended_before(one: Operation, other: Operation) -> bool:
-    """Whether they happened in this order for certain."""
+    """Return whether ``one`` certainly took effect before ``other``."""
     return one.outcome is not Outcome.UNKNOWN and one.ended < other.began
 
 
 def do(register: Register, operation: Operation, etags: list[int]) -> Iterator[Register]:
-    """Give all that can be after the operation; nothing if its answer is wrong."""
+    """Yield the possible states after an operation, or nothing if its result is impossible."""
     value, etag, highest_etag = register
     if operation.kind is Kind.GET:
         if operation.value == value and operation.etag in {None, etag}:

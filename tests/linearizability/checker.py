@@ -1,15 +1,11 @@
-"""Whether a history is linearizable.
+"""Checks a history for linearizability, one key at a time.
 
-That is: whether there is an order of all operations, each taking effect at one instant between its
-beginning and its end, in which one register for each key would have given the same answers::
+A history is linearizable if each operation can be given an instant between its start and its end
+such that a register, applying the operations in that order, returns the same results. This holds
+for a history exactly if it holds for each key (Herlihy and Wing, "Linearizability", 1990).
 
-    for violation in check(history):
-        print(violation)
-
-Keys are judged one by one, for a history is linearizable if each key's part of it is (Herlihy and
-Wing, "Linearizability", 1990). :mod:`.search` looks for the order, :mod:`.smallest` cuts down what
-has none, :mod:`.contradictions` names what is wrong with the rest; :mod:`.page` draws it. Where
-answers tell revisions, :mod:`.revisions` judges all keys together, and with them transactions.
+:mod:`.search` looks for an order. If there is none, :mod:`.shrinking` minimizes the history and
+:mod:`.contradictions` explains it. :mod:`.revisions` checks all keys together.
 """
 
 from __future__ import annotations
@@ -26,32 +22,32 @@ from tests.linearizability.text import as_text
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-STATES_MAX = 200_000  # some seconds; a key within the rules of the manual takes about a hundred
+STATES_MAX = 200_000  # takes a few seconds; a key that follows the recording rules needs about 100
 
 
 class Violation(NamedTuple):
-    """What is wrong with one key. ``str()`` gives some lines for a terminal."""
+    """A non-linearizable part of a history. ``str()`` renders it for a terminal."""
 
     key: str
     why: str
-    operations: tuple[Operation, ...]  # no smaller part is impossible; as they began
-    contradicting: tuple[Operation, ...]  # those of them that ``why`` speaks of
-    undecided: bool = False  # the search gave up; ``operations`` are those where it was
+    operations: tuple[Operation, ...]  # a minimal non-linearizable subset, sorted by start time
+    contradicting: tuple[Operation, ...]  # the operations that ``reason`` refers to
+    undecided: bool = False  # the search gave up; ``operations`` are those where it was stuck
 
     def __str__(self) -> str:
         return as_text(self)
 
 
 def check(history: Sequence[Operation], *, states_max: int = STATES_MAX) -> list[Violation]:
-    """Find what no order explains, at most one violation a key; none: it is linearizable.
+    """Return at most one violation per key. An empty list means linearizable.
 
-    The search gives up on a key, which is a violation too, when it has reached ``states_max``
-    states of it. Raises ValueError for what cannot be a history at all.
+    If the search for a key exceeds ``max_states``, it returns an undecided violation. Raises
+    ValueError for a malformed history.
     """
     operations_by_key = defaultdict(list)
     for operation in history:
         if tells_of_its_key(operation):
-            # What its transaction expected of a key that was read says nothing of the read.
+            # A transaction's condition on a key that it reads does not constrain the read.
             is_read = operation.kind is Kind.GET
             alone = operation._replace(expected=None) if is_read else operation
             operations_by_key[operation.key].append(alone)
@@ -60,14 +56,14 @@ def check(history: Sequence[Operation], *, states_max: int = STATES_MAX) -> list
 
 
 def tells_of_its_key(operation: Operation) -> bool:
-    """Whether it can be judged by itself: a refused transaction says nothing of each key."""
+    """Return whether it constrains its key. A failed transaction does not name the key."""
     if operation.outcome is Outcome.REFUSED:
         return operation.together is None
     return operation.kind is not Kind.GET or operation.outcome is Outcome.DONE
 
 
 def check_key(operations: Sequence[Operation], states_max: int) -> Violation | None:
-    """Judge the operations on one key."""
+    """Check the operations on one key."""
     require_recorded_well(operations)
     told = {operation.etag for operation in operations if operation.etag is not None}
     search = Search(operations, told)
@@ -93,14 +89,14 @@ def check_key(operations: Sequence[Operation], states_max: int) -> Violation | N
 
 
 class Judge:
-    """Judges parts of a key's history, as long as there are ``states`` left to look at."""
+    """Checks subsets of a key's history, within a shared budget of search states."""
 
     def __init__(self, told: set[int], states: int) -> None:
         self._told = told
         self._states = states
 
     def is_impossible(self, operations: Sequence[Operation]) -> bool:
-        """Whether certainly no order explains this part."""
+        """Return True only if the subset is certainly not linearizable."""
         search = Search(operations, self._told)
         is_linearizable = search.run(self._states)
         self._states -= len(search.reached)
@@ -108,17 +104,17 @@ class Judge:
 
 
 def require_recorded_well(operations: Sequence[Operation]) -> None:
-    """Refuse what was written down against the rules; see the package's manual."""
+    """Raise ValueError if the operations break the package's recording rules."""
     values = set()
     for operation in operations:
         if operation.ended < operation.began:
-            raise ValueError(f"it ended before it began: {operation}")
+            raise ValueError(f"an operation ended before it began: {operation}")
         if operation.kind is Kind.PUT:
             if operation.value is None or operation.value in values:
-                raise ValueError(f"each put needs a value of its own: {operation}")
+                raise ValueError(f"each put needs a unique value: {operation}")
             values.add(operation.value)
 
 
 def in_order(operations: Iterable[Operation]) -> tuple[Operation, ...]:
-    """Sort them as they began."""
+    """Sort operations by start time."""
     return tuple(sorted(operations, key=lambda operation: operation.began))

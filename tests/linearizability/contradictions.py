@@ -1,4 +1,4 @@
-"""What contradicts what: the reason why the smallest impossible part of a history is impossible."""
+"""Explains why a minimal non-linearizable history is not linearizable."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ if TYPE_CHECKING:
 
 
 class Contradiction(NamedTuple):
-    """The reason in a few words, and the operations whose answers do not go together."""
+    """A short reason, and the operations whose results conflict."""
 
     why: str
     between: tuple[Operation, ...]
 
 
 def contradiction_in(search: Search) -> Contradiction:
-    """Name what a search that found no order stumbled over."""
+    """Explain why a search found no order."""
     operations = search.operations
     for one in operations:
         found = (
@@ -43,38 +43,38 @@ def contradiction_in(search: Search) -> Contradiction:
 
 
 def read_too_early(read: Operation, operations: Sequence[Operation]) -> Contradiction | None:
-    """Nobody can have put what was read."""
+    """Detect a read of a value that cannot have been written yet."""
     if read.kind is not Kind.GET or read.value is None:
         return None
     what = f"{read.client} read {read.value}"
     put = next((o for o in operations if o.kind is Kind.PUT and o.value == read.value), None)
     if put is None:
-        return Contradiction(f"{what}, which nobody put", (read,))
+        return Contradiction(f"{what}, which was never put", (read,))
     if put.outcome is Outcome.REFUSED:
-        return Contradiction(f"{what}, whose put was refused", (put, read))
+        return Contradiction(f"{what}, whose put was rejected", (put, read))
     if read.ended < put.began:
         return Contradiction(f"{what} before it was put", (read, put))
     return None
 
 
 def refused_for_nothing(write: Operation) -> Contradiction | None:
-    """The answer itself says that the condition held, or there was none."""
+    """Detect a failed condition that was absent or, by the response itself, true."""
     if write.outcome is not Outcome.REFUSED or write.expected not in {None, write.etag or 0}:
         return None
     why = "without a condition" if write.expected is None else "though the key was as expected"
-    return Contradiction(f"{write.client} was refused {why}", (write,))
+    return Contradiction(f"{write.client} was rejected {why}", (write,))
 
 
 def expected_by_chance(write: Operation, told: AbstractSet[int]) -> Contradiction | None:
-    """It went ahead on an etag that no answer ever told anybody."""
+    """Detect a write that succeeded on an ETag that no response returned."""
     if write.outcome is not Outcome.DONE or not write.expected or write.expected in told:
         return None
-    why = f"{write.client} replaced @{write.expected}, which nobody had been told"
+    why = f"{write.client} replaced @{write.expected}, which no response had returned"
     return Contradiction(why, (write,))
 
 
 def two_etags(one: Operation, other: Operation) -> Contradiction | None:
-    """A value is put once, so it has one etag, and no other write has the same."""
+    """Detect a value with two ETags, or an ETag shared by two writes."""
     if Outcome.REFUSED in {one.outcome, other.outcome} or None in {one.etag, other.etag}:
         return None
     if one.value is not None and one.value == other.value and one.etag != other.etag:
@@ -87,7 +87,7 @@ def two_etags(one: Operation, other: Operation) -> Contradiction | None:
 
 
 def replaced_twice(one: Operation, other: Operation) -> Contradiction | None:
-    """A lost update: of two writes that expect the same etag, only one can find it."""
+    """Detect a lost update: two writes succeeded on the same ETag."""
     if not one.outcome is other.outcome is Outcome.DONE:
         return None
     if not one.expected or one.expected != other.expected:
@@ -97,16 +97,16 @@ def replaced_twice(one: Operation, other: Operation) -> Contradiction | None:
 
 
 def back_in_time(one: Operation, other: Operation) -> Contradiction | None:
-    """Etags of a key ascend, so nobody finds a lower one than was told before."""
+    """Detect an ETag that is lower than one returned earlier. A key's ETags only increase."""
     told, found = one.etag, found_etag(other)
     if one.due >= other.began or not told or not found or told <= found:
         return None
-    why = f"{other.client} found @{found} after {one.client} had been told @{told}"
+    why = f"{other.client} found @{found} after {one.client} had seen @{told}"
     return Contradiction(why, (one, other))
 
 
 def found_etag(operation: Operation) -> int | None:
-    """Tell which etag the key had for an operation, or got by it."""
+    """Return the ETag that an operation observed or produced."""
     if operation.outcome is Outcome.DONE and operation.expected:
         return operation.expected
     return operation.etag

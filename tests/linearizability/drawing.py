@@ -1,7 +1,7 @@
-"""One violation as a drawing in SVG: a lane for each client, a bar for each operation.
+"""Renders a violation as SVG, with a lane per client and a bar per operation.
 
-The bars are as wide as what they say. What came before what is true, distances are not: two writes
-of a millisecond, a second apart, would otherwise be two dots.
+Bars are as wide as their text. The order of events is exact but distances are not, because to
+scale, two 1 ms writes a second apart would be two dots.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ if TYPE_CHECKING:
     from tests.linearizability.history import Operation
 
 # All in pixels.
-CHARACTER = 8  # what one is wide, in the style of the page
+CHARACTER = 8  # width of one character in the page's font
 PADDING = 12  # between a text and the edge of its bar
-GAP = 24  # between two instants, at least
-WIDTH = 640  # of a drawing, at least
+GAP = 24  # minimum distance between two instants
+WIDTH = 640  # minimum width of a drawing
 LANE, BAR = 62, 46  # heights
 
 
 class Bar(NamedTuple):
-    """One operation in its place."""
+    """An operation and its position."""
 
     operation: Operation
     left: int
@@ -37,12 +37,12 @@ class Bar(NamedTuple):
 
     @property
     def middle(self) -> tuple[int, int]:
-        """Where lines to it end."""
+        """The point where connecting lines end."""
         return (self.left + self.right) // 2, self.top + BAR // 2
 
 
 def drawing_of(violation: Violation) -> str:
-    """Draw it."""
+    """Return the SVG for a violation."""
     operations, contradicting = violation.operations, violation.contradicting
     clients = list(dict.fromkeys(operation.client for operation in operations))
     margin = CHARACTER * max(map(len, clients)) + 2 * PADDING
@@ -66,7 +66,7 @@ def drawing_of(violation: Violation) -> str:
 
 
 def places_of(operations: Sequence[Operation]) -> list[tuple[int, int]]:
-    """Give where each bar begins and ends: in the order of time, with room for what it says."""
+    """Return each bar's left and right edge, in time order and wide enough for its text."""
     spans = [((o.began, "begins"), (o.due, "ends")) for o in operations]
     rooms = [room_of(operation) for operation in operations]
     places: dict[tuple[float, str], int] = {}
@@ -83,12 +83,12 @@ def places_of(operations: Sequence[Operation]) -> list[tuple[int, int]]:
 
 
 def room_of(operation: Operation) -> int:
-    """Give the width that a bar needs at least."""
+    """Return the minimum width of an operation's bar."""
     return CHARACTER * max(len(asked(operation)), len(told(operation)) + 2) + 2 * PADDING
 
 
 def drawn_lane(client: str, top: int, left: int, right: int) -> str:
-    """Draw a client's name and the line that its bars are on."""
+    """Draw a client's name and its lane."""
     middle = top + LANE // 2
     return (
         f'<text class="client" x="0" y="{middle}">{escape(client)}</text>'
@@ -97,7 +97,7 @@ def drawn_lane(client: str, top: int, left: int, right: int) -> str:
 
 
 def drawn_threads(bars: Sequence[Bar]) -> Iterator[str]:
-    """Draw lines between bars that contradict each other."""
+    """Draw lines between the bars that contradict each other."""
     for (left, top), (right, bottom) in pairwise(bar.middle for bar in bars):
         bend = (left + right) // 2
         yield (
@@ -107,7 +107,7 @@ def drawn_threads(bars: Sequence[Bar]) -> Iterator[str]:
 
 
 def drawn_bar(bar: Bar, *, wrong: bool) -> str:
-    """Draw an operation. The exact times show when one points at it."""
+    """Draw an operation, with its exact times as a tooltip."""
     operation, left, right, top = bar
     looks = ["bar", *(["wrong"] if wrong else []), *(["lost"] if operation.due == inf else [])]
     times = f"{operation.began} to {operation.due}"

@@ -1,8 +1,8 @@
-"""Which write of a key got which etag, as far as anybody was told.
+"""Matches the writes of a key with the ETags that responses returned.
 
-Each value is put once, so whoever reads it tells the etag of that put, also where its own client
-got no answer. An etag that only a refusal told has no known write: some put without an answer,
-whose value nobody read, must have got it.
+Each value is put once, so a read of it reveals the ETag of that put, even if the put itself got no
+response. An ETag that only a failed condition returned has no known write: it must belong to a put
+of unknown outcome whose value was never read.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ if TYPE_CHECKING:
 
 
 class Etags(NamedTuple):
-    """What the answers tell of the writes, which go by their numbers."""
+    """The known relations between writes, identified by index, and ETags."""
 
-    putters: dict[str | None, int]  # who put a value, unless refused
-    etags: dict[int, int]  # what a write got
-    writes: dict[int, int]  # who got an etag; where answers contradict each other, one of them
-    ascending: list[int]  # all that matter, known write or not
+    putters: dict[str | None, int]  # the put of each value, unless it was rejected
+    etags: dict[int, int]  # the ETag of each write
+    writes: dict[int, int]  # the write of each ETag; if responses conflict, one of them
+    ascending: list[int]  # all relevant ETags, with or without a known write
 
     def putter_of(self, read: Operation) -> int | None:
-        """Find who put the value that was read; None if nobody can have, at this etag."""
+        """Return the put of the value that was read, or None if none fits the read's ETag."""
         putter = self.putters.get(read.value)
         if read.etag is not None and self.writes.get(read.etag) != putter:
             return None
@@ -33,7 +33,7 @@ class Etags(NamedTuple):
 
 
 def resolve(operations: Sequence[Operation], told: AbstractSet[int]) -> Etags:
-    """Match etags with writes. ``told`` are all that any answer about the key told anybody."""
+    """Match ETags with writes. ``observed`` has every ETag that a response returned."""
     putters: dict[str | None, int] = {}
     etags: dict[int, int] = {}
     mentioned: set[int] = set()

@@ -1,4 +1,4 @@
-"""What clients did to keys, and what they were told."""
+"""The operations that make up a history."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Kind(Enum):
-    """What was asked for."""
+    """The type of request."""
 
     GET = "get"
     PUT = "put"
@@ -16,24 +16,24 @@ class Kind(Enum):
 
 
 class Outcome(Enum):
-    """What became of it, as far as its client knows."""
+    """The result of a request, as far as its client knows."""
 
     DONE = "done"
-    REFUSED = "refused"  # 412: the key was not as expected
+    REFUSED = "rejected"  # 412: the condition failed
     UNKNOWN = "unknown"  # it may take effect at any later time, or never
 
 
 class Operation(NamedTuple):
-    """One request from its first copy to the answer that decided it.
+    """One request, from its first attempt to the response that decided it.
 
-    ``expected`` is the condition of a write, or of a transaction that reads the key: the
-    ``mod_index`` that it shall have, 0 if it shall not be there, None for no condition. ``etag`` is
-    the ``mod_index`` that the answer told: of the value read or put, or, with a refusal, of what
-    the key held; None where there was none.
+    ``expected`` is the condition of a write, or of a transaction that reads the key: the required
+    ``mod_index``, 0 for an absent key, or None for no condition. ``etag`` is the ``mod_index`` in
+    the response: that of the value read or put, or the current one if the condition failed. It is
+    None if the response had none.
 
-    ``revision`` is that of the change, or the one that the answer is as of. The operations of a
-    transaction say the same of what they are ``together``: each has a key of its own, and they have
-    client, times and revision in common. If it is refused, nobody says which was not as expected.
+    ``revision`` is the revision that the write created, or at which the response was computed. The
+    operations of a transaction have the same ``transaction``, client, times and revision, and
+    distinct keys. A rejected transaction does not reveal which condition failed.
     """
 
     client: str
@@ -42,7 +42,7 @@ class Operation(NamedTuple):
     began: float
     ended: float = inf
     outcome: Outcome = Outcome.UNKNOWN
-    value: str | None = None  # put, or read; None: the key was not there
+    value: str | None = None  # the value put or read; None for an absent key
     etag: int | None = None
     expected: int | None = None
     revision: int | None = None
@@ -50,5 +50,5 @@ class Operation(NamedTuple):
 
     @property
     def due(self) -> float:
-        """When it must have happened, if it has at all."""
+        """The latest time at which the operation can have taken effect."""
         return inf if self.outcome is Outcome.UNKNOWN else self.ended

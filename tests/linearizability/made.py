@@ -1,4 +1,4 @@
-"""Histories such as clients of a store that is never wrong would record, made from a seed."""
+"""Generates linearizable histories from a seed."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import NamedTuple
 
 from tests.linearizability.history import Kind, Operation, Outcome
 
-PATIENCE = 5.0  # of clients; answered requests take up to 2.0
+PATIENCE = 5.0  # the client timeout; responses take up to 2.0
 
 
 class Request(NamedTuple):
-    """A request under way. They take effect in the order of these."""
+    """A request in flight. Requests take effect in their sort order."""
 
     happens: float
-    number: int  # no two are the same
+    number: int  # unique tie-breaker
     answered: float
     client: int
     asked: Operation
@@ -25,9 +25,9 @@ class Request(NamedTuple):
 def made_history(
     seed: int, operations: int, *, keys: int = 1, clients: int = 8, lost: float = 0.02
 ) -> list[Operation]:
-    """Make a history of so many ``operations``, some ``clients`` at a time doing them at each key.
+    """Generate a history with ``clients`` concurrent clients per key.
 
-    ``lost`` is how many requests of a hundred, divided by that, get no answer.
+    ``lost`` is the probability that a request gets no response.
     """
     chance = random.Random(seed)
     history: list[Operation] = []
@@ -38,15 +38,15 @@ def made_history(
 
 
 class Register:
-    """What one key of a store that is never wrong holds."""
+    """One key of a correct store."""
 
     def __init__(self) -> None:
         self.value: str | None = None
-        self.etag = 0  # 0: there is no value
-        self._index = 0  # of the last request, as in a log
+        self.etag = 0  # 0 if the key is absent
+        self._index = 0  # the log index of the last request
 
     def do(self, asked: Operation) -> Operation:
-        """Do what is asked, and give it with the answer."""
+        """Apply an operation and return it with its result."""
         self._index += 1
         done = asked._replace(outcome=Outcome.DONE)
         if asked.kind is Kind.GET:
@@ -58,7 +58,7 @@ class Register:
 
 
 class Meeting:
-    """Some clients and what one key holds."""
+    """Simulates concurrent clients of one key."""
 
     def __init__(self, chance: random.Random, key: str, clients: int, lost: float) -> None:
         self._chance = chance
@@ -67,12 +67,12 @@ class Meeting:
         self._register = Register()
         self._numbers = count()
         self._renamed = [0] * clients
-        self._known = [0] * clients  # the etag that each was told last
+        self._known = [0] * clients  # the last ETag that each client saw
         self._under_way: list[Request] = []
         self._recorded: list[Operation] = []
 
     def history(self, operations: int) -> list[Operation]:
-        """Go on until so many operations are recorded."""
+        """Run until this many operations are recorded, and return them."""
         for client in range(len(self._known)):
             self._ask(client, self._chance.random())
         while len(self._recorded) < operations:
@@ -85,7 +85,7 @@ class Meeting:
         return self._recorded[:operations]
 
     def _ask(self, client: int, now: float) -> None:
-        """Send a request; while none is answered, another."""
+        """Send requests until one of them will get a response."""
         chance = self._chance
         while chance.random() < self._lost:
             asked = self._draw(client, now)

@@ -1,4 +1,4 @@
-"""Violations as one HTML page that needs nothing else: no script, no font, no network."""
+"""Renders violations as a self-contained HTML page, without scripts or external resources."""
 
 from __future__ import annotations
 
@@ -54,26 +54,25 @@ rect { fill: var(--bar); stroke: var(--edge); }
 """
 
 LEGEND = (
-    "Each row is a client, each bar a request, from its beginning to its answer: what was asked, "
-    "and what was told. @3 is the etag 3; it rises with each write of a key. A bar that fades had "
-    "no answer: that write may take effect at any later time, or never. Time goes to the right, "
-    "but not to scale."
+    "Each row is a client. Each bar is an operation, from request to response, with its result. "
+    "@3 is the ETag 3; a key's ETag increases with each write. A bar that fades got no response: "
+    "that write may take effect at any later time, or never. Time runs to the right, not to scale."
 )
 
 FADING = ("bar", "edge", "wrong", "wrong-edge")  # colours of STYLE
 
 
 def page_of(violations: Sequence[Violation]) -> str:
-    """Show what was found, or that nothing was."""
+    """Return the HTML page for these violations, or for a linearizable history."""
     if violations:
         keys = "one key" if len(violations) == 1 else f"{len(violations)} keys"
         heading = "Not linearizable"
         verdict = (
-            f"No order of the requests explains all answers about {keys}. Below is what "
-            "contradicts itself, without all that has nothing to do with it."
+            f"No order of the requests explains all responses for {keys}. "
+            "Below are the conflicting operations; unrelated ones are omitted."
         )
     else:
-        heading, verdict = "Linearizable", "An order of the requests explains all answers."
+        heading, verdict = "Linearizable", "An order of the requests explains all responses."
     return "\n".join(
         [
             '<!doctype html>\n<html lang="en">\n<meta charset="utf-8">',
@@ -88,7 +87,7 @@ def page_of(violations: Sequence[Violation]) -> str:
 
 
 def section_of(violation: Violation) -> str:
-    """Show one violation."""
+    """Return the HTML for one violation."""
     return (
         f"<section><h2>{escape(violation.key)}</h2>\n<p>{escape(violation.why)}</p>\n"
         f'<div class="drawing">{drawing_of(violation)}</div></section>'
@@ -96,7 +95,7 @@ def section_of(violation: Violation) -> str:
 
 
 def fades() -> str:
-    """Define the colours that fade out, for all drawings."""
+    """Return the SVG gradients that all drawings share."""
     gradients = (
         f'<linearGradient id="fading-{colour}">'
         f'<stop offset=".3" style="stop-color: var(--{colour})"/>'

@@ -1,4 +1,4 @@
-"""Histories on disk: JSON lines, one operation each, without what is None or infinite."""
+"""Stores histories as JSON lines, one operation each, omitting None and infinite values."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def write_history(path: Path, history: Iterable[Operation]) -> None:
-    """Write all of it; what was there is replaced."""
+    """Write a history, replacing the file."""
     with path.open("w", encoding="utf-8") as file:
         for operation in history:
             fields = operation._asdict()
@@ -24,7 +24,7 @@ def write_history(path: Path, history: Iterable[Operation]) -> None:
 
 
 def read_history(path: Path) -> list[Operation]:
-    """Read what was written. Raises ValueError with the line that is no operation."""
+    """Read a history. Raise ValueError with the number of the first invalid line."""
     history = []
     with path.open(encoding="utf-8") as file:
         for number, line in enumerate(file, 1):
@@ -33,5 +33,5 @@ def read_history(path: Path) -> list[Operation]:
                 fields |= {"kind": Kind(fields["kind"]), "outcome": Outcome(fields["outcome"])}
                 history.append(Operation(**fields))
             except (KeyError, TypeError, ValueError) as error:
-                raise ValueError(f"{path}, line {number} is no operation: {error!r}") from None
+                raise ValueError(f"{path}, line {number} is not an operation: {error!r}") from None
     return history

@@ -1,16 +1,15 @@
-"""Whether one order explains a history on all of its keys, where answers tell revisions.
+"""Checks linearizability across all keys, using the revisions in the responses.
 
-A store has one revision more with each change, however many keys that changes, and every answer
-says as of which revision it is. So the order of all that was answered is known. What has to be
-found is the place of those requests that got no answer: each revision that nobody was told to have
-made is one of theirs. Transactions are judged as one step on all their keys.
+Each change increments the store's revision by one, however many keys it touches, and every response
+states its revision. The order of all completed operations is therefore known. The search only has
+to place the writes of unknown outcome: every revision that no response claims must be one of them.
+A transaction is one step on all its keys.
 
-It starts from an empty store at revision 1, or from what is said to have been there first. Who
-followed the changes knows which keys a revision changed, and no others: where that is ``known``, an
-order has to agree. Revisions of ``others`` may have changed keys that nobody in the history uses.
-Where many got no answer there are too many orders to try. Who has an idea of what the keys held at
-each revision gives that as a ``guess``: it is tried first, and judged like any other.
-Other rules for who records a history are those of the package's manual.
+The search starts from an empty store at revision 1, or from ``start``. ``known`` has the exact set
+of keys that a revision changed, for example from a watch. Revisions in ``others`` may have changed
+keys outside the history. With many unknown outcomes there are too many orders to try; ``guess``
+then suggests the values at each revision, which are tried first and checked like any others. The
+package's other recording rules apply too.
 """
 
 from __future__ import annotations
@@ -31,54 +30,54 @@ if TYPE_CHECKING:
 ALL_KEYS = "all keys"
 
 Held: TypeAlias = "tuple[str | None, int | None]"
-"""A value and its etag; None if no answer told it."""
+"""A value and its ETag, which is None if no response returned it."""
 
 
 class Step(NamedTuple):
-    """What takes effect at one instant: an operation, or those of a transaction."""
+    """An operation, or all operations of a transaction, which take effect at one instant."""
 
     operations: tuple[Operation, ...]
 
     @property
     def began(self) -> float:
-        """When it was asked for."""
+        """The time of the request."""
         return self.operations[0].began
 
     @property
     def due(self) -> float:
-        """When it must have happened, if it has at all."""
+        """The latest time at which the step can have taken effect."""
         return self.operations[0].due
 
     @property
     def is_put(self) -> bool:
-        """Whether it made a revision for certain."""
+        """Whether the step certainly created a revision."""
         return any(o.kind is Kind.PUT and o.outcome is Outcome.DONE for o in self.operations)
 
 
 class Point(NamedTuple):
-    """How far an order got."""
+    """A state of the search: the store after a prefix of an order."""
 
     revision: int
     keys: Mapping[str, Held]
-    lost: frozenset[int]  # which of those without an answer are in it
+    lost: frozenset[int]  # the steps of unknown outcome in that prefix
 
     @property
     def values(self) -> dict[str, str | None]:
-        """What the keys hold."""
+        """The value of each key."""
         return {key: value for key, (value, _) in self.keys.items()}
 
 
 EMPTY = Point(1, {}, frozenset())
 
 Known: TypeAlias = "Mapping[int, AbstractSet[str]]"
-"""Which keys a revision changed."""
+"""The keys that each revision changed."""
 
 NOTHING: Known = MappingProxyType({})
 
 Guess: TypeAlias = "Callable[[int], Mapping[str, str | None]]"
-"""Gives the values that keys may have had at a revision."""
+"""Returns the likely values of the keys at a revision."""
 
-_LOOKED_AHEAD = 50  # writes that must have happened soon: more would cost more than they save
+_LOOKED_AHEAD = 50  # required writes to consider when pruning; more would cost more than they save
 
 
 def check_revisions(
@@ -90,13 +89,13 @@ def check_revisions(
     guess: Guess | None = None,
     states_max: int = STATES_MAX,
 ) -> Violation | None:
-    """Find what no order explains; None if there is one."""
+    """Return a violation, or None if some order explains the history."""
     search = _Search(steps_of(history), start, known, others)
     return search.out_of_order() or search.run(states_max, guess)
 
 
 def steps_of(history: Iterable[Operation]) -> list[Step]:
-    """Put the operations of each transaction together."""
+    """Group the operations by transaction."""
     steps: dict[object, list[Operation]] = defaultdict(list)
     for number, operation in enumerate(history):
         if operation.outcome is not Outcome.UNKNOWN or operation.kind is not Kind.GET:
@@ -120,7 +119,7 @@ class _Search:
             else:
                 self._at[max(revision, start.revision)].append(step)
         self._last = max(self._at, default=start.revision)
-        # Whose end comes first of all from a revision on.
+        # For each revision, the step with the earliest deadline at that revision or later.
         self._first_due: dict[int, Step | None] = {self._last + 1: None}
         for revision in range(self._last, start.revision - 1, -1):
             later = self._first_due[revision + 1]
@@ -129,7 +128,7 @@ class _Search:
         self._look_ahead()
 
     def _look_ahead(self) -> None:
-        """Note what later answers say about those without one: a value is put once only."""
+        """Derive constraints on the unknown writes from later reads, since values are unique."""
         self._read_until: dict[tuple[str, str | None], int] = {}
         read_from: dict[tuple[str, str | None], int] = {}
         for revision in sorted(self._at):
@@ -139,9 +138,9 @@ class _Search:
                         read = operation.key, operation.value
                         self._read_until[read] = revision
                         read_from.setdefault(read, revision)
-        # By when each of these must have happened.
+        # Unknown writes whose value was read, with the revision by which each must be applied.
         self._needed: list[tuple[int, int]] = []
-        done: set[int] = set()  # before the start
+        done: set[int] = set()  # applied before the start
         for number, step in enumerate(self._lost):
             put = [(o.key, o.value) for o in step.operations if o.kind is Kind.PUT]
             if any(self._start.keys.get(key, (None, None))[0] == value for key, value in put):
@@ -151,7 +150,7 @@ class _Search:
                 self._needed.append((min(reads), number))
         self._needed.sort()
         self._start = self._start._replace(lost=self._start.lost | done)
-        # How many revisions up to each may be theirs.
+        # The cumulative number of revisions that are free for unknown writes.
         free = (
             not any(step.is_put for step in self._at.get(revision, ()))
             for revision in range(self._start.revision + 1, self._last + 1)
@@ -159,12 +158,12 @@ class _Search:
         self._free = [*accumulate(free, initial=0)]
 
     def _is_read_later(self, keys: Iterable[str], point: Point) -> bool:
-        """Whether what one of these keys holds is read after that: then it is not changed yet."""
+        """Return whether a later read sees a current value, so that it cannot change yet."""
         held = [(key, point.keys[key][0]) for key in keys if key in point.keys]
         return any(self._read_until.get(each, 0) > point.revision for each in held)
 
     def _has_room(self, point: Point) -> bool:
-        """Whether there are revisions enough for those that must have happened soon."""
+        """Return whether enough free revisions remain for the writes that are required soon."""
         free, first, count = self._free, self._start.revision, 0
         begin = bisect_right(self._needed, (point.revision, len(self._lost)))
         for until, number in islice(self._needed, begin, begin + _LOOKED_AHEAD):
@@ -174,27 +173,27 @@ class _Search:
         return True
 
     def out_of_order(self) -> Violation | None:
-        """Find somebody who was told of an earlier revision than was known when he asked."""
+        """Detect a response with an earlier revision than one returned before its request."""
         for revision, steps in self._at.items():
             for step in steps:
-                # Whoever sees a change is behind it, though both have the same revision.
+                # A step that sees a put comes after it, although both have the same revision.
                 other = self._first_due[revision if step.is_put else revision + 1]
                 if other is not None and other.due < step.began:
                     why = (
-                        f"{step.operations[0].client} was told of revision {revision} after "
-                        f"{other.operations[0].client} had been told of "
+                        f"{step.operations[0].client} got revision {revision} after "
+                        f"{other.operations[0].client} had already got revision "
                         f"{other.operations[0].revision}"
                     )
                     return violation(why, [other, step])
         return None
 
     def run(self, states_max: int, guess: Guess | None) -> Violation | None:
-        """Look for an order."""
+        """Search for an order, and return a violation if there is none."""
         start = self._start
         waiting = [start] if agree(self._at.get(start.revision, ()), start.keys) else []
         reached = 0
         furthest = start.revision - (not waiting)
-        # Many orders of those without an answer come to the same: one of them is followed.
+        # Many orders of the unknown writes lead to the same state, which is expanded only once.
         seen: set[tuple[int, frozenset[tuple[str, Held]], frozenset[int]]] = set()
         while waiting:
             point = waiting.pop()
@@ -218,7 +217,7 @@ class _Search:
         return self._stuck(furthest, f"nothing explains revision {furthest + 1}")
 
     def _next(self, point: Point) -> Iterator[Point]:
-        """Give what the next revision may be; exactly one step makes it, and all others see it."""
+        """Yield the possible next states. One step creates the revision; the others observe it."""
         revision = point.revision + 1
         here, first_due = self._at.get(revision, []), self._first_due[revision]
         is_of_others = revision in self._others and not self._known.get(revision)
@@ -253,7 +252,7 @@ class _Search:
 def violation(
     why: str, steps: Iterable[Step], others: Iterable[Step] = (), *, undecided: bool = False
 ) -> Violation:
-    """Say what is wrong, and with whom."""
+    """Build a violation from the conflicting steps and their context."""
     between = [operation for step in steps for operation in step.operations]
     beside = [operation for step in others for operation in step.operations]
     return Violation(ALL_KEYS, why, in_order([*between, *beside]), tuple(between), undecided)
@@ -262,18 +261,18 @@ def violation(
 def changed_by(
     step: Step, before: Mapping[str, Held], after: Mapping[str, Held]
 ) -> AbstractSet[str]:
-    """Give the keys that a step has changed."""
+    """Return the keys that a step changed."""
     keys = {operation.key for operation in step.operations}
     return {key for key in keys if before.get(key) != after.get(key)}
 
 
 def agree(steps: Iterable[Step], keys: Mapping[str, Held]) -> bool:
-    """Whether all of these have found the keys like that, and left them so."""
+    """Return whether all steps are consistent with this state and leave it unchanged."""
     return all(after(step, keys) == keys for step in steps)
 
 
 def after(step: Step, keys: Mapping[str, Held]) -> Mapping[str, Held] | None:
-    """Give what the keys are after a step; None if it was answered something else."""
+    """Return the state after a step, or None if the step's result is impossible."""
     operations = step.operations
     conditions = [may_be(keys.get(o.key), o.expected) for o in operations if o.expected is not None]
     if any(operation.outcome is Outcome.REFUSED for operation in operations):
@@ -291,7 +290,7 @@ def after(step: Step, keys: Mapping[str, Held]) -> Mapping[str, Held] | None:
 
 
 def found_as_told(operations: Iterable[Operation], keys: Mapping[str, Held]) -> bool:
-    """Whether what was read, or told with a refusal, is what the keys are."""
+    """Return whether the reads and the ETags of rejections match this state."""
     for operation in operations:
         held = keys.get(operation.key)
         if operation.kind is Kind.GET and operation.value != (held and held[0]):
@@ -305,7 +304,7 @@ def found_as_told(operations: Iterable[Operation], keys: Mapping[str, Held]) -> 
 
 
 def may_be(held: Held | None, etag: int) -> tuple[bool, bool]:
-    """Whether a key may have this etag, 0 if it is not there; and whether it may have another."""
+    """Return whether the key may have this ETag (0 if absent), and whether it may not."""
     if held is None:
         return etag == 0, etag != 0
     if held[1] is None:

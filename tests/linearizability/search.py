@@ -1,24 +1,23 @@
-"""The search for an order of one key's operations that explains all answers.
+"""Searches for an order of one key's operations that explains all responses.
 
 Theory of operation
 ===================
 
-It is Wing and Gong's search ("Testing and verifying concurrent objects", 1993) with Lowe's memory
-("Testing for linearizability", 2017): an order grows by one operation at a time, never by one that
-began after another, still missing, had ended; a :class:`Point` that was reached before, by whatever
-way, is not tried again. A set of operations is an integer with a bit for each. They are numbered as
-they ended, those of unknown outcome last, so that the lowest missing bit is the one that is due.
+This is Wing and Gong's search ("Testing and verifying concurrent objects", 1993) with Lowe's
+memoization ("Testing for linearizability", 2017). An order grows by one operation at a time, never
+by one that began after a remaining operation had ended. A :class:`State` that was reached before is
+not expanded again. A set of operations is an integer with one bit each. Operations are numbered by
+end time, with unknown outcomes last, so the lowest missing bit has the next deadline.
 
-What keeps it from trying too much:
+Four rules prune the search:
 
-1. What leaves the key as it is (reads, refusals) goes into the order as soon as it agrees with the
-   key: later it could do no better.
-2. Etags ascend. So of all writes whose etag is known, wherever it was told, only the one with the
-   lowest may come next.
-3. A write of unknown outcome that nobody can have noticed is left out.
-4. Deletions differ only in what they expect and in when they are due. So only one of them is tried:
-   if there is one that expects this very etag, that one, for it never comes back; else the one that
-   is due first. The same goes for puts that explain an etag whose write is not known.
+1. An operation that does not change the key (a read or a rejection) joins the order as soon as it
+   matches the key. Delaying it cannot help.
+2. ETags increase. Of all writes with a known ETag, only the one with the lowest may come next.
+3. A write of unknown outcome that no operation can have observed is omitted.
+4. Deletes differ only in their condition and deadline, so only one is tried: one that expects the
+   current ETag, since that never recurs, or else the one with the earliest deadline. The same holds
+   for puts that explain an ETag whose write is unknown.
 """
 
 from __future__ import annotations
@@ -35,32 +34,32 @@ if TYPE_CHECKING:
 Key = TypeVar("Key")
 
 NOBODY = -1
-UNTOLD = -1  # the etag of a put that no answer told: no condition holds for it
+UNTOLD = -1  # the ETag of a put that no response returned; it satisfies no condition
 
 
 class Point(NamedTuple):
-    """How far an order got, and what the key holds then."""
+    """The key's state after a prefix of an order."""
 
-    putter: int  # of the value; NOBODY if there is none
-    etag: int  # of the value; 0 if there is none
-    passed: int  # how many of the ascending etags are behind
+    putter: int  # the put of the current value, or NO_WRITE
+    etag: int  # 0 if the key is absent
+    passed: int  # how many of the ascending ETags are used up
     done: int  # the operations in the order
 
 
 class Search:
-    """One search. ``run`` it, then ask what it found."""
+    """One search. Call ``run``, then inspect the result."""
 
     def __init__(self, operations: Sequence[Operation], told: AbstractSet[int]) -> None:
         self.operations = sorted(operations, key=lambda operation: operation.due)
         self.reached: set[Point] = set()
         self.told = told
         self._etags = resolve(self.operations, told)
-        self._required = 0  # what has happened for certain
-        self._readers: dict[int, int] = {}  # of the value of a put
-        self._witnesses: dict[int, int] = {}  # of an etag: who was told that the key has it
-        self._deletes: dict[int | None, int] = {}  # by what they expect
-        self._lost_puts: dict[int | None, int] = {}  # the same; no answer told anything of them
-        self._other_puts = 0  # those that happened without anybody being told their etag
+        self._required = 0  # the operations that certainly took effect
+        self._readers: dict[int, int] = {}  # by put: the reads of its value
+        self._witnesses: dict[int, int] = {}  # by ETag: the operations that observed it
+        self._deletes: dict[int | None, int] = {}  # by condition
+        self._lost_puts: dict[int | None, int] = {}  # by condition; puts that were never observed
+        self._other_puts = 0  # puts that took effect but whose ETag is unknown
         read = {operation.value for operation in operations if operation.kind is Kind.GET}
         for number, operation in enumerate(self.operations):
             if operation.outcome is not Outcome.UNKNOWN:
@@ -72,7 +71,7 @@ class Search:
         self._begun = begun_when_due(self.operations)
 
     def _add_witness(self, number: int, operation: Operation) -> None:
-        """Note which state of the key an answer agrees with; with none, if it makes no sense."""
+        """Record which state a read or rejection matches; none if it contradicts itself."""
         if operation.outcome is Outcome.REFUSED:
             etag = operation.etag or 0
             if operation.expected not in {None, etag}:
@@ -83,7 +82,7 @@ class Search:
             add(self._readers, putter, number)
 
     def _add_write(self, number: int, operation: Operation, *, was_read: bool) -> None:
-        """Note what a write without a known etag can do."""
+        """Classify a write whose ETag is unknown."""
         if operation.kind is Kind.DELETE:
             add(self._deletes, operation.expected, number)
         elif operation.outcome is Outcome.DONE or was_read:
@@ -92,7 +91,7 @@ class Search:
             add(self._lost_puts, operation.expected, number)
 
     def run(self, states_max: int) -> bool | None:
-        """Tell whether there is an order; None if there were more than ``states_max`` points."""
+        """Return whether an order exists, or None if that takes more than ``max_states``."""
         waiting = [Point(NOBODY, 0, 0, 0)]
         while waiting:
             point = self._with_witnesses(waiting.pop())
@@ -106,9 +105,9 @@ class Search:
         return False
 
     def stuck_at(self) -> tuple[Operation, set[tuple[str | None, int]]]:
-        """Tell which operation no order could get past, and what the key held where they ended.
+        """Return the operation that no order got past, and the key's states at that point.
 
-        That is pairs of value and etag; None and 0 where there was no value.
+        The states are (value, ETag) pairs; (None, 0) is an absent key.
         """
         furthest = max(self._next_due(point) for point in self.reached)
         ends = (
@@ -126,7 +125,7 @@ class Search:
         return lowest(self._required & ~point.done)
 
     def _with_witnesses(self, point: Point) -> Point:
-        """Let everybody in who may come next and agrees with the key as it is."""
+        """Add every operation that may come next and matches the current state (rule 1)."""
         putter, etag, passed, done = point
         agreeing = self._readers.get(putter, 0) | self._witnesses.get(etag, 0)
         while more := self._possible(done) & agreeing:
@@ -134,12 +133,12 @@ class Search:
         return Point(putter, etag, passed, done)
 
     def _possible(self, done: int) -> int:
-        """Give those that are missing and began before any of them had ended."""
+        """Return the remaining operations that began before the next deadline."""
         missing = self._required & ~done
         return self._begun[lowest(missing)] & ~done if missing else 0
 
     def _next(self, point: Point) -> Iterator[Point]:
-        """Give what one more write makes of the key, the likeliest last."""
+        """Yield the states after one more write, the most likely last."""
         possible = self._possible(point.done)
         yield from self._after_a_delete(point, possible)
         for put in self._allowed(self._other_puts & possible, point.etag):
@@ -147,13 +146,13 @@ class Search:
         yield from self._at_the_next_etag(point, possible)
 
     def _after_a_delete(self, point: Point, possible: int) -> Iterator[Point]:
-        if point.etag == 0:  # it changes nothing, but may have to happen all the same
+        if point.etag == 0:  # it changes nothing, but may be required
             possible &= self._required
         if bit := choose(self._deletes, point.etag, possible):
             yield Point(NOBODY, 0, point.passed, point.done | bit)
 
     def _at_the_next_etag(self, point: Point, possible: int) -> Iterator[Point]:
-        """Let the write with the next etag come; or some put, where nobody knows whose it is."""
+        """Apply the write with the next ETag, or some put if that ETag's write is unknown."""
         _, etag, passed, done = point
         while passed < len(self._etags.ascending):
             next_etag = self._etags.ascending[passed]
@@ -170,7 +169,7 @@ class Search:
                 yield Point(put, next_etag, passed, done | 1 << put)
 
     def _allowed(self, writes: int, etag: int) -> Iterator[int]:
-        """Give the numbers of those writes that may happen to a key with this etag."""
+        """Yield the indexes of the writes whose condition holds for this ETag."""
         while writes:
             number = lowest(writes)
             writes &= writes - 1
@@ -179,7 +178,7 @@ class Search:
 
 
 def begun_when_due(operations: Sequence[Operation]) -> list[int]:
-    """Give for each operation those that began before it had ended."""
+    """Return, for each operation, the set of those that began before its deadline."""
     begun, result = 0, []
     by_beginning = sorted((operation.began, number) for number, operation in enumerate(operations))
     position = 0
@@ -197,11 +196,11 @@ def add(sets: dict[Key, int], key: Key, number: int) -> None:
 
 
 def lowest(operations: int) -> int:
-    """Give the first operation of a set that has one."""
+    """Return the first operation of a non-empty set."""
     return (operations & -operations).bit_length() - 1
 
 
 def choose(writes: dict[int | None, int], etag: int, possible: int) -> int:
-    """Take one of the possible writes that a key with this etag allows; see rule 4 above."""
+    """Choose one possible write whose condition holds for this ETag (rule 4)."""
     best = writes.get(etag, 0) & possible or writes.get(None, 0) & possible
     return best & -best

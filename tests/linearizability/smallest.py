@@ -1,10 +1,9 @@
-"""The smallest part of a history that is impossible all the same.
+"""Shrinks a non-linearizable history to a minimal part that is still not linearizable.
 
-What may be left out? Whatever a store that is right can answer, it can still answer if somebody had
-not read, or had not been refused, or had set no condition. A write may go only together with all
-who may have seen its effect: a read of a value that nobody put would be a contradiction of our own
-making. So each operation has its *sources*, writes whose effect it may have seen, and goes when one
-of them does.
+Removing a read, a rejection or a condition never makes a correct history incorrect. A write may
+only be removed together with every operation that may have observed it; otherwise shrinking would
+create a read of a value that was never put. Each operation therefore has *sources*, the writes that
+it may have observed, and is removed with any of them.
 """
 
 from __future__ import annotations
@@ -24,9 +23,9 @@ if TYPE_CHECKING:
 def smallest(
     operations: Sequence[Operation], is_impossible: Callable[[Sequence[Operation]], bool]
 ) -> list[Operation]:
-    """Leave out whatever can be left out, in large pieces first.
+    """Remove as many operations as possible, in large chunks first.
 
-    Writes come back without their conditions where these do not matter.
+    Conditions that do not matter are removed from the returned writes.
     """
     left = sorted(operations, key=lambda operation: operation.began)
     piece = len(left)
@@ -41,7 +40,7 @@ def smallest(
 def reduce_once(
     operations: list[Operation], piece: int, is_impossible: Callable[[Sequence[Operation]], bool]
 ) -> list[Operation]:
-    """Try to do without each piece of so many operations, the last one first."""
+    """Try to remove each chunk of operations, or its conditions, from last to first."""
     sources = sources_of(operations)
     end = len(operations)
     while end > 0:
@@ -59,14 +58,14 @@ def reduce_once(
 
 
 def without_condition(operation: Operation) -> Operation:
-    """Give a write as if it had been done whatever the key held."""
+    """Return a successful write without its condition."""
     return operation._replace(expected=None) if operation.outcome is Outcome.DONE else operation
 
 
 def without(
     operations: list[Operation], sources: list[set[int]], gone: set[int]
 ) -> list[Operation]:
-    """Take these away, and whatever has lost a source by that."""
+    """Remove these operations and, transitively, all that lose a source."""
     while more := {
         number for number, needed in enumerate(sources) if needed & gone and number not in gone
     }:
@@ -75,7 +74,7 @@ def without(
 
 
 def sources_of(operations: Sequence[Operation]) -> list[set[int]]:
-    """Give for each operation the numbers of the writes whose effect it may have seen."""
+    """Return, for each operation, the indexes of the writes that it may have observed."""
     etags = resolve(operations, {operation.expected or 0 for operation in operations})
     puts, deletions = (
         [(number, o) for number, o in enumerate(operations) if o.kind is kind]
@@ -99,17 +98,18 @@ def sources_of(operations: Sequence[Operation]) -> list[set[int]]:
 
 
 def seen_etag(operation: Operation) -> int | None:
-    """Tell which etag the key had, by this operation; 0 for no value, None if it does not say."""
+    """Return the ETag that an operation observed: 0 for absent, None if it reveals none."""
     if operation.outcome is Outcome.REFUSED:
         etag = operation.etag or 0
-        return None if operation.expected in {None, etag} else etag  # else it makes no sense
+        # None if the response contradicts itself
+        return None if operation.expected in {None, etag} else etag
     return operation.etag or 0 if operation.kind is Kind.GET else operation.expected
 
 
 def unnamed_puts_seen(
     witness: Operation, puts: Iterable[Numbered], named: Container[int]
 ) -> set[int]:
-    """Find the puts that may have got an etag which somebody saw, but which no put is known by."""
+    """Return the puts that may have produced an observed ETag that has no known write."""
     return {
         number
         for number, put in puts
@@ -123,7 +123,7 @@ def unnamed_puts_seen(
 def deletions_seen(
     witness: Operation, deletions: Iterable[Numbered], puts: Iterable[Numbered]
 ) -> set[int]:
-    """Find the deletions after which there may still have been no value when somebody saw none."""
+    """Return the deletes that may explain why the witness saw an absent key."""
     last_began, last_etag = -inf, 1
     for _, put in puts:
         if put.outcome is Outcome.DONE and put.ended < witness.began:

@@ -1,4 +1,4 @@
-"""Tiny histories of one key for hypothesis: right ones, nearly right ones, and any at all."""
+"""Hypothesis strategies for tiny single-key histories: valid, nearly valid, and arbitrary."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from tests.linearizability.made import Register
 
 OPERATIONS_MAX = 6
 DISTANCE = 10  # between the instants at which two operations take effect
-REACHES = st.integers(1, 3 * DISTANCE)  # from there to the beginning, or to the end
+REACHES = st.integers(1, 3 * DISTANCE)  # from that instant to the start or the end
 ETAGS = st.integers(1, OPERATIONS_MAX)
 
 
 @st.composite
 def right_histories(draw: st.DrawFn) -> list[Operation]:
-    """Let a register answer, and let some of the answers to writes get lost.
+    """Draw a register's history in which some write responses are lost.
 
-    In some histories no answer tells an etag, and so nobody sets conditions.
+    In some histories no response has an ETag, so there are no conditions either.
     """
     register = Register()
     with_etags = draw(st.sampled_from([True, True, True, False]))
@@ -48,7 +48,7 @@ def right_histories(draw: st.DrawFn) -> list[Operation]:
 
 @st.composite
 def nearly_right_histories(draw: st.DrawFn) -> list[Operation]:
-    """Change what one client was told, or when."""
+    """Draw a valid history and change one operation's result or time."""
     history = draw(right_histories())
     place = draw(st.integers(0, len(history) - 1))
     operation = history[place]
@@ -58,7 +58,7 @@ def nearly_right_histories(draw: st.DrawFn) -> list[Operation]:
         later = draw(st.integers(-30, 30))
         changed = operation._replace(began=operation.began + later, ended=operation.ended + later)
     elif operation.kind is Kind.GET:
-        # Whoever is told that there is nothing is told no etag.
+        # A read of an absent key has no ETag.
         told = [(o.value, o.etag) for o in history if o.value is not None]
         value, etag = draw(st.sampled_from([*told, (None, None)]))
         changed = operation._replace(value=value, etag=etag)
@@ -71,7 +71,7 @@ def nearly_right_histories(draw: st.DrawFn) -> list[Operation]:
 
 @st.composite
 def any_histories(draw: st.DrawFn) -> list[Operation]:
-    """Answer whatever comes to mind."""
+    """Draw operations with arbitrary results."""
     history = []
     for number in range(draw(st.integers(1, OPERATIONS_MAX))):
         kind, began = draw(st.sampled_from(Kind)), draw(st.integers(0, 20))

@@ -1,7 +1,4 @@
-"""What a store must never answer, one classic after the other, and what the checker says of it.
-
-Beside it, what looks odd and is right.
-"""
+"""The checker detects and explains classic anomalies, and accepts odd but valid histories."""
 
 from __future__ import annotations
 
@@ -21,16 +18,16 @@ if TYPE_CHECKING:
 
 
 def expect(drawing: str, *history: Operation) -> None:
-    """Have the checker find one thing, and say it like that."""
+    """Check that the history has exactly one violation, rendered like this."""
     (violation,) = check(history)
     assert str(violation) == dedent(drawing).strip()
 
 
 def test_stale_read() -> None:
-    """A read tells what was overwritten before it began."""
+    """A read returns a value that was overwritten before it began."""
     expect(
         """
-        k: c6 found @3 after c2 had been told @5
+        k: c6 found @3 after c2 had seen @5
           c0 ├─┤         put a → done @3
         * c2     ├─┤     put b → done @5
         * c6         ├─┤ get → a @3
@@ -43,10 +40,10 @@ def test_stale_read() -> None:
 
 
 def test_reads_that_go_back_while_a_write_is_under_way() -> None:
-    """Either value will do, but not the new one first."""
+    """Either value is valid, but not the new one before the old one."""
     expect(
         """
-        k: c6 found @3 after c4 had been told @5
+        k: c6 found @3 after c4 had seen @5
           c0 ├─┤         put a → done @3
           c2     ├─────┤ put b → done @5
         * c4     ├─┤     get → b @5
@@ -75,7 +72,6 @@ def test_lost_update() -> None:
 
 
 def test_acknowledged_write_that_is_not_there() -> None:
-    """Somebody was told that it was done."""
     expect(
         """
         k: c4: get → absent, when the key was a @3
@@ -89,12 +85,11 @@ def test_acknowledged_write_that_is_not_there() -> None:
 
 
 def test_read_of_a_write_that_never_happened() -> None:
-    """It was refused, so nobody may ever see it."""
     expect(
         """
-        k: c4 read b, whose put was refused
+        k: c4 read b, whose put was rejected
           c0 ├─┤         put a → done @3
-        * c2     ├─┤     put b if @2 → refused: @3
+        * c2     ├─┤     put b if @2 → rejected: @3
         * c4         ├─┤ get → b @5
         """,
         put(0, "a", 3),
@@ -104,10 +99,9 @@ def test_read_of_a_write_that_never_happened() -> None:
 
 
 def test_read_of_a_value_that_nobody_put() -> None:
-    """It came from nowhere."""
     expect(
         """
-        k: c2 read b, which nobody put
+        k: c2 read b, which was never put
         * c2 ├─┤ get → b @5
         """,
         put(0, "a", 3),
@@ -116,7 +110,6 @@ def test_read_of_a_value_that_nobody_put() -> None:
 
 
 def test_read_of_a_write_that_had_not_begun() -> None:
-    """The future is not to be seen."""
     expect(
         """
         k: c0 read a before it was put
@@ -129,7 +122,7 @@ def test_read_of_a_write_that_had_not_begun() -> None:
 
 
 def test_value_that_comes_back_after_it_was_overwritten() -> None:
-    """Even with a new etag: each put happens once."""
+    """A new ETag is no excuse: each put takes effect once."""
     expect(
         """
         k: a was put more than once: it had @3, and @7
@@ -144,11 +137,11 @@ def test_value_that_comes_back_after_it_was_overwritten() -> None:
 
 
 def test_retried_write_that_was_done_twice() -> None:
-    """A, B, A: the second copy undid what somebody else had put between."""
+    """ABA: the retry overwrote another client's write."""
     expect(
         """
         k: a was put more than once: it had @3, and @7
-          c0 ├┄┄┄┄┄┄ put a → no answer
+          c0 ├┄┄┄┄┄┄ put a → no response
         * c2 ├─┤     get → a @3
         * c6     ├─┤ get → a @7
         """,
@@ -160,7 +153,6 @@ def test_retried_write_that_was_done_twice() -> None:
 
 
 def test_deletion_that_was_undone() -> None:
-    """The value is there again, though nobody put it again."""
     expect(
         """
         k: c4: get → a @3, when the key was absent
@@ -175,10 +167,9 @@ def test_deletion_that_was_undone() -> None:
 
 
 def test_conditional_write_that_went_ahead_on_an_old_etag() -> None:
-    """Its client had not seen what it overwrote."""
     expect(
         """
-        k: c4 found @3 after c2 had been told @5
+        k: c4 found @3 after c2 had seen @5
           c0 ├─┤         put a → done @3
         * c2     ├─┤     put b → done @5
         * c4         ├─┤ put c if @3 → done @7
@@ -190,7 +181,6 @@ def test_conditional_write_that_went_ahead_on_an_old_etag() -> None:
 
 
 def test_conditional_write_that_went_ahead_on_a_deleted_key() -> None:
-    """The version that it expected was gone."""
     expect(
         """
         k: c4: put b if @3 → done @7, when the key was absent
@@ -205,7 +195,6 @@ def test_conditional_write_that_went_ahead_on_a_deleted_key() -> None:
 
 
 def test_version_that_was_deleted_twice() -> None:
-    """Two clients were told that they had deleted the same."""
     expect(
         """
         k: c2 and c3 both changed @3
@@ -220,7 +209,6 @@ def test_version_that_was_deleted_twice() -> None:
 
 
 def test_key_that_was_made_twice() -> None:
-    """Two clients were told that it had not been there."""
     expect(
         """
         k: c1: put b if absent → done @5, when the key was a @3
@@ -233,11 +221,10 @@ def test_key_that_was_made_twice() -> None:
 
 
 def test_refusal_of_a_write_whose_condition_held() -> None:
-    """The answer contradicts itself."""
     expect(
         """
-        k: c2 was refused though the key was as expected
-        * c2 ├─┤ put b if @3 → refused: @3
+        k: c2 was rejected though the key was as expected
+        * c2 ├─┤ put b if @3 → rejected: @3
         """,
         put(0, "a", 3),
         refused(put(2, "b", None, expected=3), 3),
@@ -245,13 +232,12 @@ def test_refusal_of_a_write_whose_condition_held() -> None:
 
 
 def test_refusal_that_tells_an_old_etag() -> None:
-    """It was judged on stale data."""
     expect(
         """
-        k: c4 found @3 after c2 had been told @5
+        k: c4 found @3 after c2 had seen @5
           c0 ├─┤         put a → done @3
         * c2     ├─┤     put b → done @5
-        * c4         ├─┤ put c if @5 → refused: @3
+        * c4         ├─┤ put c if @5 → rejected: @3
         """,
         put(0, "a", 3),
         put(2, "b", 5),
@@ -260,10 +246,9 @@ def test_refusal_that_tells_an_old_etag() -> None:
 
 
 def test_etag_that_falls() -> None:
-    """A later write has a higher one."""
     expect(
         """
-        k: c2 found @2 after c0 had been told @3
+        k: c2 found @2 after c0 had seen @3
         * c0 ├─┤     put a → done @3
         * c2     ├─┤ put b → done @2
         """,
@@ -273,7 +258,6 @@ def test_etag_that_falls() -> None:
 
 
 def test_etag_of_two_writes() -> None:
-    """Whoever expects it could not know which of them it gets."""
     expect(
         """
         k: a and b both had @3
@@ -286,11 +270,10 @@ def test_etag_of_two_writes() -> None:
 
 
 def test_lost_write_cannot_be_what_somebody_expected_who_had_not_seen_it() -> None:
-    """Nobody was told its etag, so nobody can have meant it."""
     expect(
         """
-        k: c4 replaced @5, which nobody had been told
-          c2 ├┄┄ put b → no answer
+        k: c4 replaced @5, which no response had returned
+          c2 ├┄┄ put b → no response
         * c4 ├─┤ put c if @5 → done @7
         """,
         put(0, "a", 3),
@@ -305,7 +288,7 @@ ODD = [
     pytest.param([A, B, lost(put(1, "c", None)), get(9, "c", 7)], id="lost write comes late"),
     pytest.param([A, B, lost(delete(1)), get(9)], id="lost deletion comes late"),
     pytest.param([A, lost(put(1, "c", None)), get(9, "a", 3)], id="lost write never comes"),
-    pytest.param([A, lost(delete(1, expected=9)), get(9, "a", 3)], id="lost and refused"),
+    pytest.param([A, lost(delete(1, expected=9)), get(9, "a", 3)], id="lost and rejected"),
     pytest.param([A, delete(2), delete(4), get(6)], id="nothing left to delete"),
     pytest.param([A, put(4, "b", 5, expected=3), get(6, "b", 5)], id="as expected"),
     pytest.param([A, refused(put(4, "b", None, expected=0), 3)], id="not as expected"),
@@ -316,31 +299,29 @@ ODD = [
             refused(delete(4, expected=3), 5),
             put(6, "c", 7, expected=5),
         ],
-        id="etag of a lost write told by a refusal",
+        id="etag of a lost write returned by a rejection",
     ),
     pytest.param(
         [put(0, "a", None), refused(delete(2, expected=0), 3)],
-        id="etag that only a refusal told",
+        id="etag that only a rejection returned",
     ),
-    pytest.param([A, delete(2)._replace(etag=5), get(4)], id="deletion that told its etag"),
+    pytest.param([A, delete(2)._replace(etag=5), get(4)], id="deletion that returned its etag"),
     pytest.param(
         [A, delete(2), lasting(put(4, "b", 7), 9), get(6)], id="deletion seen before a slow write"
     ),
     pytest.param(
         [A, lasting(refused(put(2, "c", None, expected=3), 5), 9), lost(put(4, "b", None))],
-        id="refused for a lost write that began later",
+        id="rejected for a lost write that began later",
     ),
 ]
 
 
 @pytest.mark.parametrize("history", ODD)
 def test_what_looks_odd_but_is_right(history: list[Operation]) -> None:
-    """There is an order that explains it."""
     assert check(history) == []
 
 
 def test_keys_are_judged_alone() -> None:
-    """What one holds says nothing about another; each that is wrong is told."""
     stale = [A, B, get(4, "a", 3)]
     elsewhere = [operation._replace(key="other") for operation in stale]
     assert check([*stale[:2], *elsewhere[::2]]) == []
@@ -349,7 +330,6 @@ def test_keys_are_judged_alone() -> None:
 
 @pytest.mark.parametrize("history", ODD)
 def test_leaving_out_one_of_it_makes_nothing_wrong(history: list[Operation]) -> None:
-    """With it goes whatever would be inexplicable without it."""
     sources = sources_of(history)
     for number in range(len(history)):
         assert Search(without(history, sources, {number}), told_etags(history)).run(states_max=99)

@@ -1,4 +1,4 @@
-"""The checker against one that tries everything, on tiny histories."""
+"""Compares the checker with a brute-force search on tiny histories."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 @settings(max_examples=100)
 @given(right_histories())
 def test_what_a_register_answered_is_linearizable(history: list[Operation]) -> None:
-    """Whatever overlaps and whatever answer got lost; the brute force agrees."""
+    """This holds for any overlaps and lost responses."""
     assert is_linearizable(history, told_etags(history))
     assert check(history) == []
 
@@ -31,7 +31,7 @@ def test_what_a_register_answered_is_linearizable(history: list[Operation]) -> N
 @settings(max_examples=300)
 @given(nearly_right_histories() | any_histories())
 def test_checker_and_brute_force_agree(history: list[Operation]) -> None:
-    """And the part that the checker shows is impossible by itself."""
+    """The shrunk history must be non-linearizable on its own."""
     told = told_etags(history)
     violations = check(history)
     assert (violations == []) is is_linearizable(history, told)
@@ -44,7 +44,7 @@ def test_checker_and_brute_force_agree(history: list[Operation]) -> None:
 @settings(max_examples=200)
 @given(right_histories())
 def test_nothing_left_out_makes_a_history_impossible(history: list[Operation]) -> None:
-    """Else the smallest part would show a contradiction that nobody saw."""
+    """Otherwise shrinking could create a contradiction that never occurred."""
     told, sources = told_etags(history), sources_of(history)
     for number, operation in enumerate(history):
         unconditional = history.copy()

@@ -1,4 +1,4 @@
-"""Histories as long as real ones: what it takes to judge them, counted in states, not in time."""
+"""The checker's cost on histories of realistic length, measured in search states."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ from tests.linearizability.search import Search
     ("clients", "lost"), [(8, 0.02), (8, 0.3), (30, 0.1)], ids=["usual", "lossy", "crowded"]
 )
 def test_judging_takes_few_states(clients: int, lost: float) -> None:
-    """About as many as there are operations, even where other searches never end."""
     by_key = defaultdict(list)
     for operation in made_history(1, 4000, keys=20, clients=clients, lost=lost):
         by_key[operation.key].append(operation)
@@ -32,7 +31,7 @@ def test_judging_takes_few_states(clients: int, lost: float) -> None:
 
 
 def test_search_that_gives_up_is_a_violation() -> None:
-    """Nobody may take it for a history that was judged."""
+    """It must not be mistaken for a passed check."""
     (violation,) = check(made_history(1, 200), states_max=50)
     assert violation.undecided
     assert violation.why == "undecided after 50 states: too many orders are possible"
@@ -41,7 +40,6 @@ def test_search_that_gives_up_is_a_violation() -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_one_stale_read_among_hundreds_is_shown_with_what_it_takes(seed: int) -> None:
-    """That is the read, the write that it did not see, and little else."""
     history = made_history(seed, 300)
     place, read = random.Random(seed).choice(
         [
@@ -66,6 +64,5 @@ def test_one_stale_read_among_hundreds_is_shown_with_what_it_takes(seed: int) ->
     ],
 )
 def test_what_was_recorded_against_the_rules_is_refused(history: list[Operation]) -> None:
-    """It would be judged wrongly."""
-    with pytest.raises(ValueError, match=r"value of its own|before it began"):
+    with pytest.raises(ValueError, match=r"unique value|before it began"):
         check(history)

@@ -1,4 +1,4 @@
-"""Histories on several keys whose answers tell revisions, right ones and wrong ones."""
+"""The check across keys, on valid and invalid histories with revisions."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tests.linearizability.revisions import Point, check_revisions
 
 
 def at(revision: int | None, key: str, operation: Operation) -> Operation:
-    """Have an operation be on this key, and as of this revision."""
+    """Return the operation with this key and revision."""
     return operation._replace(key=key, revision=revision)
 
 
 def together(*operations: Operation) -> list[Operation]:
-    """Make a transaction of them."""
+    """Group operations into one transaction."""
     return [each._replace(together=f"t{each.began}") for each in operations]
 
 
@@ -40,11 +40,11 @@ WRONG = {
         "nothing explains revision 2",
         [at(2, "a", put(0, "1", 5)), at(2, "b", put(0, "2", 5))],
     ),
-    "a revision that nobody made": (
+    "a revision without a write": (
         "nothing explains revision 2",
         [at(3, "a", put(0, "1", 5))],
     ),
-    "a revision made by who asked later": (
+    "a revision created by a later request": (
         "nothing explains revision 3",
         [
             at(2, "a", put(0, "1", 5)),
@@ -65,7 +65,7 @@ WRONG = {
             ),
         ],
     ),
-    "a refusal though all conditions held": (
+    "a rejection though all conditions held": (
         "nothing explains revision 2",
         [
             *BOTH,
@@ -76,11 +76,11 @@ WRONG = {
         ],
     ),
     "back in time": (
-        "c2 was told of revision 1 after c0 had been told of 2",
+        "c2 got revision 1 after c0 had already got revision 2",
         [*BOTH, at(1, "c", get(2))],
     ),
-    "seen before it was asked for": (
-        "c2 was told of revision 2 after c0 had been told of 2",
+    "seen before it was requested": (
+        "c2 got revision 2 after c0 had already got revision 2",
         [at(2, "b", get(0)), at(2, "a", put(2, "1", 5))],
     ),
 }
@@ -88,7 +88,6 @@ WRONG = {
 
 @pytest.mark.parametrize("what", WRONG)
 def test_what_no_order_explains_is_found(what: str) -> None:
-    """And named, with those who were told what cannot be."""
     why, history = WRONG[what]
     found = check_revisions(history)
     assert found is not None
@@ -97,7 +96,6 @@ def test_what_no_order_explains_is_found(what: str) -> None:
 
 
 def test_a_violation_names_the_keys() -> None:
-    """They are several."""
     _, history = WRONG["a transaction seen halfway"]
     assert (
         str(check_revisions(history))
@@ -114,7 +112,7 @@ def test_a_violation_names_the_keys() -> None:
 
 
 def test_a_lost_transaction_takes_effect_as_a_whole_or_not_at_all() -> None:
-    """If it does, there is a revision that nobody was told to have made."""
+    """If it was applied, it explains a revision that no response claims."""
     seen = [at(3, "c", put(2, "3", 6)), at(3, "a", get(4, "1", 5)), at(3, "b", get(4, "2", 5))]
     assert check_revisions([*LOST, *seen]) is None
     unseen = [at(2, "c", put(2, "3", 6)), at(2, "a", get(4)), at(2, "b", get(4))]
@@ -122,7 +120,6 @@ def test_a_lost_transaction_takes_effect_as_a_whole_or_not_at_all() -> None:
 
 
 def test_what_is_known_of_a_revision_from_elsewhere_has_to_agree() -> None:
-    """It changed these keys and no others: so it tells whose it was, too."""
     assert check_revisions(BOTH, known={2: {"a", "b"}}) is None
     for keys in ({"a"}, {"a", "b", "c"}, set[str]()):
         assert check_revisions(BOTH, known={2: keys}) is not None
@@ -133,7 +130,6 @@ def test_what_is_known_of_a_revision_from_elsewhere_has_to_agree() -> None:
 
 
 def test_revisions_of_others_explain_what_no_step_has_made() -> None:
-    """But not where a key of the history is known to have changed, and nothing else."""
     history = [at(2, "a", put(0, "1", 5)), at(4, "b", put(2, "2", 6)), at(3, "a", get(2, "1", 5))]
     assert check_revisions(history) is not None
     assert check_revisions(history, others={3}) is None
@@ -143,14 +139,14 @@ def test_revisions_of_others_explain_what_no_step_has_made() -> None:
 
 
 def test_a_search_that_gives_up_is_a_violation() -> None:
-    """Nobody may take it for a history that was judged."""
+    """It must not be mistaken for a passed check."""
     found = check_revisions(Store(1).history(200), states_max=20)
     assert found is not None
     assert found.undecided
 
 
 def test_many_without_an_answer_are_no_reason_to_give_up() -> None:
-    """There are millions of orders of ten, but only thousands of what they may have come to."""
+    """Ten writes have millions of orders, but these lead to only thousands of states."""
     unanswered = [at(None, "a", lost(put(0, str(number), 5))) for number in range(10)]
     found = check_revisions([*unanswered, at(11, "a", get(6, "nobody's", 9))], states_max=20_000)
     assert found is not None
@@ -158,7 +154,6 @@ def test_many_without_an_answer_are_no_reason_to_give_up() -> None:
 
 
 def test_what_was_there_at_first_needs_no_revision() -> None:
-    """Though whoever put it got no answer."""
     start = Point(1, {"a": ("x", 5)}, frozenset())
     history = [
         at(None, "a", lost(put(0, "x", 5))),
@@ -169,7 +164,7 @@ def test_what_was_there_at_first_needs_no_revision() -> None:
 
 
 def test_what_happened_before_the_start_does_not_happen_again() -> None:
-    """Also if it did more than what is left of it."""
+    """This holds even if only a part of it is visible in the start state."""
     start = Point(1, {"a": ("x", 5)}, frozenset())
     both = {"a": "x", "b": "z"}
     unanswered = [at(None, k, lost(put(0, v, 5)))._replace(together="t") for k, v in both.items()]
@@ -179,7 +174,7 @@ def test_what_happened_before_the_start_does_not_happen_again() -> None:
 
 
 def test_what_is_read_at_last_tells_where_to_look() -> None:
-    """A cluster that answers nobody for long has done some of very many writes all the same."""
+    """After a long outage, only a few of very many unknown writes have been applied."""
     keys = {"a": 8, "b": 12, "c": 17}
     unanswered = [at(None, key, lost(put(0, f"{key}{n}", 5))) for n in range(17) for key in keys]
     reads = [at(20, key, get(6, f"{key}5", etag)) for key, etag in keys.items()]
@@ -188,7 +183,6 @@ def test_what_is_read_at_last_tells_where_to_look() -> None:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_what_a_store_answers_that_is_never_wrong_is_explained(seed: int) -> None:
-    """By an order of all keys, and of each; and not if somebody is told something else."""
     history = Store(seed).history(150)
     assert check_revisions(history) is None
     assert check(history) == []
@@ -198,7 +192,7 @@ def test_what_a_store_answers_that_is_never_wrong_is_explained(seed: int) -> Non
 
 
 def test_a_guess_helps_to_find_an_order_and_is_not_believed() -> None:
-    """Thirty puts and a deletion got no answer; nor did the put that is read at last."""
+    """Thirty puts, a delete and the put that is finally read all have unknown outcomes."""
     puts = [at(None, "abc"[n % 3], lost(put(n, f"v{n}", None))) for n in range(30)]
     deletion = together(*(at(None, key, lost(delete(30))) for key in "abc"))
     unanswered = [*puts, *deletion, at(None, "c", lost(put(31, "last", None)))]
@@ -219,27 +213,27 @@ def test_a_guess_helps_to_find_an_order_and_is_not_believed() -> None:
 
 
 class Held(NamedTuple):
-    """What a key has."""
+    """A key's state."""
 
     value: str | None = None
     etag: int = 0
 
 
 class Store:
-    """Does transactions, one after the other, for clients who wait for several at a time."""
+    """A correct store that applies the transactions of concurrent clients sequentially."""
 
     def __init__(self, seed: int) -> None:
         self._chance = random.Random(seed)
         self._keys = dict.fromkeys("abc", Held())
-        self._told = dict.fromkeys("abc", 0)  # the etags that some answer told last
+        self._told = dict.fromkeys("abc", 0)  # the last ETag that a response returned for each key
         self._revision = 1
 
     def history(self, steps: int) -> list[Operation]:
-        """Do so many."""
+        """Return the history of this many random steps."""
         return [operation for index in range(1, steps + 1) for operation in self._do(index)]
 
     def _do(self, index: int) -> list[Operation]:
-        """Do one; those of its operations that change something are all of one kind."""
+        """Apply one random step, whose operations are all of the same kind."""
         chance, keys = self._chance, self._keys
         kind, touched = chance.choice(list(Kind)), chance.sample("abc", chance.randint(1, 3))
         expected = {

@@ -1,4 +1,4 @@
-"""A violation in a few lines of plain text."""
+"""Renders a violation as plain text."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 
 
 def as_text(violation: Violation) -> str:
-    """Say what is wrong, and draw a line for each operation.
+    """Return the reason, followed by one line per operation.
 
     ::
 
-    key7: client3 found @1 after client2 had been told @2
-      client1 ├─┤       put a → done @1
-      client2     ├─┤   put b → done @2
-    * client3       ├─┤ get → a @1
+        key7: client3 found @1 after client2 had seen @2
+          client1 ├─┤       put a → done @1
+          client2     ├─┤   put b → done @2
+        * client3       ├─┤ get → a @1
     """
     lines = [f"{violation.key}: {violation.why}"]
     names = max(len(operation.client) for operation in violation.operations)
@@ -38,7 +38,7 @@ def as_text(violation: Violation) -> str:
 
 
 def bars_of(operations: Sequence[Operation]) -> list[str]:
-    """Draw when each was under way; without an answer it is so for ever."""
+    """Return each operation's time bar. Without a response, it extends to the right edge."""
     columns = columns_of(operations)
     width = 2 * max(end for _, end in columns) + 1
     bars = []
@@ -50,7 +50,7 @@ def bars_of(operations: Sequence[Operation]) -> list[str]:
 
 
 def columns_of(operations: Sequence[Operation]) -> list[tuple[int, int]]:
-    """Place beginnings and ends in as few columns as keep every *before* and every *meanwhile*."""
+    """Place starts and ends in the fewest columns that preserve order and overlap."""
     instants = sorted(
         [(operation.began, "begin", number) for number, operation in enumerate(operations)]
         + [(operation.due, "end", number) for number, operation in enumerate(operations)]

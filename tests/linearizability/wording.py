@@ -1,4 +1,4 @@
-"""How operations and contradictions are put into words."""
+"""Short descriptions of operations and key states."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def asked(operation: Operation) -> str:
-    """Say what a client asked for; ``@3`` is the etag 3."""
+    """Describe an operation's request. ``@3`` is the ETag 3."""
     what = operation.kind.value
     if operation.kind is Kind.PUT:
         what += f" {operation.value}"
@@ -21,29 +21,29 @@ def asked(operation: Operation) -> str:
 
 
 def told(operation: Operation) -> str:
-    """Say what it was told."""
+    """Describe an operation's result."""
     if operation.outcome is Outcome.UNKNOWN:
-        return "no answer"
+        return "no response"
     if operation.outcome is Outcome.REFUSED:
-        return f"refused: {held(None, operation.etag)}"
+        return f"rejected: {held(None, operation.etag)}"
     if operation.kind is Kind.GET:
         return held(operation.value, operation.etag)
     return "done" if operation.etag is None else f"done @{operation.etag}"
 
 
 def held(value: str | None, etag: int | None) -> str:
-    """Say what a key holds."""
+    """Describe a key's state."""
     if value is None and not etag:
         return "absent"
     return " ".join([*filter(None, [value]), *([f"@{etag}"] if etag and etag > 0 else [])])
 
 
 def sentence(operation: Operation) -> str:
-    """Say all of it: ``client1: put x if @3 → done @4``."""
+    """Describe a whole operation: ``client1: put x if @3 → done @4``."""
     return f"{operation.client}: {asked(operation)} → {told(operation)}"
 
 
 def any_of(alternatives: Iterable[str]) -> str:
-    """List what may have been."""
+    """Join alternatives as ``a, b or c``."""
     *others, last = sorted(alternatives)
     return f"{', '.join(others)} or {last}" if others else last

@@ -136,7 +136,7 @@ class Impatient(Memory):
     ("fault", "why"),
     [
         (Forgetful, "nothing explains revision"),
-        (Behind, "had already returned revision"),
+        (Behind, "had already got revision"),
         (Credulous, "nothing explains revision"),
         (Impatient, "DEADLINE_EXCEEDED"),
     ],
