@@ -67,9 +67,7 @@ class Increment(NamedTuple):
 class ClientStats:
     """One client's observations."""
 
-    acknowledged: list[tuple[str, int, str]] = field(
-        default_factory=list
-    )  # counter, value, ETag
+    acknowledged: list[tuple[str, int, str]] = field(default_factory=list)  # counter, value, ETag
     acknowledged_at: list[float] = field(default_factory=list)
     conflicts: int = 0  # 412 responses
     unanswered: int = 0  # attempts without a response

@@ -26,7 +26,7 @@ def cluster_from_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
 
     Requests to the yielded nodes use the administrator's token.
     """
-    setup, usage = _blocks("The first hour")
+    setup, usage = _blocks("Trying it on one machine")
     cluster = Cluster(directory / "data", 3)
     (directory / "anchor.pyz").write_text(f'#!/bin/sh\nexec {shlex.join(command())} "$@"\n')
     (directory / "anchor.pyz").chmod(0o755)

@@ -54,9 +54,7 @@ def kill_leader_once(cluster: Cluster, run: str, clients: int = CLIENTS) -> Roun
         )
         # Ignore writes that were already in flight: wait for one that the next leader accepts.
         gap_end = eventually("the next leader responds", lambda: _after_gap(writers, killed_at))
-        eventually(
-            "writes continue", lambda: writers.acknowledged_after(gap_end + 0.3, "") or None
-        )
+        eventually("writes continue", lambda: writers.acknowledged_after(gap_end + 0.3, "") or None)
         assert first >= killed_at
         leader.start()
     cluster.wait_until_healthy()

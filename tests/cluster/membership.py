@@ -348,7 +348,7 @@ def report(campaign: MembershipCampaign, monitor: ConfigurationMonitor, acknowle
     )
     print(
         f"{monitor.samples} samples, {monitor.joint_samples} of them with a joint configuration, "
-        f"{len(monitor.committed)} committed configurations seen, none wrong"
+        f"{len(monitor.committed)} committed configurations seen, no violations"
     )
     if campaign.removal_notice_seconds:
         print(f"removed nodes knew it after {max(campaign.removal_notice_seconds):.2f} s at most")

@@ -108,7 +108,9 @@ def test_second_cluster_stops_serving_when_the_first_returns(tmp_path: Path) -> 
         assert first.stop() == 0
         first.port = port
         first.start()
-        eventually("the conflict is detected again", lambda: first.status() and cluster_warning(first))
+        eventually(
+            "the conflict is detected again", lambda: first.status() and cluster_warning(first)
+        )
         removal = json.dumps({"id": first.node_id}).encode()
         assert others[0].request("POST", "/remove", removal)[0] == 200
         eventually("the node serves again", lambda: serves(first))

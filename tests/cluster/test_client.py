@@ -176,9 +176,7 @@ def test_threads_count_exactly_while_leaders_fail(
                 for _ in range(3):
                     with fault(cluster.leader()):
                         before = int(client.get(key) or b"0")
-                        eventually(
-                            "writes continue", lambda: int(client.get(key) or b"0") > before + 5
-                        )  # noqa: B023
+                        eventually("progress", lambda: int(client.get(key) or b"0") > before + 5)  # noqa: B023
                     cluster.wait_until_healthy()
             finally:
                 stopped.set()
@@ -283,7 +281,7 @@ def test_example_counter_counts_every_increment_once(cluster: Cluster) -> None:
     cluster.wait_until_healthy()
     with Client(address) as client:
         assert client.get("visits") == b"120"
-    assert "visits: we added 60, the last of them made it 120" in one.lines + other.lines
+    assert "visits: added 60, highest count 120" in one.lines + other.lines
 
 
 @pytest.mark.blocking
@@ -304,8 +302,8 @@ def test_example_registry_tracks_instances(cluster: Cluster) -> None:
     """A new instance appears immediately; a killed one disappears after its TTL."""
     address = endpoints(cluster)
     with Program("registry.py", address, "follow", "web", "db") as watcher:
-        watcher.wait_for_line("web: nobody")
-        watcher.wait_for_line("db: nobody")
+        watcher.wait_for_line("web: none")
+        watcher.wait_for_line("db: none")
         with (
             Program("registry.py", address, "register", "web", "10.0.0.7:80"),
             Program("registry.py", address, "register", "web", "10.0.0.8:80"),
@@ -314,7 +312,7 @@ def test_example_registry_tracks_instances(cluster: Cluster) -> None:
             with Program("registry.py", address, "instances", "web") as query:
                 assert query.finish() == 0
                 assert query.lines == ["10.0.0.7:80", "10.0.0.8:80"]
-        eventually("the instances expire", lambda: watcher.lines.count("web: nobody") == 2)
+        eventually("the instances expire", lambda: watcher.lines.count("web: none") == 2)
 
 
 @pytest.mark.blocking
@@ -325,7 +323,7 @@ def test_example_watches_a_configuration_through_changes_and_failover(cluster: C
         client.put("config", '{"workers": 4}')
         watching.wait_for_line("version 1: {'workers': 4}")
         client.put("config", "{")
-        watching.wait_for_line("version 2 is no JSON, ignored")
+        watching.wait_for_line("version 2 is not valid JSON, ignored")
         with restarted(cluster.leader()):
             client.put("config", '{"workers": 5}')
             watching.wait_for_line("version 3: {'workers': 5}")

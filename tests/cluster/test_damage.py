@@ -89,7 +89,9 @@ def read_until_exit(node: NodeProcess) -> bool:
     return has_exited(node)
 
 
-@pytest.mark.parametrize("look", [read_until_exit, has_exited])  # detected by a read, or by the scrubber
+@pytest.mark.parametrize(
+    "look", [read_until_exit, has_exited]
+)  # detected by a read, or by the scrubber
 def test_corrupt_table_is_never_served(tmp_path: Path, look: Callable[[NodeProcess], bool]) -> None:
     """The node exits with 1 after one log line that names the file."""
     with running_cluster(tmp_path, 3) as cluster:

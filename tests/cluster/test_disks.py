@@ -315,7 +315,9 @@ def test_quota_rejects_writes_allows_deletes_and_clears_automatically(tmp_path: 
         assert node.request("GET", "/kv/0")[0] == 200
         for key in range(written):
             assert node.request("DELETE", f"/kv/{key}")[0] == 200
-        eventually("writes succeed again", lambda: outcome_of(node, "PUT", "/kv/again") == (200, ""))
+        eventually(
+            "writes succeed again", lambda: outcome_of(node, "PUT", "/kv/again") == (200, "")
+        )
 
 
 @pytest.fixture(scope="module")

@@ -146,7 +146,9 @@ def serve_clients(tracker: MetricTracker, leader: NodeProcess) -> None:
         response = watcher.getresponse()
     response.close()
     # Otherwise its file descriptor would be counted in the baseline below.
-    eventually("the watch is closed", lambda: tracker.scrape(leader)["anchor_http_connections"] == 1)
+    eventually(
+        "the watch is closed", lambda: tracker.scrape(leader)["anchor_http_connections"] == 1
+    )
     last = json.loads(leader.request("GET", "/events")[2])["next"]
     listener = threading.Thread(target=leader.request, args=("GET", f"/events?wait=1&since={last}"))
     with tracker.rising(

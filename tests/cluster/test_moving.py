@@ -42,7 +42,9 @@ def test_all_members_change_addresses_at_once(tmp_path: Path) -> None:
         cluster.wait_until_healthy()
         expected = {n.node_id: (n.address, f"{n.host}:{n.http_port}") for n in cluster.nodes}
         for node in cluster.nodes:
-            eventually("addresses are updated", lambda node=node: addresses_known_to(node) == expected)  # type: ignore[misc]
+            eventually(
+                "addresses are updated", lambda node=node: addresses_known_to(node) == expected
+            )  # type: ignore[misc]
             assert node.request("GET", "/kv/k")[2] == b"v"
 
 
@@ -57,7 +59,8 @@ def test_member_changes_address_but_a_copy_of_it_cannot_start(tmp_path: Path) ->
         cluster.wait_until_healthy()
         new_addresses = (moved.address, f"{moved.host}:{moved.http_port}")
         eventually(
-            "the address is updated", lambda: addresses_known_to(other).get(moved.node_id) == new_addresses
+            "the address is updated",
+            lambda: addresses_known_to(other).get(moved.node_id) == new_addresses,
         )
         ports = free_ports(2)
         peers = [node.address for node in cluster.nodes]

@@ -52,7 +52,9 @@ def test_permissions_are_enforced_and_changeable_when_only_deletes_fit(tmp_path:
             assert node.request("PUT", f"/kv/{key}", b"v")[0] == 200
         filler = fill(node)
         os.truncate(filler, filler.stat().st_size - 15 * MIB)
-        eventually("the disk is full", lambda: request_as(node, billing, "PUT", "/kv/app/a", "v") == 507)
+        eventually(
+            "the disk is full", lambda: request_as(node, billing, "PUT", "/kv/app/a", "v") == 507
+        )
 
         def statuses(token: str) -> list[int]:
             requests = (
@@ -119,7 +121,8 @@ def test_node_without_any_space_does_not_serve_a_revoked_token(tmp_path: Path) -
         assert request_as(full, deploy["token"], "DELETE", "/kv/app/k") in {401, 503, 504, 507}
         filler.unlink()
         eventually(
-            "the revocation arrives", lambda: request_as(full, deploy["token"], "GET", "/kv/app/k") == 401
+            "the revocation arrives",
+            lambda: request_as(full, deploy["token"], "GET", "/kv/app/k") == 401,
         )
         eventually(
             "the node serves", lambda: request_as(full, billing["token"], "GET", "/kv/app/k") == 200

@@ -53,7 +53,7 @@ class Operator:
 
     def _with_our_ports(self, line: str) -> str:
         for number, node in enumerate(self._cluster.nodes, 1):
-            line = line.replace(f"900{number}", str(node.port))
+            line = line.replace(f"700{number}", str(node.port))
             line = line.replace(f"800{number}", str(node.http_port))
         return line
 

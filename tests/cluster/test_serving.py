@@ -110,7 +110,11 @@ def test_manual_documents_exactly_the_status_fields(cluster: Cluster) -> None:
     status = cluster.leader().status()
     assert status is not None
     parts = (status, status["peers"][0], status["disk"], status["backup"], status["requests"])
-    page = (manual.DIRECTORY / "monitoring.md").read_text().partition("\n## /status\n")[2]
+    page = (
+        (manual.DIRECTORY / "monitoring.md")
+        .read_text()
+        .partition("\n## Reading a node's status\n")[2]
+    )
     cells = re.findall(r"^\| (`[^|]*`) \|", page, re.MULTILINE)
     explained = {name for cell in cells for name in re.findall(r"`(\w+)`", cell)}
     tls_only = {"certificate_days_left"}

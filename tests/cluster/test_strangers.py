@@ -183,7 +183,10 @@ REQUESTS = {
     "etcd: members": (400, encode_post("/v3/cluster/member/list")),
     "etcd: auth status": (200, encode_post("/v3/auth/status")),
     "etcd: login without a name": (400, encode_post("/v3/auth/authenticate")),
-    "etcd: login without a password": (400, encode_post("/v3/auth/authenticate", '{"name": "admin"}')),
+    "etcd: login without a password": (
+        400,
+        encode_post("/v3/auth/authenticate", '{"name": "admin"}'),
+    ),
 }
 
 

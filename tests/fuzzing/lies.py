@@ -116,7 +116,7 @@ class Liar:
         value = self._wrong(getattr(thing, field.name))
         return replace(thing, **{field.name: value})  # type: ignore[type-var]
 
-    def _wrong(self, value: Any) -> Any:  # noqa: ANN401 - returns a value of the same type
+    def _wrong(self, value: Any) -> Any:
         choices = self._choices
         match value:
             case bool():

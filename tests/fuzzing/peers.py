@@ -90,7 +90,7 @@ class Neighbour:
             return {f"answered: {error.status.name} {kind_of(error)}"}
         return {f"answered: {min(len(answer).bit_length(), 12)} bits"}
 
-    def _converse(self, sock: Any, _address: object) -> None:  # noqa: ANN401 - gevent's socket type
+    def _converse(self, sock: Any, _address: object) -> None:
         try:
             sock.recv(1 << 16)
             sock.sendall(self._answer)

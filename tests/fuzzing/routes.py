@@ -143,7 +143,7 @@ def _environ(
     return environ
 
 
-def _ask(app: Any, environ: dict[str, Any]) -> tuple[int, dict[str, str], bytes]:  # noqa: ANN401
+def _ask(app: Any, environ: dict[str, Any]) -> tuple[int, dict[str, str], bytes]:
     begun: list[tuple[str, list[tuple[str, str]]]] = []
     pieces: Iterable[bytes] = app(
         environ, lambda status, headers, _=None: begun.append((status, headers))

@@ -37,13 +37,13 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
         "--brief", action="store_true", help="print only failing seeds and their violations"
     )
     reductions = parser.add_argument_group("options that reduce the generated plan")
-    reductions.add_argument("--only", metavar="INDEXES", help="inject only these faults: 3,5 or none")
+    reductions.add_argument(
+        "--only", metavar="INDEXES", help="inject only these faults: 3,5 or none"
+    )
     reductions.add_argument("--clients", type=int)
     reductions.add_argument("--keys", type=int)
     reductions.add_argument("--trouble-ms", type=float, help="heal all faults after this time")
-    reductions.add_argument(
-        "--calm", action="store_true", help="disable packet loss and delay"
-    )
+    reductions.add_argument("--calm", action="store_true", help="disable packet loss and delay")
     reductions.add_argument("--steady", action="store_true", help="disable clock drift")
     return parser.parse_args(argv)
 

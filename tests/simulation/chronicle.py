@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 
     from anchor.fsm import AppliedEntry, BatchOutcome, StateMachine
 
-HISTORICAL_READ_PROBABILITY = 0.1  # probability of checking a historical read after a node applies entries
+HISTORICAL_READ_PROBABILITY = (
+    0.1  # probability of checking a historical read after a node applies entries
+)
 
 _TOOK_EFFECT = (Status.DONE, Status.ABORTED)  # IMPOSSIBLE has at least read the keys
 

@@ -191,7 +191,7 @@ class Client:
     # ----------------------------------------------------------------- responses
 
     def on_outcome(self, attempt: Attempt, outcome: object) -> None:
-        """Build the response now, while the node's state matches it, and deliver it with a delay."""
+        """Build the response from the node's current state, and deliver it with a delay."""
         if isinstance(attempt.request, PendingRequest):
             outcome = attempt.request.build_response(attempt.node, attempt.committed_index, outcome)
         self._after(

@@ -50,7 +50,9 @@ class Cluster:
         self.options = options
         self.is_on_one_machine = is_on_one_machine
         self.healed = False
-        self.node_awaiting_disk: Node | None = None  # the node whose lost disk has not been replaced yet
+        self.node_awaiting_disk: Node | None = (
+            None  # the node whose lost disk has not been replaced yet
+        )
         self._triggers: list[tuple[Callable[[Node], bool], Callable[[Node], None]]] = []
         self.agenda = Scheduler()
         self.trace = Trace(self.agenda)

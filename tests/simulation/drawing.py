@@ -179,7 +179,8 @@ def draw_message(drawing: Drawing, arrow: Arrow) -> str:
         css_class += " lost"
     else:
         back = -7 if x2 > x1 else 7
-        end = f'<path class="{css_class}" d="M{x2 + back:.1f} {y2 - 4:.1f}L{x2:.1f} {y2:.1f}l{back} 3"/>'
+        head = f"M{x2 + back:.1f} {y2 - 4:.1f}L{x2:.1f} {y2:.1f}l{back} 3"
+        end = f'<path class="{css_class}" d="{head}"/>'
     line = f'x1="{x1:.1f}" y1="{y1:.1f}" x2="{x2:.1f}" y2="{y2:.1f}"'
     return f'<g class="message"><line class="{css_class}" {line}/>{end}</g>'
 
@@ -213,7 +214,8 @@ def draw_label(text: str, x: float, y: float, css_class: str = "") -> str:
     width = CHARACTER_WIDTH * len(text) + 4
     return (
         f'<rect class="paper" x="{x - width / 2:.1f}" y="{y - 6:.1f}" width="{width:.1f}" '
-        f'height="12"/><text class="label {css_class}" x="{x:.1f}" y="{y:.1f}">{escape(text)}</text>'
+        'height="12"/>'
+        f'<text class="label {css_class}" x="{x:.1f}" y="{y:.1f}">{escape(text)}</text>'
     )
 
 

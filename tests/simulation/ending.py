@@ -155,9 +155,7 @@ class ExpiryModel:
         ):
             session = command.dedup.session
             renews = not result.replayed and result.status not in _NON_RENEWING_STATUSES
-            if (
-                renews and session in self._sessions
-            ):  # other checks cover expired sessions
+            if renews and session in self._sessions:  # other checks cover expired sessions
                 self._sessions[session] = self._sessions[session][0], now_ms
 
 

@@ -46,7 +46,8 @@ def render_diagrams(simulation: Simulation, claim: str) -> list[str]:
     DIAGRAM_DIRECTORY.mkdir(parents=True, exist_ok=True)
     file = DIAGRAM_DIRECTORY / f"seed-{simulation.plan.seed}.svg"
     file.write_text(
-        render_svg(timeline, f"seed {simulation.plan.seed}: {claim or 'end of run'}"), encoding="utf-8"
+        render_svg(timeline, f"seed {simulation.plan.seed}: {claim or 'end of run'}"),
+        encoding="utf-8",
     )
     return [render_text(timeline), f"diagram: {file}"]
 

@@ -28,8 +28,13 @@ Links: TypeAlias = "list[tuple[str, str]]"
 
 LEADER, FOLLOWER, ANY, TRIGGERING = "leader", "follower", "any", "triggering"
 
-_TARGET_NAMES = {LEADER: "the leader", FOLLOWER: "a follower", ANY: "any node", IT: "the triggering node"}
-_BASE_FIELDS = {"at_ms", "whom", "lasts_ms", "moment"}  # the fields of the base class
+_TARGET_NAMES = {
+    LEADER: "the leader",
+    FOLLOWER: "a follower",
+    ANY: "any node",
+    TRIGGERING: "the triggering node",
+}
+_BASE_FIELDS = {"at_ms", "target", "duration_ms", "trigger"}  # the fields of the base class
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,7 +75,7 @@ class GreenletWaiter:
         elif self._is_blocked:
             self._node.after(0.0, self._greenlet.switch)
 
-    def wait(self) -> Any:  # noqa: ANN401 - the type depends on the request
+    def wait(self) -> Any:
         """Block until there is an outcome and return it, or raise it if it is a NodeError."""
         if not self._is_resolved:
             self._is_blocked = True

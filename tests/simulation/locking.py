@@ -69,12 +69,28 @@ class FencedResource:
             if revision == token and key.startswith(prefix) and after and not before
         ]
         require(
-            creators == [client.id], "token does not match the queue entry", client.id, token, creators
+            creators == [client.id],
+            "token does not match the queue entry",
+            client.id,
+            token,
+            creators,
         )
         queue = [each.create_revision for key, each in model.keys.items() if key.startswith(prefix)]
-        require(min(queue, default=token) >= token, "lock granted out of order", client.id, token, *queue)
+        require(
+            min(queue, default=token) >= token,
+            "lock granted out of order",
+            client.id,
+            token,
+            *queue,
+        )
         if self._is_exclusive:
-            require(token > self._last_token, "fencing token regressed", client.id, token, self._last_token)
+            require(
+                token > self._last_token,
+                "fencing token regressed",
+                client.id,
+                token,
+                self._last_token,
+            )
         self._last_token = token
 
     def write(self, client: LockClient, token: int) -> None:

@@ -59,8 +59,12 @@ class Network:
         self._chance = chance
         self._nodes = nodes
         self._trace = trace
-        self.checks_incarnations = False  # True once some node has a member's ID but a new incarnation
-        self._dropped_up_to: dict[str, int] = {}  # by node: its messages up to this number are dropped
+        self.checks_incarnations = (
+            False  # True once some node has a member's ID but a new incarnation
+        )
+        self._dropped_up_to: dict[
+            str, int
+        ] = {}  # by node: its messages up to this number are dropped
         # number of active cuts, by sender and recipient
         self._cuts: dict[tuple[str, str], int] = {}
         self._streams: dict[Stream, None] = {}  # a set with a deterministic order

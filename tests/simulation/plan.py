@@ -190,7 +190,12 @@ def _with_duration(kind: type[Fault], shortest_ms: float, longest_ms: float) -> 
     return draw_one
 
 
-_KIND_PROBABILITIES = {"crash": 0.5, "partition": 0.6, "snapshot": 0.2, "storm": 0.2}  # the default is 0.3
+_KIND_PROBABILITIES = {
+    "crash": 0.5,
+    "partition": 0.6,
+    "snapshot": 0.2,
+    "storm": 0.2,
+}  # the default is 0.3
 _KINDS: dict[str, FaultFactory] = {
     "crash": _with_duration(faults.Crash, 0, 2500),
     "crash all": _with_duration(faults.CrashAll, 0, 1000),

@@ -54,7 +54,7 @@ MAX_STEPS = 150  # in a diagram
 
 
 @contextmanager
-def scripted(seed: int = 0, *, clients: int = 0, **plan: Any) -> Iterator[Scenario]:  # noqa: ANN401 - fields of Plan
+def scripted(seed: int = 0, *, clients: int = 0, **plan: Any) -> Iterator[Scenario]:
     """Yield a scenario, then heal it and run the final checks."""
     scenario = Scenario(Plan(seed, clients=clients, keys=1, **plan))
     try:
@@ -207,7 +207,7 @@ class ScriptedClient(Client):
 
     timeouts_ms = (1_000_000.0,)
 
-    def __init__(self, *arguments: Any) -> None:  # noqa: ANN401 - passed on to Client
+    def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.stop()
         self._history_start = 0
@@ -249,7 +249,7 @@ class ScriptedClient(Client):
         if not self._retries_suspended:
             super()._send()
 
-    def _start_request(self, node_id: str, kind: Kind, **fields: Any) -> None:  # noqa: ANN401 - fields of the request
+    def _start_request(self, node_id: str, kind: Kind, **fields: Any) -> None:
         assert self.request is None, "a request is already in flight"
         self._node = node_id
         self._history_start = len(self.history)

@@ -124,7 +124,7 @@ class EtcdRequest(PendingRequest):
             "", kind, key, self.began_ms, value=value, expected=expected, together=together
         )
 
-    def _operations_from(self, response: Any) -> list[Operation]:  # noqa: ANN401 - any message
+    def _operations_from(self, response: Any) -> list[Operation]:
         revision = response.header.revision
         if isinstance(self.message, pb.RangeRequest):
             operations = [] if self.message.serializable else self._reads(response.kvs, self.parts)

@@ -115,7 +115,7 @@ def test_reelected_leader_accepts_writes_after_a_failed_transfer(seed: int) -> N
 @SEEDS
 def test_transfer_under_load_catches_the_target_up_first(seed: int) -> None:
     """In Redpanda, a lagging target lost the election and left no leader (#2606)."""
-    with scripted(seed, clients=6, think_ms=5.0, reads=0.0) as story:
+    with scripted(seed, clients=6, think_ms=5.0, read_ratio=0.0) as story:
         leader, target = story.establish_leader("n1"), story.node("n2")
         story.connect("n1 n3")
         story.run_for(300.0)

@@ -23,7 +23,7 @@ def value_at(node: Node) -> str | None:
 @SEEDS
 def test_deposed_leader_serves_no_read(seed: int) -> None:
     """Jepsen found such stale reads in etcd and Consul in 2014."""
-    with scripted(seed, leases=0.0) as story:  # leases assume a correct clock
+    with scripted(seed, lease_read_ratio=0.0) as story:  # leases assume a correct clock
         old, reader = story.establish_leader("n1"), story.add_client()
         story.add_client().put_all(story, "n1", "old")
         old.rate.override(0.2)  # it is slow to notice that it has lost its quorum

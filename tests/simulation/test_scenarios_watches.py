@@ -36,7 +36,7 @@ def test_deposed_leader_sends_no_event_for_an_uncommitted_entry(seed: int) -> No
 
 @SEEDS
 def test_watch_resumed_on_a_lagging_node_waits_for_it(seed: int) -> None:
-    """etcd members crashed when a snapshot reached such a watch (etcd-io/etcd #9775)."""
+    """In etcd, members crashed when a snapshot reached such a watch (etcd-io/etcd #9775)."""
     with scripted(seed) as story:
         leader, watcher = story.establish_leader("n1"), story.add_watcher()
         story.connect("n1 n2")
@@ -77,7 +77,7 @@ def test_snapshot_leaves_no_gap_in_watch_events(seed: int) -> None:
 
 @SEEDS
 def test_watcher_that_needs_compacted_revisions_gets_an_error(seed: int) -> None:
-    """etcd watches silently missed a compacted deletion (etcd-io/etcd #18089)."""
+    """In etcd, watches silently missed a compacted deletion (etcd-io/etcd #18089)."""
     with scripted(seed) as story:
         leader, watcher, writer = (
             story.establish_leader("n1"),

@@ -121,7 +121,7 @@ class WatchStream:
         if len(self.unread) == 1:
             self._watcher.schedule_read(self)
 
-    # ----------------------------------------------------------------- the fan-out's subscriber interface
+    # ----------------------------------------------------------------- fan-out callbacks
 
     def deliver(self, payload: bytes, revision: int) -> bool:
         """Send a payload. Return False if the buffer is full or the stream is closed."""
@@ -155,7 +155,9 @@ class Watcher:
         self._scope = WatchScope(KEY_PREFIX + key.encode(), is_prefix=is_prefix)
         self._encoding = ChangeFormat(previous=chance.random() < 0.5, chunked=False)
         self._next_change = 0  # index of the next expected change in the reference model
-        self._partial_events: list[dict[str, Any]] = []  # events of a revision that is not complete yet
+        self._partial_events: list[
+            dict[str, Any]
+        ] = []  # events of a revision that is not complete yet
         self._stream: WatchStream | None = None
         self._stopping = False
         self._after(0.0)

@@ -39,6 +39,6 @@ def wrong_accounts(history: Iterable[Operation], entries: Mapping[str, Entry]) -
         if later or not since <= version <= since + unknown[key]:
             wrong.append(
                 f"{key} was put {version} times from {created_at} to {changed_at}; "
-                f"{since} puts were acknowledged, {unknown[key]} are in doubt, and {later} came later"
+                f"{since} were acknowledged, {unknown[key]} are in doubt, and {later} came later"
             )
     return wrong

@@ -71,7 +71,7 @@ class AnyLine(Protocol):
     def is_open(self) -> bool:
         """False once it has been closed, for example after a failure."""
 
-    def run(self, asked: Any, headers: Mapping[str, str]) -> Reply:  # noqa: ANN401 - each API has its own request types
+    def run(self, asked: Any, headers: Mapping[str, str]) -> Reply:
         """Send a request. Close the connection if there is no response."""
 
     def close(self) -> None:

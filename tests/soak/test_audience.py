@@ -89,7 +89,7 @@ class Teller(BaseHTTPRequestHandler):
 
     protocol_version = "HTTP/1.1"
 
-    def __init__(self, revisions: Revisions, *connection: Any) -> None:  # noqa: ANN401 - passed to the base class
+    def __init__(self, revisions: Revisions, *connection: Any) -> None:
         self._revisions = revisions
         super().__init__(*connection)
 

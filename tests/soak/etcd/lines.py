@@ -174,7 +174,7 @@ def written(request: Message) -> bytes:
     return json_format.MessageToJson(request, indent=None).encode()
 
 
-def read(said: dict[str, Any], answer: Any) -> Any:  # noqa: ANN401 - any message
+def read(said: dict[str, Any], answer: Any) -> Any:
     """Parse a JSON document into a response message."""
     return json_format.ParseDict(said, answer)
 

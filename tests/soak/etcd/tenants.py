@@ -75,7 +75,7 @@ class Tenant(Service):
             self._kept_at = began
         return bool(answer.TTL)
 
-    def _tell(self, request: Message, over: str = "") -> Any:  # noqa: ANN401 - the type depends on the request
+    def _tell(self, request: Message, over: str = "") -> Any:
         """Return the response, False on ``expired_code``, or None on any other failure."""
         if self._etcd_line is None or not self._etcd_line.is_open:
             self._etcd_line = self._door.line(self._chance.choice(self._nodes), PATIENCE_SECONDS)
