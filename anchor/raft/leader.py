@@ -31,7 +31,6 @@ from anchor.raft.messages import (
 )
 from anchor.raft.progress import Progress, ProgressState
 from anchor.raft.reads import ReadRounds
-from anchor.raft.sparing import spare
 
 if TYPE_CHECKING:
     from collections.abc import Hashable, Sequence
@@ -70,7 +69,6 @@ class Leader:
         self._departing: dict[str, tuple[int, Progress]] = {}
         self._targets: list[tuple[str, Progress]] = []  # includes departing members
         self.needs_replication = True  # whether anything changed since the last ``replicate``
-        self._spares_nobody = True  # until ``replicate`` has sent to all of them
         self._cached_batch = NO_BATCH  # cached, since followers usually need the same entries
         self._rounds = ReadRounds()
         self._uncommitted: deque[tuple[int, int]] = deque()  # last index and size of proposals
@@ -151,14 +149,7 @@ class Leader:
         """Rebuild the list of replication targets."""
         departing = [(member_id, progress) for member_id, (_, progress) in self._departing.items()]
         self._targets = [*self.progress.items(), *departing]
-        self._spare_nobody()
-
-    def _spare_nobody(self) -> None:
-        """Have each member get what it lacks; see :mod:`anchor.raft.sparing`."""
-        self._spares_nobody = self.needs_replication = True
-        if self._rounds.is_asking:
-            for _, progress in self._targets:
-                progress.must_send |= progress.spared
+        self.needs_replication = True
 
     def _progress_of(self, member_id: str) -> Progress | None:
         if member_id in self._departing:
@@ -169,7 +160,6 @@ class Leader:
 
     def tick(self) -> None:
         """Advance the heartbeat, transfer and check-quorum timers by one tick."""
-        self._spare_nobody()
         self._heartbeat_elapsed_ticks += 1
         if self._heartbeat_elapsed_ticks >= self._options.heartbeat_ticks:
             self._heartbeat_elapsed_ticks = 0
@@ -291,14 +281,9 @@ class Leader:
         last_index, commit_index = self._log.last_index, self._log.commit_index
         for member_id, progress in self._targets:
             wanted = commit_index if progress.eager else progress.commit_wanted
-            lacks_entries = progress.next_index <= last_index and (
-                self._spares_nobody or not progress.spared or bool(progress.awaited_commits)
-            )
+            lacks_entries = progress.next_index <= last_index
             if lacks_entries or progress.must_send or progress.commit_sent < wanted:
                 sent |= self._send_due(member_id, progress)
-        if self._spares_nobody:
-            self._spares_nobody = False
-            spare(self._core, self.progress)
         if sent:
             self._rounds.mark_sent()
             self._cached_batch = NO_BATCH
@@ -510,7 +495,7 @@ class Leader:
         progress = self._progress_of(member_id)
         if progress is not None and progress.state is not ProgressState.SNAPSHOT:
             progress.become_probe(self._next_epoch())
-            self._spare_nobody()
+            self.needs_replication = True
         if member_id == self.transferring_to:
             self.transferring_to = None  # the target has probably failed; accept proposals again
 
@@ -566,9 +551,7 @@ class Leader:
         before = self._rounds.current
         self._rounds.add_read(context, self._log.commit_index, self._core.now_ticks)
         if self._rounds.current != before:
-            for _, progress in self._targets:
-                progress.must_send |= not progress.spared
-            self.needs_replication = True
+            self._schedule_heartbeats()
         self.confirm_reads()
 
     def confirm_reads(self) -> None:
@@ -606,7 +589,6 @@ class Leader:
         if self.transferring_to is not None:
             raise TransferInProgress(f"transferring leadership to {self.transferring_to}")
         self.transferring_to = member_id
-        self._spare_nobody()
         self._transfer_elapsed_ticks = 0
         self._maybe_send_timeout_now(self.progress[member_id])
 

@@ -50,7 +50,6 @@ class Progress:
         "recently_active",
         "snapshot_index",
         "snapshot_term",
-        "spared",
         "state",
     )
 
@@ -75,7 +74,6 @@ class Progress:
         self.commit_wanted = 0  # the highest committed index that it must be notified of
         self.awaited_commits: deque[int] = deque()  # uncommitted indexes to notify it of, ascending
         self.eager = False  # whether it asked to be notified of every commit
-        self.spared = False  # whether it gets entries and questions with the next tick only
 
     def await_commit(self, index: int, commit_index: int) -> None:
         """Notify the follower as soon as ``index`` is committed, which it may be already."""

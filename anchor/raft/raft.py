@@ -82,7 +82,6 @@ class Raft:
         self.free_space = FreeSpace.PLENTY
         self.is_reachable = True
         self.is_eager = False
-        self.is_sparing = False
         self.rejects_proposals = False  # set by the caller; configuration changes still pass
         self._was_member = False
         self.is_marked_removed = False
@@ -278,8 +277,7 @@ class Raft:
         self.is_eager = is_eager
 
     def set_sparing(self, is_sparing: bool) -> None:  # noqa: FBT001 - one fact
-        """Whether members share a machine; see duty 12 of the manual."""
-        self.is_sparing = is_sparing
+        """Do nothing."""
 
     def bootstrap(self, configuration: Configuration) -> Proposed:
         """Create a cluster by appending its first configuration as entry 1 of term 1.

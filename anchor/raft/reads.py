@@ -43,11 +43,6 @@ class ReadRounds:
             self._sent = False
             self._start_ticks.append((self.current, now_ticks))
 
-    @property
-    def is_asking(self) -> bool:
-        """Whether a question waits for the answers of a quorum."""
-        return bool(self._waiting)
-
     def mark_sent(self) -> None:
         """Record that a message has carried the current round."""
         self._sent = True

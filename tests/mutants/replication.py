@@ -39,18 +39,6 @@ REPLICATION = (
         Simulated(plans.SLOW_LEADER, "committed without a quorum"),
     ),
     Mutant(
-        "spared-for-good",
-        "DELETE",
-        "raft/leader.py",
-        "self._spares_nobody or not progress.spared or bool(progress.awaited_commits)",
-        "not progress.spared or bool(progress.awaited_commits)",
-        Tested(
-            "tests/raft/test_sparing.py"
-            "::test_who_does_not_answer_delays_one_tick_and_is_not_asked_first_again",
-            "a leader rests and owes a message",
-        ),
-    ),
-    Mutant(
         "truncated-write-counts",
         "a late fsync of truncated entries marks their replacements as durable (pitfall 4)",
         "raft/log.py",

@@ -71,9 +71,6 @@ class NothingOwed(Checker):
             newest = min(raft.commit_index, progress.next_index - 1)
             wanted = newest if progress.eager else progress.commit_wanted
             owes_entries = progress.next_index <= raft.last_log_index and progress.may_send_entries
-            owes_entries &= not progress.spared or bool(
-                progress.awaited_commits
-            )  # until the next tick
             owes_news = progress.commit_sent < wanted <= newest
             owes_news &= progress.state is ProgressState.REPLICATE
             owes = progress.must_send or owes_entries or owes_news

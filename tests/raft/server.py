@@ -120,7 +120,6 @@ class Server:
         self.incarnation = 0
         self.auto_persist = True
         self.auto_apply = True
-        self.is_sparing = False
         self.is_busy = False  # if set, inputs accumulate before the next Ready
         self.lives = 0
         self.flushed = AppliedState()  # the state machine's durable state
@@ -150,7 +149,6 @@ class Server:
             applied_index=self.state.index,
             incarnation=self.incarnation,
         )
-        self.raft.set_sparing(self.is_sparing)
         self.settle()
 
     def crash(self, keep: int = 0) -> None:

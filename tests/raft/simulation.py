@@ -141,8 +141,6 @@ class Simulation:
         self.seen: Counter[str] = Counter()
         for server in self.servers:
             server.auto_persist = server.auto_apply = False
-            server.is_sparing = seed % 2 == 1
-            server.raft.set_sparing(server.is_sparing)
 
     # One run -----------------------------------------------------------------------------
 

@@ -39,7 +39,7 @@ def test_one_ready_reads_little_from_the_storage() -> None:
         cluster.commit(bytes(MAX_READ_BYTES))
     progress = leader.progress["n3"]
     progress.become_replicate()
-    leader.tick()
+    leader.tick(options.heartbeat_ticks)
     counts = []
     while leader.has_ready():
         appends = [each for each in leader.ready().messages if isinstance(each, AppendEntries)]

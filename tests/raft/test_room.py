@@ -138,7 +138,7 @@ def test_members_that_are_all_full_elect_a_leader_that_answers_reads() -> None:
     leader.read_index("question")
     cluster.settle()
     assert "question" in [read.context for read in leader.reads]
-    assert cluster.refused(lambda: leader.propose(b"more")) == "NoRoom"
+    assert cluster.refused(lambda: leader.propose(b"more")) == "NoSpace"
 
 
 def test_full_members_get_the_first_entry_of_a_term_however_often_it_is_lost() -> None:
@@ -177,7 +177,7 @@ def test_where_too_many_have_little_room_only_what_takes_no_space_is_taken() -> 
     for member_id in ("n2", "n3"):
         cluster[member_id].raft.set_free_space(FreeSpace.LOW)
     cluster.run(2 * cluster.options.heartbeat_ticks)
-    assert cluster.refused(lambda: leader.propose(b"a value")) == "NoRoom"
+    assert cluster.refused(lambda: leader.propose(b"a value")) == "NoSpace"
     leader.raft.propose([b"a deletion"], takes_space=False)
     cluster.settle()
     assert {server.raft.last_log_index for server in cluster.up()} == {leader.raft.commit_index}
@@ -201,7 +201,7 @@ def test_a_full_leader_takes_no_commands_and_serves_reads_until_it_hands_over() 
     cluster = led()
     leader = cluster.leader()
     leader.raft.set_free_space(FreeSpace.VOTES_ONLY)
-    assert cluster.refused(lambda: leader.propose(b"more")) == "NoRoom"
+    assert cluster.refused(lambda: leader.propose(b"more")) == "NoSpace"
     cluster.invariants.reads.asked(leader, "question")
     leader.read_index("question")
     cluster.deliver()
@@ -219,7 +219,7 @@ def test_a_leader_appends_nothing_that_too_few_have_room_for() -> None:
         cluster[member_id].raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster.run(2 * cluster.options.heartbeat_ticks)
     leader = cluster.leader()
-    assert cluster.refused(lambda: leader.propose(b"more")) == "NoRoom"
+    assert cluster.refused(lambda: leader.propose(b"more")) == "NoSpace"
     cluster["n3"].raft.set_free_space(FreeSpace.PLENTY)
     cluster.run(2 * cluster.options.heartbeat_ticks)
     cluster.commit(b"more")
