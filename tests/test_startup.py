@@ -1,6 +1,6 @@
-"""A node loads what it needs to be ready, and no more: each module would cost all starts.
+"""A node imports only the modules that it needs, because each one slows down every start.
 
-Most take half a millisecond, some fifty.
+Most modules take 0.5 ms to import, and some take 50 ms.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from tests.ports import free_ports
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Both processes call this when they have loaded all they want: the parent when it has forked the
-# worker, the worker when it is ready.
+# Both processes call this hook after their imports: the parent after forking the worker, and the
+# worker when it is ready.
 PROGRAM = """
 import json, sys
 from anchor.__main__ import main
@@ -32,7 +32,7 @@ cycles.look_at_what_comes = note
 sys.exit(main())
 """
 
-# What a library would like to load, a verb needs, or only some nodes do.
+# Modules that only subcommands or some nodes need, or that a library might pull in.
 NEEDLESS = {
     "anchor.cli.local_cluster",
     "anchor.cli.commands",
@@ -56,12 +56,11 @@ NEEDLESS = {
     "urllib.request",
     "xml.etree.ElementTree",
 }
-# What belongs to the node, which is the worker. RocksDB's threads would not survive the fork.
+# Modules that only the worker may import. RocksDB's threads would not survive the fork.
 OF_THE_WORKER = {"anchor.fsm", "anchor.node", "anchor.raft", "falcon", "google._upb", "rocksdict"}
 
 
 def test_neither_process_loads_what_it_does_not_need(tmp_path: Path) -> None:
-    """Whoever has to add something to a start may find that it can be loaded later."""
     port, http_port = free_ports(2)
     node = ["--id", "a", "--host", "127.0.0.1", "--dir", str(tmp_path / "a")]
     ports = ["--port", str(port), "--http-port", str(http_port)]

@@ -109,7 +109,7 @@ def test_the_keys_are_those_that_etcdctl_gets(saved: Saved) -> None:
 
 
 def test_pages_may_have_another_size(saved: Saved) -> None:
-    """bbolt uses the page size of the machine that ran etcd."""
+    """The page size is that of the machine that ran etcd."""
     file, size = saved.snapshots[1][:-DIGEST], 16 * PAGE
     moved = bytearray()
     for at in range(0, len(file), PAGE):

@@ -63,7 +63,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> SleepingMachine:
 
 @pytest.fixture
 def leaps(machine: SleepingMachine) -> Naps:
-    """A sleep function that only advances the clock, so that deadlines pass without real waiting."""
+    """A sleep function that only advances the clock, so that deadlines pass at once."""
     return Naps(machine.sleep)
 
 

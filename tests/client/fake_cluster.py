@@ -1,7 +1,7 @@
-"""What a cluster of nodes has in common, kept the simple way: keys, sessions, answered keys.
+"""The shared state of fake nodes: keys, sessions and idempotency keys.
 
-It follows the HTTP contract in the manual to the letter where clients depend on it, and is strict:
-what a correct client never does is an assertion here.
+It follows the manual's HTTP contract wherever clients depend on it, and asserts that a client does
+nothing incorrect.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class FakeEntry:
 
 @dataclass
 class FakeSession:
-    """The answers to a session's last writes, by number, and what was asked."""
+    """A session's recent requests and their responses, by sequence number."""
 
     ttl_seconds: float
     highest: int = 0
@@ -39,7 +39,7 @@ class FakeSession:
 
 
 class FakeCluster:
-    """Shared by fake nodes; the methods may be called from all their threads."""
+    """A thread-safe state machine, shared by fake nodes."""
 
     def __init__(self, *, protocol_version: int = 3) -> None:
         self.protocol_version = protocol_version
@@ -51,16 +51,16 @@ class FakeCluster:
         self.sessions: dict[str, FakeSession] = {}
         self.keys: dict[str, Reply] = {}
         self.index = 0
-        self.applied = 0  # writes that were done, so also those done twice
+        self.applied = 0  # counts a duplicated write twice
         self._lock = threading.Lock()
 
     def end_sessions(self) -> None:
-        """Let all sessions expire."""
+        """Expire all sessions."""
         for session in self.sessions.values():
             session.ended = True
 
     def answer(self, seen: Seen, node_id: str) -> Reply:
-        """Do what is asked; atomic, as if it went through the log."""
+        """Handle a request atomically."""
         with self._lock:
             if seen.target == "/status":
                 return self._status(node_id)

@@ -1,4 +1,4 @@
-"""Stand-ins for nodes: real sockets, and answers that are scripted or those of a small cluster."""
+"""Fake nodes on real sockets, with scripted responses or those of a ``FakeCluster``."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ __all__ = ["Act", "FakeCluster", "FakeNode", "Reply", "Seen", "json_reply", "pro
 
 
 class Act(enum.Enum):
-    """What to do instead of answering."""
+    """A scripted behavior other than sending a fixed reply."""
 
-    SERVE = "answer as the cluster does"
-    LOSE = "do what is asked, and close the connection instead of answering"
+    SERVE = "respond as the cluster does"
+    LOSE = "apply the request, then close the connection without responding"
     CLOSE = "close the connection"
-    HANG = "say nothing until the test is over"
-    TRUNCATE = "announce more than is sent"
-    CUT_HEAD = "close the connection in the middle of a head that says 200"
-    GARBAGE = "send what is no HTTP"
-    DRIP_HEAD = "send a byte now and then, of a head that does not end"
-    DRIP_BODY = "the same, of a body that was announced"
-    FALL_SILENT = "announce a body, and send none of it until the test is over"
+    HANG = "send nothing until the test ends"
+    TRUNCATE = "send less than the Content-Length"
+    CUT_HEAD = "close the connection in the middle of a 200 response head"
+    GARBAGE = "send bytes that are not HTTP"
+    DRIP_HEAD = "trickle an endless response head"
+    DRIP_BODY = "trickle the response body"
+    FALL_SILENT = "send the head, then nothing until the test ends"
 
 
 BEGINNINGS: dict[Act, bytes] = {
@@ -51,7 +51,7 @@ Script = Callable[[Seen], Reply | Act]
 
 @dataclass
 class _Sequence:
-    """Replies in order, but to what is aside."""
+    """A script that gives these replies in order, and serves background requests normally."""
 
     replies: list[Reply | Act] = field(default_factory=list)
 
@@ -60,11 +60,11 @@ class _Sequence:
 
 
 class _Server(ThreadingHTTPServer):
-    """Keeps what goes wrong, but for clients that go away while they are answered."""
+    """Records handler exceptions, except for clients that disconnect."""
 
     daemon_threads = True
-    # As many as a node has. With the five of the standard library most of a hundred connections
-    # that begin at once are dropped, and tried again after 1, 3, 7 s.
+    # The same backlog as a node's. With the default of 5, most of 100 simultaneous connections are
+    # dropped and retried after 1, 3 and 7 s.
     request_queue_size = 2048
 
     def __init__(self, address: tuple[str, int], handler: type[BaseHTTPRequestHandler]) -> None:
@@ -72,17 +72,18 @@ class _Server(ThreadingHTTPServer):
         self.errors: list[str] = []
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """Note an exception that a request ended with."""
+        """Record the current exception."""
         error = sys.exception()
         if not isinstance(error, OSError):
             self.errors.append(f"{request} {client_address}: {error!r}")
 
 
 class FakeNode:
-    """Serves on a free port while entered, for a cluster of its own unless told otherwise.
+    """A context manager that serves on a free port, by default as a single-node cluster.
 
-    A Reply or an Act, or several in order, is for what a test is about: sessions and ``/status``
-    are served all the same, unless the script is a function. ``seen`` leaves them out too.
+    ``script`` is a Reply, an Act, a list of them, or a function. Unless it is a function,
+    background requests (sessions and ``/status``) are served normally. ``seen`` omits those
+    requests.
     """
 
     def __init__(
@@ -103,28 +104,28 @@ class FakeNode:
 
     @property
     def endpoint(self) -> str:
-        """Where it listens."""
+        """The listen address."""
         host, port = self._server.server_address[:2]
         return f"{host!s}:{port}"
 
     @property
     def store(self) -> dict[str, bytes]:
-        """What the keys are now, by their targets."""
+        """The current values by request target."""
         return {target: entry.value for target, entry in self.cluster.entries.items()}
 
     @property
     def seen(self) -> list[Seen]:
-        """What was asked of it, but for sessions and how it is."""
+        """The received requests, without background requests."""
         return [seen for seen in self.all_seen if not _is_aside(seen)]
 
     @property
     def methods(self) -> list[str]:
-        """The methods of all that is ``seen``."""
+        """The methods of the requests in ``seen``."""
         return [seen.method for seen in self.seen]
 
     @property
     def numbers(self) -> list[tuple[str, str]]:
-        """Session and number of all writes seen."""
+        """The session ID and sequence number of each received write."""
         return [
             (seen.headers["X-Session"], seen.headers["X-Sequence"])
             for seen in self.seen
@@ -138,7 +139,7 @@ class FakeNode:
         self._thread.join()
         self._server.server_close()
         for each in self._sockets:
-            with contextlib.suppress(OSError):  # it is closed already
+            with contextlib.suppress(OSError):  # already closed
                 each.shutdown(socket.SHUT_RDWR)
 
     def __enter__(self) -> Self:
@@ -170,7 +171,7 @@ class FakeNode:
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
-            disable_nagle_algorithm = True  # or each body waits 40 ms for the head's receipt
+            disable_nagle_algorithm = True  # avoids a 40 ms delayed-ACK stall per body
             number = 0
 
             def setup(self) -> None:
@@ -179,7 +180,7 @@ class FakeNode:
                 fake._sockets.append(self.connection)
 
             def log_message(self, *_: object) -> None:
-                """Say nothing."""
+                """Suppress the access log."""
 
             def _serve(self) -> None:
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -207,7 +208,7 @@ class FakeNode:
 
 
 def _begin(act: Act, answer: BufferedIOBase, over: threading.Event) -> None:
-    """Send what there is of an answer, some of it not before long."""
+    """Send the partial response for an Act."""
     answer.write(BEGINNINGS.get(act, b""))
     if act is Act.FALL_SILENT:
         over.wait()
@@ -216,7 +217,7 @@ def _begin(act: Act, answer: BufferedIOBase, over: threading.Event) -> None:
 
 
 def _as_script(script: Script | Sequence[Reply | Act] | Reply | Act | None) -> Script:
-    """Make a script of replies in order, of one reply for ever, or of a working cluster."""
+    """Convert a list of replies, a single reply or None to a script function."""
     if script is None:
         return lambda _: Act.SERVE
     if isinstance(script, Reply | Act):

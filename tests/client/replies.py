@@ -1,4 +1,4 @@
-"""What goes in and out of a fake node."""
+"""The requests and replies of a fake node."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True)
 class Seen:
-    """A request as it arrived."""
+    """A received request."""
 
     method: str
     target: str
     body: bytes
     headers: dict[str, str]
-    connection: int  # which connection it came by, counted from 0
+    connection: int  # the connection's index, from 0
 
 
 @dataclass(frozen=True)
 class Reply:
-    """What to answer."""
+    """A scripted response."""
 
     status: int = 200
     body: bytes = b"OK"
@@ -27,11 +27,11 @@ class Reply:
 
 
 def problem(status: int, code: str, *, retryable: bool = False, detail: str = "why") -> Reply:
-    """An error as nodes write it (RFC 9457)."""
+    """Return an RFC 9457 error response, as nodes send it."""
     body = {"title": "t", "status": status, "detail": detail, "code": code, "retryable": retryable}
     return Reply(status, json.dumps(body).encode(), {"Content-Type": "application/problem+json"})
 
 
 def json_reply(value: object, status: int = 200) -> Reply:
-    """A JSON answer."""
+    """Return a JSON response."""
     return Reply(status, json.dumps(value).encode(), {"Content-Type": "application/json"})

@@ -1,4 +1,4 @@
-"""What is asyncio's own: thousands of calls at once, event loops, HTTP taken apart by hand."""
+"""Behavior specific to the asyncio client: concurrency, event loops and HTTP framing."""
 
 from __future__ import annotations
 
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 
 
 def test_both_clients_have_the_same_names_and_arguments() -> None:
-    """A program goes over by awaiting."""
     assert aio.__all__ == anchor.client.__all__
     begins_later = {"watch", "lock", "election", "observe"}
     for kind in ("Client", "Watch", "Lock", "Election"):
@@ -39,7 +38,6 @@ def test_both_clients_have_the_same_names_and_arguments() -> None:
 
 
 def test_thousands_of_calls_at_once_are_all_done() -> None:
-    """With so many connections and sessions as are of use."""
 
     async def call(node: FakeNode) -> None:
         async with Client(node.endpoint, timeout=120) as client:
@@ -57,7 +55,6 @@ def test_thousands_of_calls_at_once_are_all_done() -> None:
 
 
 def test_to_wait_for_a_turn_takes_from_the_time_of_a_call(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And reads do not wait for writes that hang."""
     monkeypatch.setattr(client_module, "CALLS_AT_ONCE", 2)
 
     def script(seen: Seen) -> Reply | Act:
@@ -66,8 +63,8 @@ def test_to_wait_for_a_turn_takes_from_the_time_of_a_call(monkeypatch: pytest.Mo
     async def call(node: FakeNode) -> None:
         async with Client(node.endpoint, timeout=5) as client:
             hanging = [asyncio.create_task(client.put("k", "v")) for _ in range(2)]
-            await asyncio.sleep(0)  # they have their turns
-            with Stopwatch() as watch, pytest.raises(Unreachable, match="no turn in time"):
+            await asyncio.sleep(0)  # let them take the two slots
+            with Stopwatch() as watch, pytest.raises(Unreachable, match="before sending"):
                 await client.put("k", "v", timeout=0.1)
             assert watch.seconds < 2
             assert await client.get("k") is None
@@ -80,7 +77,6 @@ def test_to_wait_for_a_turn_takes_from_the_time_of_a_call(monkeypatch: pytest.Mo
 
 
 def test_a_client_outlives_an_event_loop() -> None:
-    """What it keeps is of no loop."""
     with FakeNode() as node:
         client = Client(node.endpoint)
         for number in range(3):
@@ -91,7 +87,6 @@ def test_a_client_outlives_an_event_loop() -> None:
 
 
 def test_a_watch_that_another_task_closes_ends() -> None:
-    """As ``async for`` has it."""
 
     async def close(node: FakeNode) -> list[aio.Change]:
         async with Client(node.endpoint) as client, client.watch() as changes:
@@ -110,7 +105,6 @@ def test_a_watch_that_another_task_closes_ends() -> None:
 
 
 def test_an_endpoint_may_have_an_address_of_version_6() -> None:
-    """It is named in brackets, to the node too."""
     asked = written("[::1]:8001", Request("GET", "/kv/k"))
     assert b"\r\nHost: [::1]:8001\r\n" in asked
     heard = []
@@ -142,7 +136,6 @@ CHUNKS = b"5\r\nhello\r\n1;a=b\r\n \r\n00A\r\n0123456789\r\n0\r\nX-T: c\r\n\r\n"
 
 
 def test_an_answer_in_chunks_is_the_same_wherever_it_is_cut() -> None:
-    """In the head, in a size, in a chunk, in what follows the last."""
     for size in range(1, len(HEAD + CHUNKS) + 1):
         received, body, taken = bytearray(), None, b""
         for at in range(0, len(HEAD + CHUNKS), size):
@@ -164,7 +157,6 @@ def _body(head: bytes) -> Body:
 
 
 def test_a_body_that_ends_too_soon_is_none() -> None:
-    """Unless nothing but the end says where it ends."""
     for head, some in (
         (HEAD, CHUNKS[:-2]),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n", b"ab"),
@@ -191,13 +183,11 @@ def test_a_body_that_ends_too_soon_is_none() -> None:
     ],
 )
 def test_chunks_that_are_none_are_refused(wrong: bytes) -> None:
-    """So nobody takes one thing for two, or waits for a line without end."""
     with pytest.raises((ValueError, http.client.HTTPException)):
         _body(HEAD).take(bytearray(wrong))
 
 
 def test_a_head_has_a_limit_and_may_come_after_another() -> None:
-    """One that says to go on is passed over."""
     with pytest.raises(http.client.LineTooLong):
         take_head(bytearray(b"HTTP/1.1 200 OK\r\nX: " + b"x" * HEAD_BYTES_MAX), "GET", ended=False)
     received = bytearray(b"HTTP/1.1 100 Continue\r\n\r\n")

@@ -1,4 +1,4 @@
-"""A call for asyncio may be cancelled wherever it waits: nothing is left open, nothing is wrong."""
+"""Canceling an asyncio call at any await point leaks nothing and corrupts nothing."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ if TYPE_CHECKING:
 
 
 class CancelledAt:
-    """Awaits a coroutine, and has its task cancelled as it waits for the n-th time."""
+    """Awaits a coroutine and cancels its task at the nth suspension."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, Any], number: int) -> None:
         self._coroutine = coroutine
         self._number = number
 
     def __await__(self) -> Generator[Any, Any, Any]:
-        """Pass on what it waits for, and what becomes of that."""
+        """Drive the coroutine, forwarding its suspensions and exceptions."""
         task = asyncio.current_task()
         assert task is not None
-        step: Callable[[], Any] = lambda: self._coroutine.send(None)  # noqa: E731 - or a throw
+        step: Callable[[], Any] = lambda: self._coroutine.send(None)  # noqa: E731 - replaced by a throw on errors
         for waits in count(1):
             try:
                 awaited = step()
@@ -40,7 +40,7 @@ class CancelledAt:
                 task.cancel()
             try:
                 yield awaited
-            except BaseException as error:  # noqa: BLE001 - it is the coroutine's
+            except BaseException as error:  # noqa: BLE001 - forwarded to the coroutine
                 step = _throwing(self._coroutine, error)
             else:
                 step = lambda: self._coroutine.send(None)  # noqa: E731
@@ -52,7 +52,7 @@ def _throwing(coroutine: Coroutine[Any, Any, Any], error: BaseException) -> Call
 
 
 async def was_cancelled(coroutine: Coroutine[Any, Any, Any], number: int) -> bool:
-    """Cancel it as it waits for the n-th time; whether it got that far."""
+    """Cancel a coroutine at its nth suspension; return False if it finished first."""
 
     async def run() -> None:
         await CancelledAt(coroutine, number)
@@ -79,7 +79,7 @@ def test_a_call_that_is_cancelled_anywhere_leaves_the_next_one_alone(
     call: str,
     is_fresh: bool,  # noqa: FBT001
 ) -> None:
-    """No number of a session is used for two writes, and no socket or task is left."""
+    """No sequence number is used for two writes, and no socket or task is left."""
 
     async def cancel_everywhere(node: FakeNode) -> int:
         for number in count(1):
@@ -102,13 +102,13 @@ def test_a_call_that_is_cancelled_anywhere_leaves_the_next_one_alone(
             if "X-Session" in seen.headers:
                 number = seen.headers["X-Session"], seen.headers["X-Sequence"]
                 assert written.setdefault(number, seen.body) == seen.body
-    gc.collect()  # a socket that was left open would say so
+    gc.collect()  # a leaked socket would raise ResourceWarning
 
 
 def test_a_call_may_be_cancelled_while_it_looks_whether_a_node_is_there(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It asks a second question then, over another connection."""
+    """The check uses a second connection."""
     monkeypatch.setattr(connections, "SILENCE_SECONDS", 0.01)
     monkeypatch.setattr(retry, "ASK_SECONDS", 0.05)
 
@@ -126,7 +126,6 @@ def test_a_call_may_be_cancelled_while_it_looks_whether_a_node_is_there(
 
 
 def test_a_watch_that_is_cancelled_anywhere_gives_each_change_once() -> None:
-    """Whether it is opened, read, or comes back just then."""
     changes = [*range(2, 7), *range(8, 12)]
 
     def script(seen: Seen) -> Reply | Act:
@@ -136,7 +135,7 @@ def test_a_watch_that_is_cancelled_anywhere_gives_each_change_once() -> None:
         body = b"".join(
             line(each) if each == 7 else put(each, "k") for each in range(since + 1, 12)
         )
-        return told(body[:700], since)  # a few lines, and a part of one
+        return told(body[:700], since)  # a few lines and a partial one
 
     async def follow(node: FakeNode, number: int) -> tuple[list[int], int]:
         seen: list[int] = []
@@ -149,7 +148,7 @@ def test_a_watch_that_is_cancelled_anywhere_gives_each_change_once() -> None:
                     seen.append((await anext(watch)).revision)
 
                 cancelled += await was_cancelled(read(), number)
-                number += 1  # else it would never get any further
+                number += 1  # otherwise it would never make progress
             await watch.close()
             assert len(asyncio.all_tasks()) == 1
         return seen, cancelled
@@ -163,7 +162,6 @@ def test_a_watch_that_is_cancelled_anywhere_gives_each_change_once() -> None:
 
 
 def test_a_short_wait_for_a_change_costs_no_connection() -> None:
-    """Who looks now and then goes on where it was, on the same one."""
 
     async def look(node: FakeNode) -> None:
         async with Client(node.endpoint) as client, client.watch() as changes:

@@ -1,4 +1,4 @@
-"""What the client promises: one deadline, other endpoints, and care with writes."""
+"""The client's basic calls, deadline, failover and error handling."""
 
 from __future__ import annotations
 
@@ -29,11 +29,10 @@ if TYPE_CHECKING:
 NO_LEADER = problem(503, "no_leader", retryable=True)
 
 
-# --------------------------------------------------------------------- the plain course
+# --------------------------------------------------------------------- basic calls
 
 
 def test_what_was_put_is_got_until_it_is_deleted() -> None:
-    """The three calls, bytes and text alike."""
     with FakeNode() as node, Client(node.endpoint) as client:
         assert client.get("k") is None
         client.put("k", "välue")
@@ -48,7 +47,6 @@ def test_what_was_put_is_got_until_it_is_deleted() -> None:
 
 
 def test_a_key_may_be_there_for_a_time() -> None:
-    """In seconds, with or without a condition."""
     with FakeNode() as node, Client(node.endpoint) as client:
         client.put("k", "v", ttl=15)
         client.put_if("l", "v", 0, ttl=0.5)
@@ -59,7 +57,6 @@ def test_a_key_may_be_there_for_a_time() -> None:
 
 
 def test_calls_share_one_connection() -> None:
-    """Connections are kept and reused."""
     with FakeNode() as node, Client(node.endpoint) as client:
         for _ in range(3):
             client.put("k", b"v")
@@ -70,7 +67,6 @@ def test_calls_share_one_connection() -> None:
 
 @given(st.binary(min_size=1, max_size=40))
 def test_any_key_travels_byte_for_byte(key: bytes) -> None:
-    """Whatever the bytes, the target decodes to them and needs no quoting in a request line."""
     target = _target_of(key)
     assert unquote_to_bytes(target.removeprefix("/kv/")) == key
     assert target.isascii()
@@ -78,13 +74,12 @@ def test_any_key_travels_byte_for_byte(key: bytes) -> None:
 
 
 def _target_of(key: bytes) -> str:
-    from anchor.client.core.operations import _path  # noqa: PLC0415 - the one look inside
+    from anchor.client.core.operations import _path  # noqa: PLC0415 - the only use of internals
 
     return _path(key)
 
 
 def test_dots_and_slashes_in_keys_are_left_as_they_are() -> None:
-    """No step in between tidies a path up."""
     with FakeNode() as node, Client(node.endpoint) as client:
         for key in ("../a", "a//b", "/", ".", "a/../b", "%2F"):
             client.put(key, key)
@@ -94,13 +89,11 @@ def test_dots_and_slashes_in_keys_are_left_as_they_are() -> None:
 
 
 def test_an_empty_key_never_leaves() -> None:
-    """It is the caller's mistake."""
     with pytest.raises(ValueError, match="at least one byte"):
         Client("a:1").get("")
 
 
 def test_consistency_is_asked_for_in_a_header() -> None:
-    """And nothing is, unless told."""
     with FakeNode() as node, Client(node.endpoint) as client:
         client.get("k", consistency="stale")
         client.get("k")
@@ -109,7 +102,6 @@ def test_consistency_is_asked_for_in_a_header() -> None:
 
 
 def test_endpoints_are_checked_when_the_client_is_made() -> None:
-    """Several ways to write them; nonsense raises ValueError at once."""
     assert Client("a:1, http://b:2/,a:1").endpoints == ("a:1", "b:2")
     assert Client(["[::1]:1"]).endpoints == ("[::1]:1",)
     for wrong in ("", ",", "a", "a:b"):
@@ -117,11 +109,10 @@ def test_endpoints_are_checked_when_the_client_is_made() -> None:
             Client(wrong)
 
 
-# --------------------------------------------------------------------- other endpoints
+# --------------------------------------------------------------------- retries and failover
 
 
 def test_an_endpoint_that_is_down_is_passed_over(nowhere: str, naps: Naps) -> None:
-    """Reads and writes go to the next one at once, and stay there."""
     with FakeNode() as node, Client([nowhere, node.endpoint], sleep=naps) as client:
         client.put("k", b"v")
         assert client.get("k") == b"v"
@@ -140,7 +131,6 @@ def test_an_endpoint_that_is_down_is_passed_over(nowhere: str, naps: Naps) -> No
     ],
 )
 def test_an_answer_that_says_nothing_was_done_is_tried_again(passing: Reply, naps: Naps) -> None:
-    """For writes too: the node vouches for it."""
     with (
         FakeNode([passing, passing, Act.SERVE]) as node,
         Client(node.endpoint, sleep=naps) as client,
@@ -152,7 +142,6 @@ def test_an_answer_that_says_nothing_was_done_is_tried_again(passing: Reply, nap
 
 
 def test_a_read_is_tried_again_after_anything_that_may_pass(naps: Naps) -> None:
-    """A broken connection, a cut-off answer, a proxy's 502, a time-out: the next try decides."""
     script: list[Reply | Act] = [
         Act.CLOSE,
         Act.CUT_HEAD,
@@ -167,7 +156,6 @@ def test_a_read_is_tried_again_after_anything_that_may_pass(naps: Naps) -> None:
 
 
 def test_a_read_does_not_wait_for_one_mute_endpoint_alone() -> None:
-    """A paused process accepts connections and never answers; the others do."""
     with (
         FakeNode(Act.HANG) as mute,
         FakeNode(Reply(200, b"v")) as node,
@@ -177,7 +165,6 @@ def test_a_read_does_not_wait_for_one_mute_endpoint_alone() -> None:
 
 
 def test_pauses_are_random_below_a_bound_that_doubles(nowhere: str, leaps: Naps) -> None:
-    """Full jitter: any pause from nothing to the bound, and the bound has a limit."""
     client = Client(nowhere, timeout=20, sleep=leaps)
     with pytest.raises(Unreachable):
         client.get("k")
@@ -187,11 +174,10 @@ def test_pauses_are_random_below_a_bound_that_doubles(nowhere: str, leaps: Naps)
     assert len(set(leaps.seconds)) == len(leaps.seconds)
 
 
-# --------------------------------------------------------------------- deadlines and ends
+# --------------------------------------------------------------------- deadlines
 
 
 def test_nobody_there_is_unreachable_once_the_time_is_up(nowhere: str) -> None:
-    """The deadline covers all tries together."""
     began = time.monotonic()
     with Stopwatch() as watch, pytest.raises(Unreachable, match="connection refused"):
         Client(nowhere, timeout=0.2).put("k", b"v")
@@ -200,21 +186,18 @@ def test_nobody_there_is_unreachable_once_the_time_is_up(nowhere: str) -> None:
 
 
 def test_patience_ends_a_call_early_where_nobody_is_there(nowhere: str) -> None:
-    """For people at a terminal: no ten seconds for a server that was never started."""
     with Stopwatch() as watch, pytest.raises(Unreachable):
         Client(nowhere, timeout=30, patience=0.1).get("k")
     assert watch.seconds < 5
 
 
 def test_patience_does_not_cut_short_what_a_node_is_at_work_on(naps: Naps) -> None:
-    """An endpoint that answers is given the whole timeout."""
     script = [NO_LEADER] * 20 + [Reply(200, b"v")]
     with FakeNode(script) as node, Client(node.endpoint, patience=0.001, sleep=naps) as client:
         assert client.get("k") == b"v"
 
 
 def test_a_leaderless_cluster_is_told_from_an_absent_one(nowhere: str, leaps: Naps) -> None:
-    """NoLeader stays the finding, though another endpoint is down."""
     with (
         FakeNode(NO_LEADER) as node,
         Client([node.endpoint, nowhere], timeout=20, sleep=leaps) as client,
@@ -226,7 +209,6 @@ def test_a_leaderless_cluster_is_told_from_an_absent_one(nowhere: str, leaps: Na
 
 
 def test_a_mute_endpoint_makes_a_read_unreachable() -> None:
-    """Within the timeout of the call, not the client's."""
     with (
         FakeNode(Act.HANG) as node,
         Client(node.endpoint) as client,
@@ -237,7 +219,6 @@ def test_a_mute_endpoint_makes_a_read_unreachable() -> None:
 
 @pytest.mark.parametrize("dripping", [Act.DRIP_HEAD, Act.DRIP_BODY])
 def test_an_answer_that_comes_byte_by_byte_does_not_outlast_the_deadline(dripping: Act) -> None:
-    """Each byte is in time, and the answer is not."""
     with FakeNode(lambda _: dripping) as node, Client(node.endpoint, timeout=0.3) as client:
         calls: list[tuple[type[ClientError], Callable[[], object]]] = [
             (Unreachable, lambda: client.get("k")),
@@ -251,7 +232,6 @@ def test_an_answer_that_comes_byte_by_byte_does_not_outlast_the_deadline(drippin
 
 
 def test_a_download_has_to_begin_in_time_and_may_go_on_for_long() -> None:
-    """Its head has a deadline, and after that each piece of its body."""
     request = Request("GET", "/snapshot")
     with FakeNode(lambda _: Act.DRIP_HEAD) as node, Client(node.endpoint, timeout=0.3) as client:
         with Stopwatch() as watch, pytest.raises(Unreachable, match="in time"):
@@ -272,7 +252,6 @@ def _let_names_mean(monkeypatch: pytest.MonkeyPatch, *addresses: tuple[str, int]
 def test_a_name_of_many_addresses_has_one_deadline(
     deaf: tuple[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """To connect may not take the timeout for each of them."""
     with Client("name:1", timeout=0.4) as client:
         _let_names_mean(monkeypatch, *[deaf] * 8)
         with Stopwatch() as watch, pytest.raises(Unreachable, match="in time"):
@@ -283,25 +262,25 @@ def test_a_name_of_many_addresses_has_one_deadline(
 def test_an_address_that_is_deaf_leaves_time_for_the_others(
     deaf: tuple[str, int], nowhere: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As where a name has an IPv6 address that leads nowhere."""
+    """For example, a host name may have an unroutable IPv6 address."""
     with FakeNode(Reply(200, b"v")) as node, Client("name:1", timeout=1) as client:
         there = [split_address(each) for each in (nowhere, node.endpoint)]
         _let_names_mean(monkeypatch, deaf, *there)
         assert client.get("k") == b"v"
 
 
-# --------------------------------------------------------------------- what answers mean
+# --------------------------------------------------------------------- responses
 
 
 def test_an_idle_connection_that_has_ended_is_not_written_to() -> None:
-    """A node that restarts closes them: the next write must not come back as unknown."""
+    """Otherwise the first write after a node's restart would have an unknown outcome."""
     closing = Reply(200, b"v")
 
     with FakeNode([closing, Act.SERVE]) as node, Client(node.endpoint) as client:
         client.get("k")
         ((_, connection),) = client._asking._connections._idle[node.endpoint]
         with socket.socket(fileno=os.dup(connection.fileno())) as sock:
-            sock.shutdown(socket.SHUT_WR)  # the node sees the end, and closes its side
+            sock.shutdown(socket.SHUT_WR)  # the node sees EOF and closes its side
             select.select([sock], [], [])
         client.put("k", b"v")
         assert [seen.connection for seen in node.seen] == [0, 1]
@@ -322,7 +301,6 @@ def test_an_idle_connection_that_has_ended_is_not_written_to() -> None:
     ],
 )
 def test_other_errors_are_refusals_with_the_nodes_code(reply: Reply, code: str) -> None:
-    """They are not tried again: the answer would be the same."""
     with FakeNode(reply) as node, Client(node.endpoint) as client:
         for call in (lambda: client.put("k", b"v"), lambda: client.get("k")):
             node.all_seen.clear()
@@ -334,7 +312,6 @@ def test_other_errors_are_refusals_with_the_nodes_code(reply: Reply, code: str) 
 
 @pytest.mark.parametrize("code", ["removed", "disk_full", "wrong_cluster"])
 def test_what_one_node_will_not_do_another_may(code: str) -> None:
-    """Each is asked once; what stands is what they say."""
     refusing = problem(507, code, retryable=code != "removed")
     cluster = FakeCluster()
     with (
@@ -357,7 +334,6 @@ def test_what_one_node_will_not_do_another_may(code: str) -> None:
 
 
 def test_every_error_is_a_client_error() -> None:
-    """One except clause is enough."""
     assert all(issubclass(each, ClientError) for each in (NoLeader, Unreachable, CommitUnknown))
     assert str(Refused("code", "detail", 400)) == "code: detail"
 
@@ -372,7 +348,6 @@ STATUS = {
 
 
 def test_members_are_the_peers_and_the_node_itself_with_their_lag() -> None:
-    """As the leader sees them."""
     with FakeNode(lambda _: json_reply(STATUS)) as node, Client(node.endpoint) as client:
         itself, other = client.members()
         assert (itself["id"], itself["role"], itself["match_index"]) == ("n1", "leader", 9)
@@ -380,7 +355,6 @@ def test_members_are_the_peers_and_the_node_itself_with_their_lag() -> None:
 
 
 def test_members_are_asked_of_the_leader_where_it_can_be_found() -> None:
-    """A follower knows its address."""
     with FakeNode(lambda _: json_reply(STATUS)) as leader:
         peers = [{"id": "n1", "role": "leader", "http_address": leader.endpoint}]
         follower_status = {"node_id": "n2", "leader_id": "n1", "role": "follower", "peers": peers}
@@ -392,7 +366,6 @@ def test_members_are_asked_of_the_leader_where_it_can_be_found() -> None:
 
 
 def test_members_of_a_follower_do_without_a_leader_that_is_away(nowhere: str) -> None:
-    """What is known is better than nothing."""
     peers = [{"id": "n1", "role": "leader", "http_address": nowhere}]
     status = {"node_id": "n2", "leader_id": "n1", "role": "follower", "peers": peers}
     with FakeNode(lambda _: json_reply(status)) as follower, Client(follower.endpoint) as client:
@@ -408,7 +381,6 @@ ALONE = json_reply(
 
 
 def test_a_node_in_the_wrong_cluster_does_not_say_who_the_members_are(nowhere: str) -> None:
-    """Others know better; also where the real leader has the same name, and cannot be reached."""
     cluster = FakeCluster()
     with (
         FakeNode(lambda _: ALONE) as alone,
@@ -418,12 +390,11 @@ def test_a_node_in_the_wrong_cluster_does_not_say_who_the_members_are(nowhere: s
         cluster.addresses["n1"] = nowhere
         assert [member["id"] for member in client.members()] == ["n2", "n1"]
         assert client.status()["node_id"] == "n2"
-        cluster.leader_id = ""  # no leader is better than the wrong one
+        cluster.leader_id = ""  # a leaderless status is still preferred
         assert client.status()["node_id"] == "n2"
 
 
 def test_members_of_the_wrong_cluster_are_not_told_of() -> None:
-    """What the node says of it is, which names what to do."""
     with FakeNode(lambda _: ALONE) as alone, Client(alone.endpoint) as client:
         assert client.status()["node_id"] == "n1"
         with pytest.raises(Refused, match="wrong_cluster: n2 misses it"):
@@ -434,7 +405,6 @@ def test_members_of_the_wrong_cluster_are_not_told_of() -> None:
     "reply", [Reply(200, b"hello"), Reply(200, b"[1]"), Reply(200, b"[" * 9999)]
 )
 def test_a_status_that_is_none_is_refused(reply: Reply) -> None:
-    """Some other server may listen there."""
     with FakeNode(lambda _: reply) as node, Client(node.endpoint) as client:
         with pytest.raises(Refused, match="is this the HTTP port"):
             client.status()
@@ -443,7 +413,6 @@ def test_a_status_that_is_none_is_refused(reply: Reply) -> None:
 
 
 def test_one_endpoint_can_be_asked_by_name(nowhere: str) -> None:
-    """Then no other answers for it."""
     with FakeNode() as node, Client(node.endpoint) as client:
         assert client.status(node.endpoint)["node_id"] == "n1"
         with pytest.raises(Unreachable):
@@ -451,7 +420,6 @@ def test_one_endpoint_can_be_asked_by_name(nowhere: str) -> None:
 
 
 def test_a_closed_client_keeps_no_connection() -> None:
-    """It still works, one connection for each call."""
     with FakeNode() as node:
         client = Client(node.endpoint)
         client.get("k")

@@ -1,4 +1,4 @@
-"""Encrypted connections: whom a client believes, what it proves, and what it says if that fails."""
+"""The client's TLS settings, credentials and their error messages."""
 
 from __future__ import annotations
 
@@ -25,32 +25,32 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module", name="directory")
 def made_directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Make certificates for a node and a user."""
+    """Create certificates for a node and a user."""
     return made_in(tmp_path_factory.mktemp("secure") / "s", "node1", users=("bob",))
 
 
 @pytest.fixture(scope="module", name="server")
 def encrypted_server(directory: Path) -> Iterator[Server]:
-    """Serve, taking encrypted connections alone."""
+    """A server that accepts only TLS."""
     with serving({"TEST_SECURE": str(directory / "node1")}) as server:
         yield server
 
 
 @pytest.fixture(scope="module", name="plain")
 def plain_server() -> Iterator[Server]:
-    """Serve without encrypting."""
+    """A server without TLS."""
     with serving() as server:
         yield server
 
 
 @pytest.fixture(autouse=True)
 def alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Let nothing be found but what a test has put there."""
+    """Isolate the test from the user's default credentials directory."""
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "configuration"))
 
 
 def why(client: Client) -> str:
-    """Ask for a key; the one line that says why there is none."""
+    """Return the error of a failing ``get``, and check that it is one line without a token."""
     client.patience = 0.1
     with client, pytest.raises(ClientError) as caught:
         client.get("k")
@@ -61,7 +61,6 @@ def why(client: Client) -> str:
 
 
 def test_all_that_a_client_does_goes_over_tls(server: Server, directory: Path) -> None:
-    """Large values both ways, and what goes on without end."""
     value = os.urandom(1_000_000)
     with Client(f"https://localhost:{server.port}", ca=directory / "ca.crt") as client:
         client.put("large", value)
@@ -77,7 +76,6 @@ def test_whoever_is_told_anything_need_not_write_a_scheme(
     directory: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Nor say it in the program: the environment is as good."""
     endpoint = f"127.0.0.1:{server.port}"
     with Client(endpoint, ca=str(directory / "ca.crt")) as client:
         assert client.endpoints == (f"https://{endpoint}",)
@@ -89,7 +87,6 @@ def test_whoever_is_told_anything_need_not_write_a_scheme(
 
 
 def test_what_secure_new_made_is_found(server: Server, plain: Server, directory: Path) -> None:
-    """And a cluster on this machine that does not encrypt is found as ever."""
     default_directory.set_default_directory(directory, os.environ)
     for node in (server, plain):
         with Client(f"localhost:{node.port}") as client:
@@ -97,48 +94,47 @@ def test_what_secure_new_made_is_found(server: Server, plain: Server, directory:
             assert client.get("k") == b"3"
     with Client(f"https://localhost:{server.port}") as client:
         assert client.get("k") == b"3"
-    assert "does not speak TLS" in why(Client(f"https://localhost:{plain.port}"))
+    assert "does not use TLS" in why(Client(f"https://localhost:{plain.port}"))
 
 
 def test_each_thing_that_goes_wrong_is_one_line_with_its_cure(
     server: Server, plain: Server, directory: Path, tmp_path: Path
 ) -> None:
-    """Whichever side does not encrypt, whoever has vouched, whatever it is called."""
     authority = directory / "ca.crt"
     endpoint = f"localhost:{server.port}"
     assert "this port speaks TLS: https://" in why(Client(endpoint))
     there = f"localhost:{plain.port}"
-    cure = f"https://{there} does not speak TLS; http://{there} does without"
+    cure = f"https://{there} does not use TLS; connect to http://{there} instead"
     assert why(Client(there, ca=authority)) == cure
     other = made_in(tmp_path / "other", "node1") / "ca.crt"
-    assert f"is not from the authority in {other}" in why(Client(endpoint, ca=other))
-    assert "--ca, or ANCHOR_CA" in why(Client(f"https://{endpoint}"))
+    assert f"is not signed by the CA in {other}" in why(Client(endpoint, ca=other))
+    assert "--ca or ANCHOR_CA" in why(Client(f"https://{endpoint}"))
     with serving({"TEST_SECURE": str(directory / "node1"), "TEST_HOST": "127.0.0.2"}) as elsewhere:
         said = why(Client(f"127.0.0.2:{elsewhere.port}", ca=authority))
-        assert "its certificate is not for 127.0.0.2" in said
+        assert "its certificate is not valid for 127.0.0.2" in said
 
 
 def test_files_that_are_not_fit_are_named(server: Server, directory: Path, tmp_path: Path) -> None:
-    """At once: time does not mend them."""
     endpoint = f"https://localhost:{server.port}"
     missing, empty = tmp_path / "missing", tmp_path / "empty"
     empty.touch()
     authority = directory / "ca.crt"
     assert (
-        why(Client(endpoint, ca=missing)) == f"{missing}: cannot be read: no such file or directory"
+        why(Client(endpoint, ca=missing))
+        == f"{missing}: cannot read the file: no such file or directory"
     )
-    assert why(Client(endpoint, ca=empty)) == f"{empty}: is no certificate in PEM"
+    assert why(Client(endpoint, ca=empty)) == f"{empty}: is not a PEM certificate"
     assert str(missing) in why(Client(endpoint, ca=authority, token_file=missing))
-    assert why(Client(endpoint, ca=authority, token_file=empty)).endswith("holds no token")
-    assert "anchor" not in why(Client(endpoint, ca=authority, token="a\nb"))  # noqa: S106 - none at all
+    assert why(Client(endpoint, ca=authority, token_file=empty)).endswith("not a valid token")
+    assert "anchor" not in why(Client(endpoint, ca=authority, token="a\nb"))  # noqa: S106 - an invalid token
     bob = directory / "user-bob"
     mixed = Client(
         endpoint, ca=authority, cert=bob / "client.crt", key=directory / "node1/node.key"
     )
-    assert "are no certificate and its key" in why(mixed)
+    assert "are not a PEM certificate and its key" in why(mixed)
     alone = Client(endpoint, ca=authority, cert=bob / "client.crt")
-    assert why(alone) == f"{bob}/client.crt: has no key beside the certificate; name its file too"
-    with pytest.raises(ValueError, match="either a token or the file"):
+    assert why(alone) == f"{bob}/client.crt: contains no private key; specify the key file too"
+    with pytest.raises(ValueError, match="either token or token_file"):
         Client(endpoint, token="a", token_file="b")  # noqa: S106 - no secret
     assert issubclass(BadCredentials, ClientError)
 
@@ -146,14 +142,14 @@ def test_files_that_are_not_fit_are_named(server: Server, directory: Path, tmp_p
 @pytest.mark.parametrize(
     ("reason", "said"),
     [
-        ("TLSV1_ALERT_UNKNOWN_CA", "e does not take this client's certificate"),
-        ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "e wants a node's certificate; is that its --port?"),
+        ("TLSV1_ALERT_UNKNOWN_CA", "e rejected this client's certificate"),
+        ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "e requires a node certificate; is that its peer"),
     ],
 )
 def test_a_certificate_that_is_refused_late_means_that_nothing_was_done(
     reason: str, said: str
 ) -> None:
-    """With TLS 1.3 the first request has left by then, and nobody has read it."""
+    """With TLS 1.3 the first request is already sent by then, but the server never reads it."""
     error = ssl.SSLError(1, f"[SSL: {reason}]")
     error.reason = reason
     told = _failure("e", error)
@@ -162,7 +158,7 @@ def test_a_certificate_that_is_refused_late_means_that_nothing_was_done(
 
 
 def heard_by(answer: bytes, ask: Callable[[int], None]) -> bytes:
-    """Answer once, without encrypting; gives what was asked."""
+    """Serve one plaintext response, and return the request."""
     heard: list[bytes] = []
 
     def serve() -> None:
@@ -182,7 +178,6 @@ def heard_by(answer: bytes, ask: Callable[[int], None]) -> bytes:
 def test_a_token_never_goes_over_a_connection_that_is_not_encrypted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Whoever asks for http:// gets it, and nothing is given away."""
     monkeypatch.setenv("ANCHOR_TOKEN", "anchor_secret")
 
     def ask(port: int) -> None:
@@ -198,7 +193,7 @@ def test_a_token_never_goes_over_a_connection_that_is_not_encrypted(
 def test_what_is_told_wins_over_what_is_found(
     directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And the administrator's token goes to nobody whom another authority vouches for."""
+    """The default administrator token is never used with another CA."""
     token = (directory / "admin.token").read_text().strip()
 
     def proof(**told: str) -> str:
@@ -224,14 +219,13 @@ def test_what_is_told_wins_over_what_is_found(
 
 
 def test_endpoints_are_encrypted_unless_nobody_asked_for_it() -> None:
-    """Members that others tell of are as those that were given."""
     given = ("a:1", "http://b:1", "https://c:1")
     assert find_credentials(given[:2], {}) == (("a:1", "b:1"), None)
     assert find_credentials(given, {"ca": "x"})[0] == ("https://a:1", "http://b:1", "https://c:1")
 
 
 def test_the_last_folder_is_remembered_without_a_copy(directory: Path, tmp_path: Path) -> None:
-    """Whoever deletes it is not believed for ever."""
+    """Deleting that directory therefore ends the trust in its CA."""
     last = tmp_path / "last"
     pki_directory.create(last, {"a": []})
     link = default_directory.set_default_directory(directory, os.environ)
@@ -246,7 +240,6 @@ def test_the_last_folder_is_remembered_without_a_copy(directory: Path, tmp_path:
 
 
 def test_a_new_certificate_is_taken(server: Server, directory: Path, tmp_path: Path) -> None:
-    """A program that runs for years need not be started again for it."""
     trusted = tmp_path / "ca.crt"
     trusted.write_bytes((made_in(tmp_path / "other", "node1") / "ca.crt").read_bytes())
     with Client(f"https://localhost:{server.port}", ca=trusted, patience=0.1) as client:

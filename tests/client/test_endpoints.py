@@ -1,4 +1,4 @@
-"""Where a client asks: what it was given, what the cluster says of itself, and who leads."""
+"""Endpoint order and member discovery."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ NO_LEADER = problem(503, "no_leader", retryable=True)
 
 
 def test_members_that_were_not_named_take_over_from_one_that_dies() -> None:
-    """The client was told of them while all was well."""
     cluster = FakeCluster()
     with (
         FakeNode(cluster=cluster) as named,
@@ -37,7 +36,6 @@ def test_members_that_were_not_named_take_over_from_one_that_dies() -> None:
 
 
 def test_who_may_not_see_the_state_finds_the_members_all_the_same() -> None:
-    """By what a node tells anybody it knows; it is asked for its state once."""
     forbidden = problem(403, "forbidden")
 
     def answer(node: FakeNode) -> Callable[[Seen], Reply | Act]:
@@ -70,7 +68,6 @@ def test_who_may_not_see_the_state_finds_the_members_all_the_same() -> None:
 
 
 def test_members_are_asked_for_where_those_that_are_named_cannot_help(naps: Naps) -> None:
-    """Also by a client that never wrote."""
     cluster = FakeCluster()
     with (
         FakeNode(NO_LEADER, cluster=cluster) as cut_off,
@@ -81,7 +78,6 @@ def test_members_are_asked_for_where_those_that_are_named_cannot_help(naps: Naps
 
 
 def test_calls_stay_with_the_endpoint_that_answered_last() -> None:
-    """One that gave trouble is not the first to be asked again."""
     cluster = FakeCluster()
     with (
         FakeNode([Act.SERVE, NO_LEADER], cluster=cluster) as first,
@@ -94,7 +90,6 @@ def test_calls_stay_with_the_endpoint_that_answered_last() -> None:
 
 
 def test_a_retry_prefers_the_leader(naps: Naps) -> None:
-    """Which is known by what any answer says of it."""
     cluster = FakeCluster()
     cluster.leader_id = "n3"
     with (
@@ -109,7 +104,6 @@ def test_a_retry_prefers_the_leader(naps: Naps) -> None:
 
 
 def test_a_retry_prefers_a_leader_that_was_not_named(naps: Naps) -> None:
-    """Before others that were."""
     cluster = FakeCluster()
     cluster.leader_id = "n3"
     with (
@@ -127,7 +121,7 @@ def test_a_retry_prefers_a_leader_that_was_not_named(naps: Naps) -> None:
 def test_a_stranger_at_an_advertised_address_is_not_talked_to(
     stranger_is: str, leaps: Naps
 ) -> None:
-    """127.0.0.1 means something else on each host."""
+    """An advertised address such as 127.0.0.1 may lead elsewhere from the client."""
     foreign = FakeCluster()
     foreign.cluster_id = "c1" if stranger_is == "another member" else "c2"
     foreign.addresses["n2"] = "h:1"
@@ -154,7 +148,6 @@ def test_a_stranger_at_an_advertised_address_is_not_talked_to(
 
 
 def test_nonsense_about_members_is_passed_over() -> None:
-    """Whoever answers there, the call is not the worse for it."""
 
     def script(seen: Seen) -> Reply | Act:
         if seen.target != "/status":
@@ -168,7 +161,6 @@ def test_nonsense_about_members_is_passed_over() -> None:
 
 
 def test_members_are_asked_for_once_and_not_by_each_call() -> None:
-    """A minute later again; a program that reads once and ends does not ask."""
     with FakeNode() as node, Client(node.endpoint) as client:
         for _ in range(5):
             client.put("k", b"1")
@@ -184,7 +176,6 @@ def test_members_are_asked_for_once_and_not_by_each_call() -> None:
 
 
 def test_members_that_do_not_tell_cost_little() -> None:
-    """The answer that was asked for is there, and is given."""
 
     def script(seen: Seen) -> Reply | Act:
         return Act.HANG if seen.target == "/status" else Act.SERVE
@@ -200,7 +191,6 @@ def test_members_that_do_not_tell_cost_little() -> None:
 def test_seeing_who_an_endpoint_is_takes_from_the_time_of_the_call(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What is left after that is what the answer may take."""
     cluster = FakeCluster()
     with (
         FakeNode(cluster=cluster) as named,
@@ -217,7 +207,7 @@ def test_seeing_who_an_endpoint_is_takes_from_the_time_of_the_call(
         found.script = slow
         exchange, limits = client._asking._connections.exchange, []
 
-        async def noting(endpoint: str, request: Request, seconds: float, *rest: Any) -> Answer:  # noqa: ANN401
+        async def noting(endpoint: str, request: Request, seconds: float, *rest: Any) -> Answer:
             limits.append((request.path, seconds))
             return await exchange(endpoint, request, seconds, *rest)
 
@@ -228,7 +218,6 @@ def test_seeing_who_an_endpoint_is_takes_from_the_time_of_the_call(
 
 
 def test_the_members_are_those_of_now() -> None:
-    """One that was replaced is not asked any more, its successor is."""
     cluster = FakeCluster()
     with (
         FakeNode(cluster=cluster) as named,
@@ -247,7 +236,6 @@ def test_the_members_are_those_of_now() -> None:
 
 
 def test_a_cluster_that_was_restored_is_another_one() -> None:
-    """An endpoint that was named is believed; what the old cluster said of itself is forgotten."""
     cluster = FakeCluster()
     with (
         FakeNode(cluster=cluster) as named,

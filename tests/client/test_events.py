@@ -1,4 +1,4 @@
-"""How the client hears what happens to a node."""
+"""``Client.events``."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from tests.client.fakes import FakeNode, json_reply
 
 
 def test_events_after_a_number_are_asked_of_one_node() -> None:
-    """The one that was named, whoever else there is; it may wait for something to happen."""
     told = {"events": [{"number": 8, "kind": "node"}], "next": 8}
     with FakeNode(json_reply(told)) as node, FakeNode() as other:
         with Client([other.endpoint, node.endpoint]) as client:

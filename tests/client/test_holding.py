@@ -1,4 +1,4 @@
-"""What a holder of a lock goes by, step by step; ``tests.simulation.locking`` has the rest."""
+"""Specific interleavings of the lock protocol. The simulation covers the rest."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 
 
 class SlowToRenew:
-    """A cluster in which nobody else wants a lock; a renewal is refused, but not at once."""
+    """An uncontended cluster that rejects a renewal once the test lets it respond."""
 
     def __init__(self) -> None:
         self.is_asked, self.may_answer = asyncio.Event(), asyncio.Event()
         self._sessions = 0
 
     async def call(self, request: Request, _: Span) -> Answer:
-        """Answer as a node would."""
+        """Respond as a node would."""
         self._sessions += request.path == "/sessions"
         told: dict[str, object] = {"session": f"{self._sessions:032x}", "ttl_seconds": 15}
         told |= {"succeeded": True, "results": []}
@@ -39,7 +39,7 @@ class SlowToRenew:
 
 
 async def take_again_while_renewing() -> Holding:
-    """Release a lock whose renewal is under way, and take it again before that is answered."""
+    """Release a lock during a renewal, and reacquire it before the renewal fails."""
     cluster = SlowToRenew()
     holding = Holding(cluster, Lines(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
     is_over = False
@@ -59,12 +59,11 @@ async def take_again_while_renewing() -> Holding:
 
 
 def test_a_lock_taken_again_is_not_lost_with_the_one_before() -> None:
-    """Else it would say so for as long as it is held, while it is renewed in vain."""
     assert asyncio.run(take_again_while_renewing()).seconds_left > 0
 
 
 async def take_again_when_lost() -> None:
-    """Lose a lock, and ask for it again without having released it."""
+    """Lose a lock and acquire it again without releasing it."""
     cluster = SlowToRenew()
     cluster.may_answer.set()
     holding = Holding(cluster, Lines(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
@@ -78,22 +77,22 @@ async def take_again_when_lost() -> None:
 
 
 def test_a_lost_lock_is_released_before_it_is_taken_again() -> None:
-    """It had its old token still, and did not wait for whoever has the lock now."""
+    """Otherwise it would keep its old token and not wait for the current holder."""
     with pytest.raises(RuntimeError, match="release it first"):
         asyncio.run(take_again_when_lost())
 
 
 class Relocked:
-    """A cluster in which the holder lets go, and stands in line again before anybody hears of it.
+    """A cluster whose holder releases the lock and queues again before the waiter notices.
 
-    That happens with one of etcd's: it has the same place each time.
+    etcd clients do this with the same key each time.
     """
 
     def __init__(self) -> None:
         self._revision = 2
 
     async def call(self, request: Request, _: Span) -> Answer:
-        """Answer as a node would."""
+        """Respond as a node would."""
         await asyncio.sleep(0)
         ours, theirs = (f"{number:016x}" for number in (1, 2))
         is_renewal = b'"then"' not in (request.body or b"")
@@ -114,7 +113,7 @@ class Relocked:
 
 
 def test_whoever_comes_back_stands_behind_who_waited() -> None:
-    """Each would wait for the other one for ever."""
+    """Otherwise each would wait for the other forever."""
     cluster = Relocked()
     holding = Holding(cluster, Lines(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
     asyncio.run(asyncio.wait_for(holding.acquire(None), 8))

@@ -1,4 +1,4 @@
-"""How the client lists keys."""
+"""``Client.keys``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,6 @@ PAGE = {
 
 
 def test_a_page_of_keys_is_read_as_it_is_written() -> None:
-    """Whatever the bytes of keys; what stands for many is marked."""
     with FakeNode(json_reply(PAGE)) as node, Client(node.endpoint) as client:
         page = client.keys("a +/", after=b"a\xff", limit=2, delimiter="/", consistency="stale")
     listed = ListedKey(b"a b", mod_index=5, version=2, size_bytes=9)
@@ -29,7 +28,6 @@ def test_a_page_of_keys_is_read_as_it_is_written() -> None:
 
 
 def test_what_is_no_page_is_not_taken_for_one() -> None:
-    """Something else answers at that port; numbers may be infinite, and lists in their place."""
     entry = {"key": "a", "key_encoding": "utf-8", "mod_index": 5, "version": 2, "size_bytes": 9}
     for answer in (
         {},
@@ -41,6 +39,6 @@ def test_what_is_no_page_is_not_taken_for_one() -> None:
         with (
             FakeNode(json_reply(answer)) as node,
             Client(node.endpoint) as client,
-            pytest.raises(Refused, match="not anchor's"),
+            pytest.raises(Refused, match="not_anchor"),
         ):
             client.keys()

@@ -1,4 +1,4 @@
-"""One client, many users: threads, greenlets, a fork."""
+"""Sharing one client among threads, greenlets and forked processes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 
 
 def test_no_answer_goes_to_the_wrong_thread() -> None:
-    """Connections and sessions are not shared in use."""
     together = threading.Barrier(8)
     with FakeNode() as node, Client(node.endpoint) as client:
 
@@ -36,7 +35,7 @@ def test_no_answer_goes_to_the_wrong_thread() -> None:
 
 
 class Unreliable:
-    """Loses answers after the write was done or before, ends sessions, has no leader at times."""
+    """A script that drops requests and responses, expires sessions and reports no leader."""
 
     def __init__(self, seed: int, cluster: FakeCluster) -> None:
         self._rng = random.Random(seed)
@@ -44,7 +43,7 @@ class Unreliable:
         self._lock = threading.Lock()
 
     def __call__(self, seen: Seen) -> Reply | Act:
-        """Decide what becomes of a request."""
+        """Choose the fault for a request."""
         with self._lock:
             chance = self._rng.random()
         if not seen.target.startswith("/kv/"):
@@ -62,7 +61,6 @@ class Unreliable:
 
 @pytest.mark.parametrize("seed", [1, 2])
 def test_threads_count_exactly_whatever_becomes_of_answers(seed: int) -> None:
-    """Increments by compare-and-set: what was answered as done is counted, and once."""
     cluster = FakeCluster()
     with (
         FakeNode(Unreliable(seed, cluster), cluster=cluster) as one,
@@ -76,7 +74,7 @@ def test_threads_count_exactly_whatever_becomes_of_answers(seed: int) -> None:
                 try:
                     _increment(client, f"counter{number % 2}")
                     done += 1
-                except CommitUnknown:  # its session ended while its answer was lost
+                except CommitUnknown:  # the session expired while the response was lost
                     unknown += 1
             return done, unknown
 
@@ -91,7 +89,7 @@ def test_threads_count_exactly_whatever_becomes_of_answers(seed: int) -> None:
         by_session: dict[str, list[int]] = {}
         for session, number in node.numbers:
             by_session.setdefault(session, []).append(int(number))
-        # One write in progress in each session: its numbers never go back.
+        # A session has one write in flight, so its sequence numbers never decrease.
         assert all(a <= b for each in by_session.values() for a, b in pairwise(each))
 
 
@@ -151,7 +149,7 @@ IMPORT = "from anchor.client import Client, Unreachable\n"
 
 @pytest.mark.parametrize("start", [PATCH + IMPORT, IMPORT + PATCH], ids=["before", "after"])
 def test_greenlets_share_a_client(start: str) -> None:
-    """Under gevent's patches, made before the client was imported or after."""
+    """The monkey-patching may happen before or after the import."""
     result = subprocess.run(
         [sys.executable, "-W", "error", "-c", start + GREENLETS],
         cwd=ROOT,
@@ -164,7 +162,7 @@ def test_greenlets_share_a_client(start: str) -> None:
 
 
 def test_a_fork_takes_neither_connections_nor_sessions_along() -> None:
-    """Two processes that number writes of one session would lose some of them."""
+    """Two processes that shared a session's sequence numbers would lose writes."""
     program = IMPORT + (
         "import os, sys\n"
         "client = Client(sys.argv[1])\n"
@@ -184,7 +182,6 @@ def test_a_fork_takes_neither_connections_nor_sessions_along() -> None:
 
 
 def test_a_watch_goes_on_on_both_sides_of_a_fork() -> None:
-    """Each over a connection of its own, from where both were."""
     program = IMPORT + (
         "import os, sys\n"
         "watch = Client(sys.argv[1]).watch()\n"

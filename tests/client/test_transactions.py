@@ -1,4 +1,4 @@
-"""Transactions as Python writes them; many keys deleted; what was."""
+"""Transactions, prefix deletes and reads at a revision."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ ANSWER = {
 
 
 def test_a_node_of_an_older_version_is_known_by_what_it_does_not_know(leaps: Naps) -> None:
-    """While versions are mixed: ``not_found`` would have people look for a mistake of theirs."""
+    """``not_found`` would suggest a mistake in the request."""
     unknown, method = problem(404, "not_found"), problem(405, "method_not_allowed")
     for reply, call in (
         (unknown, Client.watch),
@@ -39,7 +39,8 @@ def test_a_node_of_an_older_version_is_known_by_what_it_does_not_know(leaps: Nap
     ):
         with (
             FakeNode(reply) as node,
-            Client(node.endpoint, timeout=20, sleep=leaps) as client,  # it asks again all the time
+            # it retries until the deadline
+            Client(node.endpoint, timeout=20, sleep=leaps) as client,
             pytest.raises(Refused) as caught,
         ):
             call(client)
@@ -47,7 +48,6 @@ def test_a_node_of_an_older_version_is_known_by_what_it_does_not_know(leaps: Nap
 
 
 def test_conditions_and_operations_are_written_as_the_cluster_takes_them() -> None:
-    """And each result says what it is of, and what was done."""
     a, b = Key("a"), Key(b"\xff")
     with FakeNode(json_reply(ANSWER)) as node, Client(node.endpoint) as client:
         outcome = client.txn(
@@ -83,17 +83,15 @@ def test_conditions_and_operations_are_written_as_the_cluster_takes_them() -> No
 
 
 def test_a_condition_is_not_decided_by_this_program() -> None:
-    """What would be a slip is an error."""
     a = Key("a")
-    with pytest.raises(TypeError, match="not true or false"):
+    with pytest.raises(TypeError, match="no truth value"):
         assert a.version == 0
     for compared, other in ((a.version, "0"), (a.value, 0), (a.version, a.version)):
         with pytest.raises(TypeError, match="cannot be compared"):
-            compared == other  # noqa: B015 - what that raises is the subject
+            compared == other  # noqa: B015 - the comparison must raise
 
 
 def test_a_transaction_whose_answer_was_lost_is_sent_again_as_the_same() -> None:
-    """With its number in its session."""
     with FakeNode([Act.CLOSE, json_reply(ANSWER)]) as node, Client(node.endpoint) as client:
         assert client.txn(then=[Key("a").put("1")]).succeeded
         first, second = node.numbers
@@ -102,18 +100,16 @@ def test_a_transaction_whose_answer_was_lost_is_sent_again_as_the_same() -> None
 
 @pytest.mark.parametrize("first", [{"rename": "a"}, 5, None])
 def test_no_result_is_passed_over(first: object) -> None:
-    """Of an operation that this client does not know, nothing is said in silence."""
     results = [first, {"put": "b", "version": 1}]
     with (
         FakeNode(json_reply({**ANSWER, "results": results})) as node,
         Client(node.endpoint) as client,
-        pytest.raises(Refused, match="not anchor's"),
+        pytest.raises(Refused, match="not_anchor"),
     ):
         client.txn(then=[Key("a").get(), Key("b").put("1")])
 
 
 def test_all_that_begin_so_are_deleted_a_part_at_a_time() -> None:
-    """Until nothing is left, each part with a number of its own."""
     parts = [
         json_reply({"deleted": 10_000, "revision": 2, "next": "a/x", "next_encoding": "utf-8"}),
         json_reply({"deleted": 7, "revision": 3, "next": None, "next_encoding": None}),
@@ -128,7 +124,6 @@ def test_all_that_begin_so_are_deleted_a_part_at_a_time() -> None:
 
 
 def test_what_was_is_read_at_its_revision() -> None:
-    """A value, an entry, a page; and what is forgotten says what is not."""
     asked: list[str] = []
 
     def script(seen: Seen) -> Reply | Act:

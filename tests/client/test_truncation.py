@@ -89,7 +89,7 @@ def test_a_truncated_response_is_an_error(certificates: Path, framing: str, leap
     with (
         responding(certificates, TRUNCATED[framing], close_notify=False) as endpoint,
         Client(endpoint, ca=certificates / "ca.crt", timeout=10, sleep=leaps) as client,
-        pytest.raises(Unreachable, match="broke off: it closed the connection"),
+        pytest.raises(Unreachable, match="dropped the connection: closed without"),
     ):
         client.get("k")
 

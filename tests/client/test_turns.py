@@ -1,4 +1,4 @@
-"""Whatever is wrong with some endpoints, each other one gets its turn, within the deadline."""
+"""Failover: broken endpoints never keep a healthy one from being tried within the deadline."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ CALLS: dict[str, Callable[[Client], object]] = {
 
 
 def downloaded(client: Client) -> bytes:
-    """Take an answer piece by piece, as ``export`` and ``snapshot save`` do."""
+    """Stream a response, as ``export`` and ``snapshot save`` do."""
     with open_download(client, Request("GET", "/kv/k")) as body:
         return body.read(10)
 
 
 def mute(_: Seen) -> Act:
-    """Accept connections and requests, and never say a word, as a stopped process does."""
+    """Accept requests and never respond, like a stopped process."""
     return Act.HANG
 
 
 def not_joined(seen: Seen) -> Reply:
-    """Answer as a node that waits to be let in."""
+    """Respond like a node that has not joined a cluster yet."""
     if seen.target == "/status":
         return json_reply({"node_id": "n9", "cluster_id": "", "leader_id": None, "peers": []})
     return problem(503, "no_leader", retryable=True)
@@ -59,7 +59,7 @@ CALLS["export"] = downloaded
 def useless(
     request: pytest.FixtureRequest, deaf: tuple[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[list[str]]:
-    """Two endpoints with the same trouble."""
+    """Two endpoints with the same fault."""
     if request.param == "switched off":
         yield [f"127.0.0.1:{deaf[1]}", f"localhost:{deaf[1]}"]
     elif request.param == "unresolvable":
@@ -68,6 +68,7 @@ def useless(
         def wait(host: str, *rest: object, **named: object) -> object:
             if host.endswith(".invalid"):
                 over.wait()
+                raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
             return look_up(host, *rest, **named)  # type: ignore[arg-type]
 
         monkeypatch.setattr(socket, "getaddrinfo", wait)
@@ -80,18 +81,18 @@ def useless(
 
 
 @pytest.fixture
-def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A client that gives each endpoint a fifth of the usual time to be there."""
+def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the connect and silence timeouts to a fifth."""
     for module in (retry, download):
         monkeypatch.setattr(module, "CONNECT_SECONDS", retry.CONNECT_SECONDS / 5)
     for module in (connections, download):
         monkeypatch.setattr(module, "SILENCE_SECONDS", connections.SILENCE_SECONDS / 5)
 
 
-@pytest.mark.usefixtures("hasty")
+@pytest.mark.usefixtures("short_timeouts")
 @pytest.mark.parametrize("call", CALLS)
 def test_two_useless_endpoints_cost_no_call(useless: list[str], call: str) -> None:
-    """Also with a patience, as the verbs have it, that ends while the first one is tried."""
+    """This holds even if ``patience`` expires while the first one is tried."""
     cluster = FakeCluster()
     with FakeNode(cluster=cluster) as node:
         client = Client([*useless, node.endpoint], timeout=5, patience=0.3, sessions=call == "put")
@@ -105,7 +106,6 @@ def test_two_useless_endpoints_cost_no_call(useless: list[str], call: str) -> No
 
 
 def test_a_node_without_a_cluster_is_heard_if_nobody_knows_more(nowhere: str) -> None:
-    """What it says of itself is better than nothing."""
     with FakeNode(not_joined) as node, Client([nowhere, node.endpoint], timeout=5) as client:
         assert client.status()["node_id"] == "n9"
 
@@ -113,7 +113,6 @@ def test_a_node_without_a_cluster_is_heard_if_nobody_knows_more(nowhere: str) ->
 def test_a_name_that_is_not_resolved_does_not_outlast_the_deadline(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The system may take half a minute for it."""
     over = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: over.wait())
     with Client("name.invalid:8001", timeout=0.3) as client:
@@ -125,7 +124,6 @@ def test_a_name_that_is_not_resolved_does_not_outlast_the_deadline(
 
 @pytest.mark.parametrize("verb", [["status"], ["get", "k"], ["members"], ["put", "k", "v"]])
 def test_ctrl_c_ends_a_verb_at_once(verb: list[str]) -> None:
-    """Whatever it is waiting for, in whatever thread."""
     asked = threading.Event()
 
     def hang(_: Seen) -> Act:
@@ -146,7 +144,6 @@ def test_ctrl_c_ends_a_verb_at_once(verb: list[str]) -> None:
 
 @pytest.mark.blocking
 def test_a_child_works_whatever_other_threads_were_doing() -> None:
-    """No lock that one of them held stays locked in it."""
     with FakeNode() as node, Client(node.endpoint) as client:
         over = threading.Event()
 

@@ -1,4 +1,4 @@
-"""Changes come once, in order, with none missing, whatever becomes of answers."""
+"""Watches deliver each change once and in order, despite failures."""
 
 from __future__ import annotations
 
@@ -21,24 +21,24 @@ NUMBERS = {
 
 
 def line(revision: int, **fields: object) -> bytes:
-    """A line of a watch, as nodes write it."""
+    """Return a line of a watch response."""
     return json.dumps({"revision": revision, **fields}).encode() + b"\n"
 
 
 def put(revision: int, key: str, *, more: bool = False) -> bytes:
-    """One that says that a key was written."""
+    """Return the line for a put."""
     told = {"type": "put", "key": key, "value": str(revision), **NUMBERS}
     return line(revision, **told, **({"more": True} if more else {}))
 
 
 def told(body: bytes, since: int = 1) -> Reply:
-    """An answer that ends with these lines."""
+    """Return a watch response that ends after this body."""
     headers = {"Content-Type": "application/x-ndjson", "X-Revision": str(since)}
     return Reply(200, body, headers)
 
 
 class History:
-    """Tells of transactions. Each answer ends anywhere: in a line, in a revision, at its head."""
+    """A script that streams a history of transactions and cuts each response at a random byte."""
 
     def __init__(self, seed: int, revisions: int) -> None:
         self._rng = random.Random(seed)
@@ -50,7 +50,7 @@ class History:
         ]
 
     def __call__(self, seen: Seen) -> Reply | Act:
-        """Answer."""
+        """Respond to a request."""
         if not seen.target.startswith("/watch"):
             return Act.SERVE
         with self._lock:
@@ -77,7 +77,6 @@ class History:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_each_change_comes_once_wherever_answers_end(seed: int) -> None:
-    """From two nodes that fail all the time."""
     history = History(seed, 30)
     with (
         FakeNode(history) as one,
@@ -91,7 +90,6 @@ def test_each_change_comes_once_wherever_answers_end(seed: int) -> None:
 
 
 def test_a_revision_is_seen_once_its_last_change_was_given_out() -> None:
-    """Whoever remembers ``revision`` and begins anew behind it has missed nothing."""
     body = line(4) + put(5, "a", more=True) + put(5, "b") + put(6, "c", more=True)
     with (
         FakeNode([told(body), Act.FALL_SILENT]) as node,
@@ -102,7 +100,7 @@ def test_a_revision_is_seen_once_its_last_change_was_given_out() -> None:
         revisions = [(next(watch).more, watch.revision) for _ in range(2)]
         assert revisions == [(True, 4), (False, 5)]
         threading.Timer(0.1, watch.close).start()
-        assert list(watch) == []  # of revision 6 not all is here
+        assert list(watch) == []  # revision 6 is incomplete
     assert [seen.target for seen in node.seen] == [
         "/watch?prefix=%C3%A9%2F&previous=true",
         "/watch?prefix=%C3%A9%2F&previous=true&since=5",
@@ -110,7 +108,6 @@ def test_a_revision_is_seen_once_its_last_change_was_given_out() -> None:
 
 
 def test_a_change_says_what_a_key_became_and_what_it_was() -> None:
-    """In bytes, whatever they are."""
     was = {"value": "/w==", "encoding": "base64", **NUMBERS}
     body = line(
         3, type="put", key="/w==", key_encoding="base64", value="é", **NUMBERS, previous=was
@@ -131,7 +128,6 @@ def test_a_change_says_what_a_key_became_and_what_it_was() -> None:
 
 
 def test_what_is_forgotten_is_an_error_and_no_gap() -> None:
-    """At the beginning, or when a watch comes back to go on; after that it is over."""
     fields = {"code": "compacted", "detail": "it is gone", "oldest_revision": 70}
     refused = json_reply(fields, 410)
     ended = line(0, error="compacted", detail="it is gone", retryable=False, oldest_revision=70)
@@ -154,7 +150,6 @@ def test_what_is_forgotten_is_an_error_and_no_gap() -> None:
 
 
 def test_who_refuses_at_first_is_heard_at_once() -> None:
-    """As while a member of an older version is there."""
     upgrading = problem(503, "upgrade_in_progress", retryable=True)
     for reply in (problem(404, "not_found"), upgrading, Reply(200, b"hello")):
         with FakeNode(reply) as node, Client(node.endpoint) as client, pytest.raises(Refused):
@@ -164,7 +159,6 @@ def test_who_refuses_at_first_is_heard_at_once() -> None:
 
 
 def test_a_node_that_says_nothing_any_more_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As one that is paused, or behind a link that was cut; the next one is given more time."""
     monkeypatch.setattr(watching_module, "SILENCE_SECONDS_MAX", 0.1)
     silent = [Act.FALL_SILENT] * 2
     with (
@@ -177,7 +171,7 @@ def test_a_node_that_says_nothing_any_more_is_left(monkeypatch: pytest.MonkeyPat
 
 
 def test_after_a_silence_another_node_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Though those that were silent take the connection, and say how they are."""
+    """The silent nodes still accept connections and report their status."""
     monkeypatch.setattr(watching_module, "SILENCE_SECONDS_MAX", 0.1)
     with (
         FakeNode(Act.FALL_SILENT) as one,
@@ -191,7 +185,6 @@ def test_after_a_silence_another_node_is_asked(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_white_space_is_a_sign_of_life() -> None:
-    """Of a node that has yet to get to where we are; and no change."""
     with (
         FakeNode([told(b"  " + put(4, "k") + b" "), told(b" \t" + put(5, "k"))]) as node,
         Client(node.endpoint) as client,
@@ -201,7 +194,6 @@ def test_white_space_is_a_sign_of_life() -> None:
 
 
 def test_who_wants_to_know_is_told_up_to_where_nothing_is_missing() -> None:
-    """In its place among the changes, which are all that the watch itself gives."""
     given: list[object] = []
     with (
         FakeNode(told(line(3) + put(4, "k") + line(7) + put(8, "k"))) as node,
@@ -214,7 +206,6 @@ def test_who_wants_to_know_is_told_up_to_where_nothing_is_missing() -> None:
 
 
 def test_who_has_missed_changes_may_begin_anew_however_long_that_takes() -> None:
-    """It is told once that nobody can be followed; and a watch that was closed stays so."""
     lost: list[float] = []
     gone = json_reply({"code": "compacted", "detail": "gone", "oldest_revision": 70}, 410)
 
@@ -227,7 +218,7 @@ def test_who_has_missed_changes_may_begin_anew_however_long_that_takes() -> None
             return gone
         if len(node.seen) == 1:
             return told(put(4, "k"))
-        is_well = lost and time.monotonic() > lost[0] + 0.8  # after several calls in vain
+        is_well = lost and time.monotonic() > lost[0] + 0.8  # after several failed calls
         return told(line(70), 70) if is_well else problem(503, "no_leader", retryable=True)
 
     with (
@@ -238,7 +229,7 @@ def test_who_has_missed_changes_may_begin_anew_however_long_that_takes() -> None
         assert next(watch).revision == 4
         with pytest.raises(Compacted):
             next(watch)
-        lost.clear()  # a busy machine may be late with any answer
+        lost.clear()  # on a busy machine, earlier responses may have timed out
         watch.begin_anew()
         assert (watch.revision, len(lost)) == (70, 1)
         assert next(watch).revision == 71
@@ -248,7 +239,6 @@ def test_who_has_missed_changes_may_begin_anew_however_long_that_takes() -> None
 
 
 def test_a_cluster_that_is_away_is_waited_for_and_told_of_once(nowhere: str) -> None:
-    """However often it is asked meanwhile."""
     lost: list[ClientError] = []
     with FakeNode([told(put(4, "k"))]) as node:
         client = Client([node.endpoint, nowhere], timeout=0.4)
@@ -263,10 +253,9 @@ def test_a_cluster_that_is_away_is_waited_for_and_told_of_once(nowhere: str) -> 
 
 @pytest.mark.parametrize("revision", ["", "x", "-1", "\u00b2"])
 def test_who_does_not_say_where_a_watch_begins_is_no_node(revision: str) -> None:
-    """Whatever it says instead."""
     with (
         FakeNode(Reply(200, b"", {"X-Revision": revision})) as node,
         Client(node.endpoint) as client,
-        pytest.raises(Refused, match="not anchor's"),
+        pytest.raises(Refused, match="not_anchor"),
     ):
         client.watch()

@@ -1,4 +1,4 @@
-"""Writes that are safe to send again: in sessions, with keys, and as of old without either."""
+"""Retry-safe writes: with sessions, with idempotency keys, and without either."""
 
 from __future__ import annotations
 
@@ -35,7 +35,6 @@ OPEN_FATES = [
 
 
 def test_a_write_returns_the_index_that_the_next_one_may_expect() -> None:
-    """put, put_if and entry agree on it."""
     with FakeNode() as node, Client(node.endpoint) as client:
         first = client.put("k", "1")
         second = client.put_if("k", "2", mod_index=first)
@@ -48,7 +47,6 @@ def test_a_write_returns_the_index_that_the_next_one_may_expect() -> None:
 
 
 def test_an_entry_has_bytes_whatever_they_are() -> None:
-    """Neither key nor value need be text."""
     with FakeNode() as node, Client(node.endpoint) as client:
         client.put(b"\xff/k", b"\x00\xfe")
         entry = client.entry(b"\xff/k")
@@ -58,12 +56,11 @@ def test_an_entry_has_bytes_whatever_they_are() -> None:
 
 @pytest.mark.parametrize("sessions", [True, False])
 def test_a_write_that_expects_something_else_changes_nothing(sessions: bool) -> None:  # noqa: FBT001
-    """And learns what there is."""
     with FakeNode() as node, Client(node.endpoint, sessions=sessions) as client:
         with pytest.raises(PreconditionFailed) as failed:
             client.put_if("k", "1", mod_index=7)
         assert failed.value.mod_index is None
-        with pytest.raises(PreconditionFailed, match="not there"):
+        with pytest.raises(PreconditionFailed, match="does not exist"):
             client.delete_if("k", 7)
         created = client.put_if("k", "1", mod_index=0)
         for call in (
@@ -78,15 +75,13 @@ def test_a_write_that_expects_something_else_changes_nothing(sessions: bool) -> 
 
 
 def test_an_index_that_cannot_be_never_leaves() -> None:
-    """It is the caller's mistake."""
     client = Client("a:1")
     for wrong in (lambda: client.put_if("k", "", -1), lambda: client.delete_if("k", 0)):
-        with pytest.raises(ValueError, match="1 or more"):
+        with pytest.raises(ValueError, match="at least 1"):
             wrong()
 
 
 def test_an_answer_without_an_index_is_not_taken_for_done() -> None:
-    """Whatever says 200 there, it is not a node."""
     with FakeNode(Reply()) as node, Client(node.endpoint) as client:
         with pytest.raises(CommitUnknown, match="ETag"):
             client.put("k", "v")
@@ -98,7 +93,7 @@ def test_an_answer_without_an_index_is_not_taken_for_done() -> None:
 
 
 def test_an_index_may_be_weakened_on_the_way() -> None:
-    """As proxies do that compress."""
+    """Compressing proxies weaken ETags."""
     with FakeNode(Reply(headers={"ETag": 'W/"7"'})) as node, Client(node.endpoint) as client:
         assert client.put("k", "v") == 7
 
@@ -114,7 +109,7 @@ def test_an_index_may_be_weakened_on_the_way() -> None:
     ],
 )
 def test_an_entry_that_is_none_is_refused(body: bytes) -> None:
-    """An older node answers with the bare value."""
+    """An older node responds with the bare value."""
     with (
         FakeNode(Reply(200, body)) as node,
         Client(node.endpoint) as client,
@@ -123,7 +118,7 @@ def test_an_entry_that_is_none_is_refused(body: bytes) -> None:
         client.entry("k")
 
 
-# --------------------------------------------------------------------- sent again
+# --------------------------------------------------------------------- retries
 
 
 @pytest.mark.parametrize("sessions", [True, False])
@@ -133,7 +128,6 @@ def test_a_write_without_a_clear_answer_is_sent_again_and_done_once(
     sessions: bool,  # noqa: FBT001
     naps: Naps,
 ) -> None:
-    """The same number or key each time; its first answer counts."""
     cluster = FakeCluster()
     with (
         FakeNode([lost, Act.LOSE, lost, Act.SERVE, Act.SERVE], cluster=cluster) as node,
@@ -149,7 +143,7 @@ def test_a_write_without_a_clear_answer_is_sent_again_and_done_once(
 
 
 def test_a_lost_refusal_is_told_again(naps: Naps) -> None:
-    """A 412 takes its number as a success does."""
+    """A 412 consumes its sequence number, like a success."""
     with (
         FakeNode([Act.SERVE, Act.LOSE, Act.SERVE, Act.SERVE]) as node,
         Client(node.endpoint, sleep=naps) as client,
@@ -163,7 +157,6 @@ def test_a_lost_refusal_is_told_again(naps: Naps) -> None:
 
 
 def test_what_was_answered_is_acknowledged_with_the_next_write() -> None:
-    """So that the cluster can forget it."""
     with FakeNode() as node, Client(node.endpoint) as client:
         for _ in range(3):
             client.put("k", b"v")
@@ -172,7 +165,6 @@ def test_what_was_answered_is_acknowledged_with_the_next_write() -> None:
 
 
 def test_a_paused_endpoint_does_not_eat_the_deadline_of_a_write() -> None:
-    """The write goes to another one, though the first may do it yet."""
     cluster = FakeCluster()
     with (
         FakeNode([Act.SERVE, Act.HANG], cluster=cluster) as mute,
@@ -186,7 +178,6 @@ def test_a_paused_endpoint_does_not_eat_the_deadline_of_a_write() -> None:
 
 
 def test_a_write_is_unknown_only_once_the_time_is_up(naps: Naps) -> None:
-    """Until then it is sent again; its session is never used again."""
     with (
         FakeNode([Act.SERVE, *[UNKNOWN] * 5000]) as node,
         Client(node.endpoint, sleep=naps) as client,
@@ -208,7 +199,6 @@ def test_a_write_is_unknown_only_once_the_time_is_up(naps: Naps) -> None:
     [NO_LEADER, problem(413, "value_too_large"), problem(507, "disk_full"), Reply(404, b"?")],
 )
 def test_once_the_fate_is_open_no_other_answer_settles_it(other: Reply, naps: Naps) -> None:
-    """What a node says of a later try says nothing of the first."""
     for ending in (Act.SERVE, other):
         script: list[Act | Reply] = [Act.LOSE, other, other, other]
         script += [ending] * 20_000
@@ -220,13 +210,12 @@ def test_once_the_fate_is_open_no_other_answer_settles_it(other: Reply, naps: Na
             if ending is Act.SERVE:
                 assert client.put("k", b"v") == 1
             else:
-                with pytest.raises(CommitUnknown, match="an earlier try may have happened"):
+                with pytest.raises(CommitUnknown, match="an earlier attempt may have happened"):
                     client.put("k", b"v")
         assert cluster.applied == 1
 
 
 def test_once_the_fate_is_open_every_endpoint_is_asked_again(naps: Naps) -> None:
-    """Also one that said before that it would not do it: it may know what became of it."""
     cluster = FakeCluster()
     full = problem(507, "disk_full", retryable=True)
     with (
@@ -239,7 +228,7 @@ def test_once_the_fate_is_open_every_endpoint_is_asked_again(naps: Naps) -> None
 
 
 def test_once_the_fate_is_open_all_of_the_time_is_used(naps: Naps) -> None:
-    """No effect is to be feared any more from a try that is cut short."""
+    """An interrupted attempt can no longer make the outcome less certain."""
 
     def script(seen: Seen) -> Reply | Act:
         if not seen.target.startswith("/kv/"):
@@ -257,7 +246,6 @@ def test_once_the_fate_is_open_all_of_the_time_is_used(naps: Naps) -> None:
 
 
 def test_a_write_that_was_refused_leaves_its_number_to_the_next() -> None:
-    """Nothing was done with it."""
     script: list[Reply | Act]
     script = [problem(413, "value_too_large"), Act.SERVE, Reply(413), Act.SERVE]
     with FakeNode(script) as node, Client(node.endpoint) as client:
@@ -265,7 +253,7 @@ def test_a_write_that_was_refused_leaves_its_number_to_the_next() -> None:
             client.put("k", b"1")
         client.put("k", b"2")
         with pytest.raises(Refused):
-            client.put("k", b"3")  # a proxy says so: who knows what it did with it
+            client.put("k", b"3")  # a proxy's error: the outcome is uncertain
         client.put("k", b"4")
         sessions = [session for session, _ in node.numbers]
         assert [number for _, number in node.numbers] == ["1", "1", "2", "1"]
@@ -273,7 +261,6 @@ def test_a_write_that_was_refused_leaves_its_number_to_the_next() -> None:
 
 
 def test_a_leaderless_cluster_is_said_to_be_one_while_there_is_time_for_an_answer() -> None:
-    """A node that takes its time to say "no leader" must not turn into "outcome unknown"."""
 
     def slow_no_leader(seen: Seen) -> Reply | Act:
         if not seen.target.startswith("/kv/"):
@@ -292,7 +279,6 @@ def test_a_leaderless_cluster_is_said_to_be_one_while_there_is_time_for_an_answe
 
 
 def test_a_write_that_had_no_effect_leaves_its_number_to_the_next(naps: Naps) -> None:
-    """No session is wasted on a cluster without a leader."""
     with FakeNode(NO_LEADER) as node, Client(node.endpoint, sleep=naps, timeout=1) as client:
         for _ in range(2):
             with pytest.raises(NoLeader):
@@ -302,7 +288,6 @@ def test_a_write_that_had_no_effect_leaves_its_number_to_the_next(naps: Naps) ->
 
 
 def test_a_session_that_cannot_be_opened_leaves_no_doubt(leaps: Naps) -> None:
-    """The write itself never left."""
 
     def script(seen: Seen) -> Reply | Act:
         return UNKNOWN if seen.target == "/sessions" else Act.SERVE
@@ -319,7 +304,7 @@ def test_a_session_that_cannot_be_opened_leaves_no_doubt(leaps: Naps) -> None:
         client.put("k", b"v")
 
 
-# --------------------------------------------------------------------- sessions that end
+# --------------------------------------------------------------------- session expiry
 
 
 @pytest.mark.parametrize(
@@ -336,7 +321,6 @@ def test_a_session_that_cannot_be_opened_leaves_no_doubt(leaps: Naps) -> None:
 def test_a_session_that_is_lost_is_replaced_unless_the_write_may_have_been_done(
     lost: Reply, naps: Naps
 ) -> None:
-    """At the first try it certainly was not; after a lost answer nobody can tell any more."""
     script: list[Reply | Act]
     script = [Act.SERVE, lost, Act.SERVE, NO_LEADER, lost, Act.SERVE, UNKNOWN, lost, Act.SERVE]
     with FakeNode(script) as node, Client(node.endpoint, sleep=naps) as client:
@@ -344,7 +328,7 @@ def test_a_session_that_is_lost_is_replaced_unless_the_write_may_have_been_done(
         client.put("k", b"2")
         client.put("k", b"3")
         assert [number for _, number in node.numbers] == ["1", "2", "1", "2", "2", "1"]
-        with pytest.raises(CommitUnknown, match="earlier try"):
+        with pytest.raises(CommitUnknown, match="earlier attempt"):
             client.put("k", b"4")
         client.put("k", b"5")
         assert node.numbers[-1] == (f"{4:032x}", "1")
@@ -352,7 +336,6 @@ def test_a_session_that_is_lost_is_replaced_unless_the_write_may_have_been_done(
 
 
 def test_sessions_that_end_one_after_the_other_end_the_call_in_time(leaps: Naps) -> None:
-    """A cluster with too many clients, say: nothing was done, and that is said."""
     with (
         FakeNode(problem(410, "session_expired")) as node,
         Client(node.endpoint, sleep=leaps, timeout=20) as client,
@@ -363,7 +346,6 @@ def test_sessions_that_end_one_after_the_other_end_the_call_in_time(leaps: Naps)
 
 
 def test_a_session_that_was_idle_is_replaced_rather_than_trusted() -> None:
-    """By this host's clock, well before the cluster would end it."""
     with FakeNode() as node, Client(node.endpoint) as client:
         client.put("k", b"1")
         assert client._asking._sessions is not None
@@ -377,7 +359,6 @@ def test_a_session_that_was_idle_is_replaced_rather_than_trusted() -> None:
 
 
 def test_a_session_ages_while_the_machine_sleeps(machine: SleepingMachine) -> None:
-    """The cluster's time went on."""
     with FakeNode() as node, Client(node.endpoint) as client:
         client.put("k", b"1")
         machine.sleep(31)
@@ -386,7 +367,6 @@ def test_a_session_ages_while_the_machine_sleeps(machine: SleepingMachine) -> No
 
 
 def test_sessions_of_a_burst_are_forgotten_when_they_are_too_old() -> None:
-    """Those that lie below the one in use too, and they are not deleted one by one at the end."""
     with FakeNode() as node, Client(node.endpoint) as client:
         together = threading.Barrier(5)
 
@@ -413,7 +393,6 @@ def test_sessions_of_a_burst_are_forgotten_when_they_are_too_old() -> None:
 
 
 def test_a_session_outlives_the_longest_call() -> None:
-    """Its time to live follows the timeout."""
     for timeout, ttl_seconds in ((5, 60.0), (100, 400.0), (1e6, 86_400.0)):
         with FakeNode() as node, Client(node.endpoint, timeout=timeout) as client:
             client.put("k", b"v")
@@ -422,7 +401,6 @@ def test_a_session_outlives_the_longest_call() -> None:
 
 
 def test_closing_deletes_the_sessions() -> None:
-    """And a write after that needs none."""
     with FakeNode() as node:
         client = Client(node.endpoint)
         client.put("k", b"1")
@@ -434,7 +412,6 @@ def test_closing_deletes_the_sessions() -> None:
 
 
 def test_closing_does_not_wait_for_long() -> None:
-    """What is left behind ends by itself."""
 
     def script(seen: Seen) -> Reply | Act:
         return Act.HANG if seen.method == "DELETE" else Act.SERVE
@@ -447,11 +424,10 @@ def test_closing_does_not_wait_for_long() -> None:
         assert watch.seconds < 5
 
 
-# --------------------------------------------------------------------- keys
+# --------------------------------------------------------------------- idempotency keys
 
 
 def test_without_sessions_each_write_has_a_key_of_its_own() -> None:
-    """And the cluster is asked once whether it knows keys."""
     with FakeNode() as node, Client(node.endpoint, sessions=False) as client:
         client.put("k", b"1")
         client.delete("k")
@@ -465,7 +441,6 @@ def test_without_sessions_each_write_has_a_key_of_its_own() -> None:
 def test_a_write_is_not_sent_again_when_its_key_may_be_forgotten(
     naps: Naps, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Keys are remembered for ten minutes, and a call may be given longer."""
     monkeypatch.setattr(retrying_module, "KEY_SECONDS", 0.2)
     with (
         FakeNode(UNKNOWN) as node,
@@ -478,7 +453,6 @@ def test_a_write_is_not_sent_again_when_its_key_may_be_forgotten(
 
 
 def test_a_key_ages_while_the_machine_sleeps(machine: SleepingMachine, naps: Naps) -> None:
-    """A laptop that wakes up in the middle of a long call must not do a write twice."""
 
     def script(seen: Seen) -> Act:
         if seen.method != "PUT" or len(node.seen) > 1:
@@ -495,7 +469,7 @@ def test_a_key_ages_while_the_machine_sleeps(machine: SleepingMachine, naps: Nap
         assert len(node.seen) == 1
 
 
-# --------------------------------------------------------------------- neither is known
+# --------------------------------------------------------------------- older clusters
 
 
 @pytest.mark.parametrize("sessions", [True, False])
@@ -505,7 +479,6 @@ def test_a_cluster_that_is_being_upgraded_takes_writes(
     sessions: bool,  # noqa: FBT001
     naps: Naps,
 ) -> None:
-    """Unmarked, and so sent again only where nothing was done."""
     cluster = FakeCluster(protocol_version=protocol_version)
     with (
         FakeNode([Act.SERVE, NO_LEADER, Act.SERVE, Act.LOSE], cluster=cluster) as node,
@@ -520,7 +493,6 @@ def test_a_cluster_that_is_being_upgraded_takes_writes(
 
 
 def test_an_upgrade_with_a_node_down_is_no_hindrance(nowhere: str) -> None:
-    """One at a time they are down while it lasts."""
     cluster = FakeCluster(protocol_version=2)
     with FakeNode(cluster=cluster) as node, Client([nowhere, node.endpoint]) as client:
         with Stopwatch() as watch:
@@ -533,7 +505,6 @@ def test_a_node_that_does_not_know_yet_what_the_cluster_speaks_is_waited_for(
     sessions: bool,  # noqa: FBT001
     naps: Naps,
 ) -> None:
-    """Where writes were recognized once they always are: none goes unmarked after that."""
     with FakeNode() as node, Client(node.endpoint, sleep=naps, sessions=sessions) as client:
         client.put("k", b"1")
         _start_again(node)
@@ -548,13 +519,13 @@ def test_a_node_that_does_not_know_yet_what_the_cluster_speaks_is_waited_for(
 
 
 def _start_again(node: FakeNode) -> None:
-    """Be behind the log for a while, as a node is that was just started."""
+    """Report an old protocol for three requests, like a node that is replaying its log."""
     node.cluster.protocol_version = 2
     node.script = _catching_up(node.cluster, 3)
 
 
 def _catching_up(cluster: FakeCluster, requests: int) -> Callable[[Seen], Act]:
-    """Serve; after so many requests the node knows what the cluster speaks."""
+    """Return a script that switches to protocol 3 after this many requests."""
     counted = iter(range(requests))
 
     def script(_: Seen) -> Act:
@@ -568,7 +539,6 @@ def _catching_up(cluster: FakeCluster, requests: int) -> Callable[[Seen], Act]:
 def test_sessions_are_used_once_the_upgrade_is_done(
     naps: Naps, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is not asked for them with each write, but now and then."""
     cluster = FakeCluster(protocol_version=2)
     with FakeNode(cluster=cluster) as node, Client(node.endpoint, sleep=naps) as client:
         client.put("k", b"1")
@@ -581,7 +551,6 @@ def test_sessions_are_used_once_the_upgrade_is_done(
 
 
 def test_changes_of_the_members_are_not_sent_again_in_doubt(naps: Naps) -> None:
-    """They carry no mark."""
     with FakeNode(Act.CLOSE) as node, Client(node.endpoint, sleep=naps) as client:
         with pytest.raises(CommitUnknown):
             client.remove("n9")

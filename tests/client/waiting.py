@@ -1,7 +1,7 @@
-"""The client for asyncio with the face of the other one, so that both are under the same tests.
+"""Wraps the asyncio client in the blocking interface, so that the same tests cover both.
 
-A module whose tests are for both imports ``pytest_generate_tests`` and ``waits`` from here, or its
-``conftest.py`` does.
+A test module opts in by importing ``pytest_generate_tests`` and ``client_kind`` from here, directly
+or in its ``conftest.py``.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ if TYPE_CHECKING:
 
 
 class Loop:
-    """An event loop in a thread; whoever waits for something in it may be in any other."""
+    """An event loop in a background thread, usable from any other thread."""
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever)
         self._thread.start()
 
-    def wait_for(self, coroutine: Coroutine[Any, Any, Any]) -> Any:  # noqa: ANN401 - any
-        """Run it there, and give what it returns or raises."""
+    def wait_for(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        """Run a coroutine in the loop, and return its result or raise its exception."""
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
 
     def close(self) -> None:
-        """End it; raises AssertionError if anything still runs there."""
+        """Stop the loop. Raises AssertionError if tasks are still running."""
         left = self.wait_for(_others())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
@@ -49,14 +49,14 @@ async def _others() -> list[asyncio.Task[Any]]:
 
 
 class WaitingClient:
-    """Waits for each call in the thread that makes it."""
+    """An asyncio client whose calls block the calling thread."""
 
     def __init__(
         self,
         loop: Loop,
-        *arguments: Any,  # noqa: ANN401 - as the client has them
+        *arguments: Any,
         sleep: Callable[[float], None] | None = None,
-        **named: Any,  # noqa: ANN401
+        **named: Any,
     ) -> None:
         if sleep is not None:
 
@@ -65,10 +65,10 @@ class WaitingClient:
 
             named["sleep"] = slept
         self._loop = loop
-        self._asking = aio.Client(*arguments, **named)
+        self._operations = aio.Client(*arguments, **named)
 
-    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - whatever it is
-        found = getattr(self._asking, name)
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._operations, name)
         if not inspect.iscoroutinefunction(found):
             return found
         return lambda *arguments, **named: self._loop.wait_for(found(*arguments, **named))
@@ -79,27 +79,27 @@ class WaitingClient:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def watch(self, *arguments: Any, **named: Any) -> WaitingWatch:  # noqa: ANN401
-        """Begin at once, as the other one does."""
-        return WaitingWatch(self._loop, self._asking.watch(*arguments, **named))
+    def watch(self, *arguments: Any, **named: Any) -> WaitingWatch:
+        """Start a watch immediately, as the blocking client does."""
+        return WaitingWatch(self._loop, self._operations.watch(*arguments, **named))
 
-    def lock(self, *arguments: Any, **named: Any) -> WaitingLock:  # noqa: ANN401
-        """Give a lock."""
-        return WaitingLock(self._loop, self._asking.lock(*arguments, **named))
+    def lock(self, *arguments: Any, **named: Any) -> WaitingLock:
+        """Return a lock."""
+        return WaitingLock(self._loop, self._operations.lock(*arguments, **named))
 
-    def election(self, *arguments: Any, **named: Any) -> WaitingElection:  # noqa: ANN401
-        """Give an election."""
-        return WaitingElection(self._loop, self._asking.election(*arguments, **named))
+    def election(self, *arguments: Any, **named: Any) -> WaitingElection:
+        """Return an election."""
+        return WaitingElection(self._loop, self._operations.election(*arguments, **named))
 
 
 class WaitingLock:
-    """Waits for a lock in the thread that wants it."""
+    """An asyncio lock with the blocking interface."""
 
     def __init__(self, loop: Loop, lock: Lock) -> None:
         self._loop = loop
         self._lock = lock
 
-    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - whatever it is
+    def __getattr__(self, name: str) -> Any:
         return getattr(self._lock, name)
 
     def __enter__(self) -> Self:
@@ -110,48 +110,48 @@ class WaitingLock:
         self.release()
 
     def acquire(self) -> None:
-        """Get it."""
+        """Acquire the lock."""
         self._loop.wait_for(self._lock.acquire())
 
     def release(self) -> None:
-        """Let it go."""
+        """Release the lock."""
         self._loop.wait_for(self._lock.release())
 
 
 class WaitingElection:
-    """Waits to win it in the thread that campaigns."""
+    """An asyncio election with the blocking interface."""
 
     def __init__(self, loop: Loop, election: aio.Election) -> None:
         self._loop = loop
         self._election = election
 
-    def campaign(self, *arguments: Any, **named: Any) -> WaitingLock:  # noqa: ANN401
-        """Win it."""
+    def campaign(self, *arguments: Any, **named: Any) -> WaitingLock:
+        """Wait until elected."""
         won = self._loop.wait_for(self._election.campaign(*arguments, **named))
         return WaitingLock(self._loop, won)
 
     def resign(self) -> None:
-        """Lead no longer."""
+        """Give up leadership."""
         self._loop.wait_for(self._election.resign())
 
-    def leader(self) -> Any:  # noqa: ANN401
-        """Ask who leads."""
+    def leader(self) -> Any:
+        """Return the current leader."""
         return self._loop.wait_for(self._election.leader())
 
     def observe(self) -> WaitingWatch:
-        """Follow who leads."""
+        """Return an iterator over the leaders."""
         return WaitingWatch(self._loop, self._election.observe())
 
 
 class WaitingWatch:
-    """Waits for each change in the thread that asks for it."""
+    """An asyncio watch or leader observer as a blocking iterator."""
 
-    def __init__(self, loop: Loop, watch: Any) -> None:  # noqa: ANN401 - or who leads
+    def __init__(self, loop: Loop, watch: Any) -> None:
         self._loop = loop
         self._watch = watch
         loop.wait_for(watch.__aenter__())
 
-    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - whatever it is
+    def __getattr__(self, name: str) -> Any:
         return getattr(self._watch, name)
 
     def __enter__(self) -> Self:
@@ -163,7 +163,7 @@ class WaitingWatch:
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> Any:  # noqa: ANN401 - a change, or a leader
+    def __next__(self) -> Any:
         try:
             change = self._loop.wait_for(self._watch.__anext__())
         except StopAsyncIteration:
@@ -171,32 +171,32 @@ class WaitingWatch:
         return change
 
     def close(self) -> None:
-        """End it."""
+        """Close the iterator."""
         self._loop.wait_for(self._watch.close())
 
     def begin_anew(self) -> None:
-        """Go on after Compacted."""
+        """Restart after Compacted."""
         self._loop.wait_for(self._watch.begin_anew())
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Run each test that makes a client for both that there are."""
+    """Run each test that uses ``Client`` with both clients, unless it is marked ``blocking``."""
     is_ours = getattr(metafunc.module, "Client", None) is Client
     makes_one = is_ours and "Client" in _names_in(metafunc.function.__code__)
     if makes_one and metafunc.definition.get_closest_marker("blocking") is None:
-        metafunc.fixturenames.append("waits")
-        metafunc.parametrize("waits", ["blocking", "asyncio"], indirect=True)
+        metafunc.fixturenames.append("client_kind")
+        metafunc.parametrize("client_kind", ["blocking", "asyncio"], indirect=True)
 
 
 def _names_in(code: CodeType) -> set[str]:
-    """Give the names that a function uses, and those inside it."""
+    """Return the names that a function and its nested functions use."""
     inside = [each for each in code.co_consts if isinstance(each, CodeType)]
     return set(code.co_names).union(*map(_names_in, inside))
 
 
 @pytest.fixture
 def waits(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Have ``Client`` mean the one that waits so."""
+    """Make the test module's ``Client`` the blocking or the wrapped asyncio client."""
     if request.param == "blocking":
         yield
         return

@@ -1,4 +1,4 @@
-"""Does for a service of ``Type=notify`` what systemd does: gives it a socket, and listens."""
+"""A fake systemd notification socket for a service of ``Type=notify``."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _CREDENTIALS = struct.Struct("3i")  # struct ucred: process, user, group
 
 
 class Heard(NamedTuple):
-    """One message, and the process that it is from, as the kernel says."""
+    """A notification, and the sender's PID as reported by the kernel."""
 
     process_id: int
     lines: list[str]
 
 
 class Listening:
-    """The socket, and the variables that a service finds it by."""
+    """The socket, and the environment variables that point a service to it."""
 
     def __init__(
         self, path: Path, *, abstract: bool = False, watchdog_seconds: float = 60.0
@@ -43,13 +43,13 @@ class Listening:
         self._socket.close()
 
     def hear(self) -> Heard:
-        """Wait for the next message."""
+        """Wait for the next notification."""
         content, ancillary, _, _ = self._socket.recvmsg(4096, socket.CMSG_SPACE(_CREDENTIALS.size))
         process_id, _, _ = _CREDENTIALS.unpack(ancillary[0][2])
         return Heard(process_id, content.decode().split("\n"))
 
     def hear_of(self, line: str) -> Heard:
-        """Wait for a message with this line."""
+        """Wait for a notification that contains this line."""
         while line not in (heard := self.hear()).lines:
             pass
         return heard

@@ -1,4 +1,4 @@
-"""Crash points: there where they are said to be, and only for who runs the sources."""
+"""Failpoints."""
 
 from __future__ import annotations
 
@@ -18,7 +18,6 @@ SOURCES = Path(failpoints.__file__).parents[1]
 
 
 def test_every_point_is_passed_at_one_place_and_has_a_meaning() -> None:
-    """The table is what the sources do."""
     passed = [
         name
         for path in sorted(SOURCES.rglob("*.py"))
@@ -29,7 +28,6 @@ def test_every_point_is_passed_at_one_place_and_has_a_meaning() -> None:
 
 @pytest.mark.parametrize(("wanted", "passes"), [("sync.after", 0), ("sync.after:3", 2)])
 def test_a_process_dies_at_the_point_it_was_told(wanted: str, passes: int) -> None:
-    """The nth time it gets there, by SIGKILL, whatever else it passes."""
     program = (
         "from anchor.system.failpoints import point\n"
         "while True:\n"
@@ -49,27 +47,23 @@ def test_a_process_dies_at_the_point_it_was_told(wanted: str, passes: int) -> No
 
 
 def test_without_the_variable_a_point_is_nothing() -> None:
-    """Not even a comparison."""
     assert failpoints._resolve({}) is failpoints._nothing
 
 
 def test_what_was_built_ignores_the_variable_and_says_so() -> None:
-    """One line; nothing where it is not set."""
     line = failpoints.complaint({failpoints.VARIABLE: "sync.after"}, available=False)
-    assert line == "ANCHOR_CRASH_AT: ignored: crash points work from the sources only"
+    assert line == "ANCHOR_CRASH_AT: ignored: failpoints work only in a source checkout"
     assert failpoints.complaint({}, available=False) is None
     assert failpoints.complaint({failpoints.VARIABLE: "sync.after"}) is None
 
 
 def test_an_installed_package_has_no_points(tmp_path: Path) -> None:
-    """What tells the sources is the project's own file beside the package."""
     assert failpoints.is_available()
     assert not failpoints.is_available(tmp_path / "site-packages" / "anchor")
 
 
 @pytest.mark.parametrize("wanted", ["sync", "sync.after:0", "sync.after:x", "no.such"])
 def test_a_name_that_is_none_is_said_to_be_ignored(wanted: str) -> None:
-    """A test that waits for a crash should know why there is none."""
     (line,) = unknown_variables({failpoints.VARIABLE: wanted})
-    assert "is not a crash point's name" in line
+    assert "expected a failpoint's NAME" in line
     assert failpoints._resolve({failpoints.VARIABLE: wanted}) is failpoints._nothing

@@ -1,4 +1,4 @@
-"""What is synced, and how: each directory whose names we may have changed, to the last cache."""
+"""Which files and directories are synced, and how."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from anchor.system import fsync as durable
 
 @pytest.fixture
 def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Give the files and directories that were synced, in this order."""
+    """The paths passed to fsync, in order."""
     found: list[str] = []
     fsync = os.fsync
 
@@ -29,7 +29,6 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 def test_a_place_is_durable_with_all_the_directories_above_it(
     tmp_path: Path, synced: list[str]
 ) -> None:
-    """Whoever made them: a start that was killed right after may have."""
     place = tmp_path / "a" / "b" / "c"
     place.mkdir(parents=True)
     (tmp_path / "link").symlink_to(place)
@@ -43,7 +42,6 @@ def test_a_place_is_durable_with_all_the_directories_above_it(
 def test_a_directory_that_may_not_be_written_to_is_left_alone(
     tmp_path: Path, synced: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whatever is in it somebody else has made, and it may not be ours to open either."""
     place = tmp_path / "a" / "b"
     place.mkdir(parents=True)
     monkeypatch.setattr(os, "access", lambda path, _: path.samefile(tmp_path / "a"))
@@ -52,7 +50,6 @@ def test_a_directory_that_may_not_be_written_to_is_left_alone(
 
 
 def test_a_whole_file_is_durable_before_it_has_its_name(tmp_path: Path, synced: list[str]) -> None:
-    """And its name is, afterwards; of an unfinished one nothing is left."""
     with durable.whole_file(tmp_path / "f") as file:
         file.write(b"all")
         assert not (tmp_path / "f").exists()
@@ -73,7 +70,7 @@ def test_on_macos_the_drives_own_cache_is_emptied(
     fails_with: int,
     synced_too: bool,  # noqa: FBT001 - a parameter of the test
 ) -> None:
-    """Where the file system can; an error of the disk is not tried away with another call."""
+    """An I/O error must not be hidden by retrying with plain fsync."""
     asked: list[int] = []
 
     def control(_: int, command: int) -> None:

@@ -1,4 +1,4 @@
-"""What the service manager hears, on a real socket."""
+"""Notifications to the service manager, over a real socket."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 def test_the_manager_is_told_and_no_child_can_speak_for_the_service(
     tmp_path: Path, *, abstract: bool
 ) -> None:
-    """At a path, or in the abstract namespace. What it said itself can be given back."""
     with Listening(tmp_path / "notify", abstract=abstract) as manager:
         environ = {"PATH": "/bin", **manager.variables}
         service = ServiceManager(environ)
@@ -31,7 +30,6 @@ def test_the_manager_is_told_and_no_child_can_speak_for_the_service(
 
 
 def test_nobody_is_told_where_nobody_listens(tmp_path: Path) -> None:
-    """No variable, one that is empty, or a socket that is gone: the node goes on."""
     for address in ("", str(tmp_path / "gone"), "x" * 200):
         service = ServiceManager({"NOTIFY_SOCKET": address})
         service.tell("READY=1")

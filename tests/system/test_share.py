@@ -1,4 +1,4 @@
-"""What there is for a process is what the machine has, or less."""
+"""CPU and memory limits from control groups."""
 
 from __future__ import annotations
 
@@ -29,7 +29,6 @@ def groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_without_limits_it_is_what_the_machine_has(groups: Path) -> None:
-    """Whether there are no files, or none that says anything."""
     assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (8, 8 << 30)
     (groups / "cpu.max").write_text("max 100000\n")
     (groups / "memory.max").write_text("max\n")
@@ -39,7 +38,6 @@ def test_without_limits_it_is_what_the_machine_has(groups: Path) -> None:
 
 @pytest.mark.parametrize("where", ["", "system.slice", "system.slice/anchor.service"])
 def test_the_tightest_limit_counts(groups: Path, where: str) -> None:
-    """Of a container, a slice or the service itself."""
     (groups / "cpu.max").write_text("700000 100000\n")
     (groups / where / "cpu.max").write_text("350000 100000\n")
     (groups / where / "memory.max").write_text("1000000\n")
@@ -47,7 +45,6 @@ def test_the_tightest_limit_counts(groups: Path, where: str) -> None:
 
 
 def test_there_is_always_one_core(groups: Path) -> None:
-    """Or half of one."""
     (groups / "cpu.max").write_text("50000 100000\n")
     assert cgroup_limits.core_count() == 1
 

@@ -144,8 +144,8 @@ def _next_steps(recovered: Remains) -> str:
     members = recovered.configuration.members
     own = members[recovered.identity.node_id]
     return textwrap.fill(
-        f"Recovered cluster {recovered.identity.cluster_id} at entry {recovered.last_index} of term "
-        f"{recovered.last_term}, with the members {_join(sorted(members))}. "
+        f"Recovered cluster {recovered.identity.cluster_id} at entry {recovered.last_index} "
+        f"of term {recovered.last_term}, with the members {_join(sorted(members))}. "
         f"Start {own.id} with the peer address {own.address}.",
         WIDTH,
         break_long_words=False,

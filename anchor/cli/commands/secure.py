@@ -111,7 +111,7 @@ def _make_default(directory: Path) -> list[str]:
                 _display_path(previous / name) for name in (CA_FILE, ADMIN_TOKEN_FILE)
             )
             lines += [
-                f"The previous default was {_display_path(previous)}. To connect to that cluster, pass:",
+                f"The previous default was {_display_path(previous)}. For that cluster, pass:",
                 f"  --ca {ca_path} --token-file {token}",
             ]
         return lines

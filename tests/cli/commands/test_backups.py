@@ -1,4 +1,4 @@
-"""``snapshot save`` and ``info`` as processes: their files and messages for each kind of response."""
+"""``snapshot save`` and ``info`` as processes: their files and messages."""
 
 from __future__ import annotations
 
