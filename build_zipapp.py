@@ -55,7 +55,7 @@ SHEBANG = "/usr/bin/env -S python3 -I -S"
 ENTRY_POINT = "anchor.__main__:main"
 
 # pip's output when the package index does not respond, and the advice for that case.
-NO_ANSWER = re.compile("after connection broken by|timed out")
+NO_RESPONSE = re.compile("after connection broken by|timed out")
 ADVICE = "check the network, or set PIP_INDEX_URL to a reachable index"
 SILENT_SECONDS = 5
 
@@ -121,15 +121,15 @@ def build(output: Path) -> None:
     check_output(output)
     with tempfile.TemporaryDirectory(prefix="anchor-build-") as directory:
         staging, packed = Path(directory, "staging"), Path(directory, "packed.pyz")
-        say("creating a private virtual environment")
+        report("creating a private virtual environment")
         python = create_environment(Path(directory, "environment"))
         install(python, "tools")
-        say("fetching the dependencies")
+        report("fetching the dependencies")
         install(python, "runtime", target=staging)
         package = staging / "anchor"
         shutil.copytree(ROOT / "anchor", package, ignore=shutil.ignore_patterns("__pycache__"))
         prune(staging)
-        say("packing")
+        report("packing")
         compile_all(python, staging)
         start = Path(directory, "start")
         start.mkdir()
@@ -138,21 +138,21 @@ def build(output: Path) -> None:
         pack(python, staging, packed)
         finished = Path(directory, "finished.pyz")
         finish(packed, staging, start, finished)
-        place(finished, output)
+        move_into_place(finished, output)
         if output == FILE:
-            place(finished, CONTEXT / FILE.name)
+            move_into_place(finished, CONTEXT / FILE.name)
 
 
-def say(what: str) -> None:
+def report(requirements: str) -> None:
     """Print a progress message."""
-    print(f"{what} …", file=sys.stderr, flush=True)
+    print(f"{requirements} …", file=sys.stderr, flush=True)
 
 
 def check_interpreter() -> None:
     """Reject an unsupported interpreter or platform before starting."""
     if not is_supported():
-        this = f"{platform.python_implementation()} {sys.version.split()[0]}"
-        raise BuildError(f"needs {SUPPORTED}; this is {this} on {platform.platform()}")
+        current = f"{platform.python_implementation()} {sys.version.split()[0]}"
+        raise BuildError(f"needs {SUPPORTED}; this is {current} on {platform.platform()}")
     if importlib.util.find_spec("ensurepip") is None:
         raise BuildError("needs Python's venv with ensurepip (on Debian: apt install python3-venv)")
 
@@ -195,48 +195,55 @@ def create_environment(directory: Path) -> Path:
 def install(python: Path, lock: str, *, target: "Path | None" = None) -> None:
     """Install the packages in a lock file, verifying their hashes."""
     pip = [str(python), "-m", "pip", "-v", "--disable-pip-version-check", "--no-input"]
-    how = ["--retries", "4", "--no-compile", "--no-warn-script-location", "--only-binary", ":all:"]
-    how += ["--no-build-isolation"]  # source packages are built with the tools in tools.txt
+    options = [
+        "--retries",
+        "4",
+        "--no-compile",
+        "--no-warn-script-location",
+        "--only-binary",
+        ":all:",
+    ]
+    options += ["--no-build-isolation"]  # source packages are built with the tools in tools.txt
     # otherwise Debian 12's pip runs a setup.py that cannot import its own modules
-    how += ["--use-pep517"]
-    where = ["--target", str(target)] if target else []
-    what = ["--require-hashes", "--no-deps", "-r", str(LOCKS / f"{lock}.txt")]
-    fetch([*pip, "install", *how, *where, *what])
+    options += ["--use-pep517"]
+    destination = ["--target", str(target)] if target else []
+    requirements = ["--require-hashes", "--no-deps", "-r", str(LOCKS / f"{lock}.txt")]
+    fetch([*pip, "install", *options, *destination, *requirements])
 
 
 def fetch(pip: "list[str | Path]") -> None:
     """Run pip. Report early if the package index is slow, and blame it if pip then fails."""
-    output, told = "", False
+    output, has_reported = "", False
     with start(pip) as process:
-        for piece in pieces(process):
-            output += piece
+        for chunk in output_chunks(process):
+            output += chunk
             # Silence means waiting for the index only between pip's first output and installing.
-            waits = output and not piece and "\nInstalling " not in output
-            if (waits or NO_ANSWER.search(output)) and not told:
-                told = True
-                say(f"still waiting for {index_in(output)}; if this continues, {ADVICE}")
-    if process.returncode != 0 and NO_ANSWER.search(output) and "HASHES" not in output:
-        raise BuildError(f"{index_in(output)} does not respond: {ADVICE}")
+            is_waiting = output and not chunk and "\nInstalling " not in output
+            if (is_waiting or NO_RESPONSE.search(output)) and not has_reported:
+                has_reported = True
+                report(f"still waiting for {describe_index(output)}; if this continues, {ADVICE}")
+    if process.returncode != 0 and NO_RESPONSE.search(output) and "HASHES" not in output:
+        raise BuildError(f"{describe_index(output)} does not respond: {ADVICE}")
     check(pip, process.returncode, output[max(output.find("ERROR: "), 0) :])
 
 
-def pieces(process: "subprocess.Popen[bytes]") -> "Iterator[str]":
+def output_chunks(process: "subprocess.Popen[bytes]") -> "Iterator[str]":
     """Yield a process's output as it arrives, and "" after each ``SILENT_SECONDS`` of silence."""
     pipe = cast("IO[bytes]", process.stdout).fileno()
     while True:
         if not select.select([pipe], [], [], SILENT_SECONDS)[0]:
             yield ""
             continue
-        piece = os.read(pipe, 1 << 16)
-        if not piece:
+        chunk = os.read(pipe, 1 << 16)
+        if not chunk:
             return
-        yield piece.decode(errors="replace")
+        yield chunk.decode(errors="replace")
 
 
-def index_in(output: str) -> str:
+def describe_index(output: str) -> str:
     """Describe the package index. pip prints only a non-default one, with passwords masked."""
-    named = re.search("^Looking in indexes: (.*)", output, re.MULTILINE)
-    return f"the package index {named.group(1).strip()}" if named else "the package index"
+    match = re.search("^Looking in indexes: (.*)", output, re.MULTILINE)
+    return f"the package index {match.group(1).strip()}" if match else "the package index"
 
 
 def run(command: "list[str | Path]") -> None:
@@ -266,8 +273,8 @@ def check(command: "list[str | Path]", status: int, output: str) -> None:
     if status != 0 and os.strerror(errno.ENOSPC) in output:
         raise BuildError("the disk is full: free some space, or set TMPDIR to another disk")
     if status != 0:
-        words = " ".join(map(str, command))
-        raise BuildError(f"{output.rstrip()}\nfailed ({status}): {words}")
+        command_line = " ".join(map(str, command))
+        raise BuildError(f"{output.rstrip()}\nfailed ({status}): {command_line}")
 
 
 # The archive's contents.
@@ -370,14 +377,14 @@ def write_archive(contents: "dict[str, bytes]", path: Path) -> None:
     path.chmod(0o755)
 
 
-def place(finished: Path, output: Path) -> None:
+def move_into_place(finished: Path, output: Path) -> None:
     """Copy the file to ``output`` atomically, which is safe while an older one is running."""
-    beside = output.with_name(f".{output.name}.{os.getpid()}")
+    temporary = output.with_name(f".{output.name}.{os.getpid()}")
     try:
-        shutil.copy(finished, beside)
-        beside.replace(output)
+        shutil.copy(finished, temporary)
+        temporary.replace(output)
     except OSError as error:
-        beside.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         raise BuildError(f"cannot write {output}: {error.strerror}") from error
 
 

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from typing import IO
 
-PIECE_BYTES = 1 << 16
+CHUNK_BYTES = 1 << 16
 BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
 
 
@@ -43,23 +43,23 @@ class Unusable(Exception):  # noqa: N818 - reads as a condition
 def launch(archive_path: str) -> None:
     """Unpack the archive if necessary, and run it. Does not return."""
     if os.getpid() == 1:
-        hear_sigterm()
+        exit_on_sigterm()
     # Children are started as [sys.executable, sys.argv[0], …], maybe from another directory.
     sys.argv[0] = archive_path = os.path.abspath(archive_path)
     name, entry_point = settings(archive_path)
-    passed_over = []
+    skipped = []
     for root, temporary in candidates(os.environ):
         try:
-            provide(archive_path, root, name, temporary=temporary)
+            ensure_unpacked(archive_path, root, name, temporary=temporary)
         except (Unusable, OSError) as error:
             reason = getattr(error, "strerror", None) or error
-            passed_over.append(f"{root} ({reason})")
+            skipped.append(f"{root} ({reason})")
             continue
         run(root, name, entry_point)
-    refuse(archive_path, passed_over)
+    exit_with_error(archive_path, skipped)
 
 
-def hear_sigterm() -> None:
+def exit_on_sigterm() -> None:
     """Exit on SIGTERM while unpacking. PID 1 ignores signals for which it has no handler."""
     import signal
 
@@ -77,9 +77,9 @@ def run(root: str, name: str, entry_point: str) -> None:
     sys.exit(getattr(__import__(module, fromlist=[function]), function)())
 
 
-def refuse(archive_path: str, passed_over: list[str]) -> None:
+def exit_with_error(archive_path: str, skipped: list[str]) -> None:
     """Exit with one line that lists the directories tried and the remedy."""
-    tried = ", ".join(passed_over)
+    tried = ", ".join(skipped)
     sys.exit(
         f"{os.path.basename(archive_path)}: found no directory to unpack to and run from: {tried}; "
         f"set SHIV_ROOT to one"
@@ -91,33 +91,33 @@ def settings(archive_path: str) -> tuple[str, str]:
     import json
     import zipimport
 
-    given = json.loads(zipimport.zipimporter(archive_path).get_data("environment.json"))
-    name = f"{os.path.basename(os.path.realpath(archive_path))}_{given['build_id']}"
-    return name, given["entry_point"]
+    environment_json = json.loads(zipimport.zipimporter(archive_path).get_data("environment.json"))
+    name = f"{os.path.basename(os.path.realpath(archive_path))}_{environment_json['build_id']}"
+    return name, environment_json["entry_point"]
 
 
 def candidates(environment: Mapping[str, str]) -> Iterator[tuple[str, bool]]:
     """Yield the candidate directories in order of preference, and whether each is temporary."""
 
-    def given(name: str) -> str:
+    def absolute_path(name: str) -> str:
         # An empty or relative path in these is to be ignored (XDG base directories, 0.8).
         value = environment.get(name, "").partition(":")[0]
         return value if os.path.isabs(value) else ""
 
     if environment.get("SHIV_ROOT"):
         yield os.path.abspath(os.path.expanduser(environment["SHIV_ROOT"])), False
-    if given("XDG_CACHE_HOME"):
-        yield os.path.join(given("XDG_CACHE_HOME"), "anchor"), False
-    if given("HOME"):
-        yield os.path.join(given("HOME"), ".cache", "anchor"), False
-    if given("CACHE_DIRECTORY"):
-        yield given("CACHE_DIRECTORY"), False
-    for directory in (given("TMPDIR"), "/tmp", "/var/tmp"):
+    if absolute_path("XDG_CACHE_HOME"):
+        yield os.path.join(absolute_path("XDG_CACHE_HOME"), "anchor"), False
+    if absolute_path("HOME"):
+        yield os.path.join(absolute_path("HOME"), ".cache", "anchor"), False
+    if absolute_path("CACHE_DIRECTORY"):
+        yield absolute_path("CACHE_DIRECTORY"), False
+    for directory in (absolute_path("TMPDIR"), "/tmp", "/var/tmp"):
         if directory:
             yield os.path.join(directory, f"anchor-{os.geteuid()}"), True
 
 
-def provide(archive_path: str, root: str, name: str, *, temporary: bool) -> None:
+def ensure_unpacked(archive_path: str, root: str, name: str, *, temporary: bool) -> None:
     """Make sure that the archive is unpacked below ``root``, or raise Unusable or OSError."""
     target = os.path.join(root, name)
     marker = os.path.join(target, ".unpacked")
@@ -207,22 +207,22 @@ def is_intact(path: str, entry: zipfile.ZipInfo) -> bool:
             return False
         crc = 0
         with open(path, "rb") as file:
-            for piece in pieces(file):
-                crc = zlib.crc32(piece, crc)
+            for chunk in chunks(file):
+                crc = zlib.crc32(chunk, crc)
     except OSError:
         return False
     return crc == entry.CRC
 
 
-def pieces(file: IO[bytes]) -> Iterator[bytes]:
+def chunks(file: IO[bytes]) -> Iterator[bytes]:
     """Read a file in chunks; reading the largest at once would permanently grow this process."""
-    return iter(lambda: file.read(PIECE_BYTES), b"")
+    return iter(lambda: file.read(CHUNK_BYTES), b"")
 
 
 def write(path: str, content: IO[bytes], mode: int) -> None:
     """Replace a file atomically, so that a running program never sees a partial one."""
-    beside = f"{path}.partial"
-    with open(beside, "wb") as file:
-        file.writelines(pieces(content))
-    os.chmod(beside, mode & 0o777)
-    os.replace(beside, path)
+    temporary = f"{path}.partial"
+    with open(temporary, "wb") as file:
+        file.writelines(chunks(content))
+    os.chmod(temporary, mode & 0o777)
+    os.replace(temporary, path)

@@ -11,7 +11,7 @@ BUILT_FOR = {}
 SUPPORTED = ""
 
 
-def running():
+def current_platform():
     """Describe the running interpreter in the format of BUILT_FOR."""
     implementation = getattr(sys, "implementation", None)
     return {
@@ -24,25 +24,30 @@ def running():
     }
 
 
-def described(what):
+def describe(platform):
     """Format a platform, such as `CPython 3.11 on linux x86_64`."""
-    name = {"cpython": "CPython", "pypy": "PyPy"}.get(what["name"], what["name"])
+    name = {"cpython": "CPython", "pypy": "PyPy"}.get(platform["name"], platform["name"])
     words = "%s %s%s on %s %s" % (
         name,
-        ".".join(map(str, what["python"])),
-        what["flags"],
-        what["system"],
-        what["machine"],
+        ".".join(map(str, platform["python"])),
+        platform["flags"],
+        platform["system"],
+        platform["machine"],
     )
-    library = what["library"]
-    return words if library in ("", what["system"]) else "%s (%s)" % (words, library)
+    library = platform["library"]
+    return words if library in ("", platform["system"]) else "%s (%s)" % (words, library)
 
 
 def check():
     """Exit with a one-line error unless the interpreter and platform match the build."""
-    if running() == BUILT_FOR:
+    if current_platform() == BUILT_FOR:
         return
-    words = (os.path.basename(sys.argv[0]), described(BUILT_FOR), described(running()), SUPPORTED)
+    words = (
+        os.path.basename(sys.argv[0]),
+        describe(BUILT_FOR),
+        describe(current_platform()),
+        SUPPORTED,
+    )
     sys.stderr.write("this %s is built for %s; you run %s; it can be built for %s\n" % words)
     sys.exit(1)
 
@@ -59,19 +64,19 @@ def isolate():
         os.execv(python, [python, "-I", "-S"] + sys.orig_argv[1:])
 
 
-def hear_ctrl_c():
+def reset_sigint():
     """Make Ctrl-C exit without a traceback until the program installs its own handler."""
     import _signal  # the public module takes longer to load
 
-    is_usual = _signal.getsignal(_signal.SIGINT) is _signal.default_int_handler
-    if is_usual and os.getpid() != 1:  # PID 1 would ignore the default action
+    is_default = _signal.getsignal(_signal.SIGINT) is _signal.default_int_handler
+    if is_default and os.getpid() != 1:  # PID 1 would ignore the default action
         _signal.signal(_signal.SIGINT, _signal.SIG_DFL)
 
 
 def main():
     """Check the interpreter, then run launcher.py."""
     check()
-    hear_ctrl_c()
+    reset_sigint()
     isolate()
     import launcher
 

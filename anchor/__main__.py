@@ -16,7 +16,7 @@ from anchor.system import gc_tuning, later
 def main() -> int:
     """Run the command line and return the exit code."""
     # These come first because they affect all later imports.
-    gc_tuning.look_less_often()
+    gc_tuning.raise_threshold()
     later.put_off("calendar", "inspect", "ssl")
     from anchor.cli.process import sanitize  # noqa: PLC0415 - see above
 

@@ -33,7 +33,7 @@ from anchor.tui.widgets.themes import BOLD, DEFAULT, theme_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.tui.widgets.canvas import Cell, Picture
+    from anchor.tui.widgets.canvas import Canvas, Cell
 
 HERE = Path(__file__).resolve().parent
 COLUMNS, LINES = 100, 30
@@ -56,7 +56,7 @@ SHAPES = {
 }
 
 
-def svg_of(canvas: Picture, theme_name: str = "dark") -> str:
+def svg_of(canvas: Canvas, theme_name: str = "dark") -> str:
     """Render a canvas as it looks on a 256-colour terminal."""
     width = canvas.width * CELL_WIDTH + 2 * MARGIN
     height = canvas.height * CELL_HEIGHT + 2 * MARGIN
@@ -79,7 +79,7 @@ def _row(y: int, row: list[Cell], theme_name: str) -> Iterator[str]:
     x = 0
     for (style, marked), cells in itertools.groupby(row, key=lambda cell: cell[1:]):
         run = [character for character, _, _ in cells]
-        colour, attribute, background = theme.look(style, marked=marked)
+        colour, attribute, background = theme.colours_for(style, marked=marked)
         if background != DEFAULT:
             yield _rectangle(x, y, (0, 0, len(run), 1), _hex(background))
         fill = FOREGROUND if colour == DEFAULT else _hex(colour)
@@ -197,14 +197,14 @@ def main() -> None:
         def update_until(is_done: Callable[[], bool]) -> None:
             while not is_done():
                 time.sleep(0.1)
-                live.take_news()
+                live.process_messages()
 
         def save_image(name: str) -> None:
             canvas = dashboard.draw(COLUMNS, LINES)
             (arguments.directory / name).write_text(svg_of(canvas))
             print("\n".join(canvas.lines()))
 
-        update_until(lambda: dashboard.report.cluster.voters_up == 3)
+        update_until(lambda: dashboard.model.cluster.voters_up == 3)
         stack.callback(stopped.set)
         for client in range(CLIENTS):
             at = client % 3
@@ -212,9 +212,9 @@ def main() -> None:
             threading.Thread(target=generate_load, args=(endpoints, stopped), daemon=True).start()
         update_until(_after(arguments.seconds))
         save_image("dashboard.svg")
-        killed = dashboard.report.cluster.leader_id or ""
+        killed = dashboard.model.cluster.leader_id or ""
         cluster.processes[killed].kill()
-        update_until(lambda: dashboard.report.cluster.leader_id not in {None, killed})
+        update_until(lambda: dashboard.model.cluster.leader_id not in {None, killed})
         update_until(_after(AFTER_SECONDS))
         save_image("dashboard_new_leader.svg")
 

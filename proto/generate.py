@@ -30,11 +30,11 @@ def generated() -> dict[Path, str]:
         if protoc.main(arguments) != 0:
             raise SystemExit("protoc failed")
         for name, package in PACKAGE_OF.items():
-            for ending in ("py", "pyi"):
-                text = (Path(out) / f"{name}_pb2.{ending}").read_text()
+            for extension in ("py", "pyi"):
+                text = (Path(out) / f"{name}_pb2.{extension}").read_text()
                 # protoc ignores Python packages and imports sibling modules by their bare name.
                 text = text.replace("import raft_pb2", f"from anchor.{package} import raft_pb2")
-                texts[ROOT / "anchor" / package / f"{name}_pb2.{ending}"] = text
+                texts[ROOT / "anchor" / package / f"{name}_pb2.{extension}"] = text
     return texts
 
 

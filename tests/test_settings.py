@@ -21,17 +21,17 @@ from anchor.settings import (
 ROOT = Path(__file__).resolve().parent.parent
 
 
-def test_version_is_the_one_of_the_project_file() -> None:
+def test_version_matches_pyproject() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     assert project["version"] == VERSION
 
 
-def test_a_node_is_reached_where_it_listens_unless_it_advertises_something_else() -> None:
+def test_advertised_addresses_default_to_the_listen_address() -> None:
     plain = Settings("n", 9001, Path("d"), http_port=8001, host="::1")
     assert (plain.address, plain.http_address) == ("[::1]:9001", "[::1]:8001")
     assert plain.bind_address == "[::1]:9001"
-    told = Settings("n", 9001, Path("d"), advertise="a:1", http_advertise="b:2")
-    assert (told.address, told.http_address) == ("a:1", "b:2")
+    advertised = Settings("n", 9001, Path("d"), advertise="a:1", http_advertise="b:2")
+    assert (advertised.address, advertised.http_address) == ("a:1", "b:2")
 
 
 @pytest.mark.parametrize(
@@ -44,13 +44,13 @@ def test_a_node_is_reached_where_it_listens_unless_it_advertises_something_else(
         ("node_1.example-host.com:80", ("node_1.example-host.com", 80)),
     ],
 )
-def test_addresses_come_apart_and_go_together_again(address: str, parts: tuple[str, int]) -> None:
+def test_split_and_join_address_round_trip(address: str, parts: tuple[str, int]) -> None:
     assert split_address(address) == parts
     assert join_address(*parts) == address
 
 
 @pytest.mark.parametrize(
-    ("address", "why"),
+    ("address", "reason"),
     [
         ("localhost", "has no port"),
         ("", "has no port"),
@@ -75,13 +75,13 @@ def test_addresses_come_apart_and_go_together_again(address: str, parts: tuple[s
         ("x" * 64 + ".example:9001", "not a valid host name"),
     ],
 )
-def test_what_is_no_address_is_refused_with_the_reason(address: str, why: str) -> None:
-    with pytest.raises(ValueError, match=why):
+def test_invalid_address_is_rejected_with_the_reason(address: str, reason: str) -> None:
+    with pytest.raises(ValueError, match=reason):
         split_address(address)
 
 
 @given(st.text(max_size=40))
-def test_any_text_is_an_address_or_a_value_error(text: str) -> None:
+def test_any_text_round_trips_or_raises_value_error(text: str) -> None:
     try:
         host, port = split_address(text)
     except ValueError:
@@ -89,12 +89,12 @@ def test_any_text_is_an_address_or_a_value_error(text: str) -> None:
     assert split_address(join_address(host, port)) == (host, port)
 
 
-def test_brackets_come_off_an_ipv6_host() -> None:
+def test_brackets_are_stripped_from_an_ipv6_host() -> None:
     assert parse_host("[::1]") == parse_host("::1") == "::1"
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "0:0:0:0:0:0:0:0"])  # noqa: S104 - not bound
-def test_wildcards_are_seen_in_any_spelling(host: str) -> None:
+def test_wildcard_is_recognized_in_any_spelling(host: str) -> None:
     assert is_wildcard(host)
     assert not is_wildcard("localhost")
     assert not is_wildcard("127.0.0.1")

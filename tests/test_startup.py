@@ -33,7 +33,7 @@ sys.exit(main())
 """
 
 # Modules that only subcommands or some nodes need, or that a library might pull in.
-NEEDLESS = {
+UNNEEDED = {
     "anchor.cli.local_cluster",
     "anchor.cli.commands",
     "anchor.client",
@@ -57,19 +57,19 @@ NEEDLESS = {
     "xml.etree.ElementTree",
 }
 # Modules that only the worker may import. RocksDB's threads would not survive the fork.
-OF_THE_WORKER = {"anchor.fsm", "anchor.node", "anchor.raft", "falcon", "google._upb", "rocksdict"}
+WORKER_ONLY = {"anchor.fsm", "anchor.node", "anchor.raft", "falcon", "google._upb", "rocksdict"}
 
 
-def test_neither_process_loads_what_it_does_not_need(tmp_path: Path) -> None:
+def test_neither_process_imports_unneeded_modules(tmp_path: Path) -> None:
     port, http_port = free_ports(2)
     node = ["--id", "a", "--host", "127.0.0.1", "--dir", str(tmp_path / "a")]
     ports = ["--port", str(port), "--http-port", str(http_port)]
     command = [sys.executable, "-c", PROGRAM, *node, *ports]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         assert process.stdout is not None
-        told = [set(json.loads(process.stdout.readline())) for _ in range(2)]
+        loaded = [set(json.loads(process.stdout.readline())) for _ in range(2)]
         process.send_signal(signal.SIGTERM)
-    parent, worker = sorted(told, key=len)
-    assert parent & (NEEDLESS | OF_THE_WORKER) == set()
-    assert OF_THE_WORKER - worker == set()
-    assert worker & NEEDLESS == set()
+    parent, worker = sorted(loaded, key=len)
+    assert parent & (UNNEEDED | WORKER_ONLY) == set()
+    assert WORKER_ONLY - worker == set()
+    assert worker & UNNEEDED == set()

@@ -38,7 +38,7 @@ from anchor.etcd.methods import get_handler
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
-from anchor.system.context_spawn import spawn_on_behalf
+from anchor.system.context_spawn import spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -218,7 +218,7 @@ class WatchStream:
         self._connection: Connection | None = None
         self._error: EtcdError | None = None
         self._is_mid_response = False
-        self._greenlet = spawn_on_behalf(self._call, handler, requests)
+        self._greenlet = spawn_with_context(self._call, handler, requests)
 
     def begin(self) -> None:
         """Wait briefly for the first response. Raises EtcdError if the call fails instead."""

@@ -155,7 +155,7 @@ def run_node(plan: RunNode) -> int:
         later,  # noqa: PLC0415 - the same
     )
 
-    gc_tuning.do_not_look()
+    gc_tuning.disable()
     settings = plan.settings
     manager = ServiceManager(os.environ)
     logs.configure(settings.node_id, settings.log_level, settings.log_format)
@@ -237,14 +237,14 @@ def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> 
     import signal  # noqa: PLC0415 - the same
     import time  # noqa: PLC0415 - the same
 
-    from anchor.storage.disk_space import START_BYTES, Room  # noqa: PLC0415 - the same
+    from anchor.storage.disk_space import START_BYTES, DiskSpace  # noqa: PLC0415 - the same
 
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)  # Gunicorn's handlers no longer apply
-    disk = Room(settings.directory)
-    disk.give_up()
-    needed = max(START_BYTES, disk.least_bytes)
+    disk = DiskSpace(settings.directory)
+    disk.release_ballast()
+    needed = max(START_BYTES, disk.flush_reserve_bytes)
     log = logging.getLogger("anchor.cli")
     message = f"disk full: waiting for {needed >> 20} MiB of free space before restarting"
     log.warning("%s", message)
@@ -252,10 +252,10 @@ def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> 
     # would restart in a tight loop.
     time.sleep(_DISK_POLL_SECONDS)
     while disk.free_bytes() < needed:
-        manager.tell("READY=1", "WATCHDOG=1", f"STATUS={message}")  # unblock dependent units
+        manager.notify("READY=1", "WATCHDOG=1", f"STATUS={message}")  # unblock dependent units
         time.sleep(_DISK_POLL_SECONDS)
     log.info("disk space is available; restarting")
-    manager.give_back(os.environ)
+    manager.restore_environment(os.environ)
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own command line
 
 
@@ -274,7 +274,7 @@ def _node_starter(
         except DiskFullError as error:
             fatal(str(error), DISK_FULL_EXIT_CODE)
             raise
-        if manager.listens:
+        if manager.is_enabled:
             _report_to_systemd(node, manager)
         return node if credentials is None else _with_authorization(node, settings, credentials)
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from anchor.system.fsync import whole_file
+from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -40,7 +40,7 @@ def open_output(name: str) -> Iterator[BinaryIO]:
         with path.open("wb") as opened:
             yield opened
     else:
-        with whole_file(path) as file:
+        with atomic_write(path) as file:
             yield file
 
 

@@ -8,13 +8,13 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeAlias, TypeVar
 
-from anchor.client.connections import Connections
+from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
-from anchor.client.core.operations import TIMEOUT_SECONDS, Asking
+from anchor.client.core.operations import TIMEOUT_SECONDS, Operations
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.lock import Election, Lock
-from anchor.client.sync_io import at_once, connect, connected, sleeping
+from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
 from anchor.client.watch import Watch
 
 if TYPE_CHECKING:
@@ -26,31 +26,33 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_Asking: TypeAlias = Asking[Watch]
+_Operations: TypeAlias = Operations[Watch]
 
 
 def _sleep(seconds: float) -> None:
     time.sleep(seconds)  # looked up at call time, in case gevent patched it
 
 
-def _same(ask: Callable[Concatenate[_Asking, P], T]) -> Callable[Concatenate[Client, P], T]:
+def _delegated(
+    method: Callable[Concatenate[_Operations, P], T],
+) -> Callable[Concatenate[Client, P], T]:
     """Turn a method of ``Operations`` into a ``Client`` method with the same signature."""
 
-    @functools.wraps(ask)
+    @functools.wraps(method)
     def call(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return ask(client._asking, *args, **kwargs)  # noqa: SLF001 - becomes a method of Client
+        return method(client._operations, *args, **kwargs)  # noqa: SLF001 - becomes a method of Client
 
     return call
 
 
 def _blocking(
-    ask: Callable[Concatenate[_Asking, P], Coroutine[Any, Any, T]],
+    method: Callable[Concatenate[_Operations, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Client, P], T]:
     """Turn a coroutine method of ``Operations`` into a blocking ``Client`` method."""
 
-    @functools.wraps(ask)
+    @functools.wraps(method)
     def call(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return at_once(ask(client._asking, *args, **kwargs))  # noqa: SLF001 - becomes a method of Client
+        return run_sync(method(client._operations, *args, **kwargs))  # noqa: SLF001 - becomes a method of Client
 
     return call
 
@@ -82,18 +84,18 @@ class Client:
         token: str | None = None,
         token_file: StrPath | None = None,
     ) -> None:
-        given = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
-        named, credentials = find_credentials(parse_endpoints(endpoints), given)
+        options = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
+        resolved, credentials = find_credentials(parse_endpoints(endpoints), options)
         self.connect = partial(connect, credentials=credentials)
-        self._asking = Asking(
-            named,
+        self._operations = Operations(
+            resolved,
             timeout=timeout,
             patience=patience,
             sessions=sessions,
-            sleep=sleeping(sleep),
-            connections=Connections(partial(connected, credentials=credentials)),
+            sleep=as_async_sleep(sleep),
+            connections=ConnectionPool(partial(connect_async, credentials=credentials)),
             credentials=credentials,
-            watch_of=Watch,
+            make_watch=Watch,
         )
 
     def __enter__(self) -> Self:
@@ -110,25 +112,25 @@ class Client:
     @property
     def endpoints(self) -> tuple[str, ...]:
         """The endpoints passed to the constructor."""
-        return self._asking.endpoints
+        return self._operations.endpoints
 
     @property
     def timeout(self) -> float:
         """The default timeout of a call, in seconds."""
-        return self._asking.timeout
+        return self._operations.timeout
 
     @timeout.setter
     def timeout(self, seconds: float) -> None:
-        self._asking.timeout = seconds
+        self._operations.timeout = seconds
 
     @property
     def patience(self) -> float:
         """The timeout that applies while no endpoint accepts a connection, in seconds."""
-        return self._asking.patience
+        return self._operations.patience
 
     @patience.setter
     def patience(self, seconds: float) -> None:
-        self._asking.patience = seconds
+        self._operations.patience = seconds
 
     def lock(
         self,
@@ -145,38 +147,38 @@ class Client:
         holder dies, the lock is released after ``ttl`` seconds. ``value`` identifies the holder to
         other clients. ``on_lost`` is called from a background thread if the lock is lost.
         """
-        return Lock(self._asking.holding(name, value, ttl), wait, on_lost)
+        return Lock(self._operations.holding(name, value, ttl), wait, on_lost)
 
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
         """Return an election. The winner leads until it resigns or is dead for ``ttl`` seconds."""
-        return Election(self._asking, name, ttl)
+        return Election(self._operations, name, ttl)
 
-    close = _blocking(_Asking.close)
+    close = _blocking(_Operations.close)
 
-    get = _blocking(_Asking.get)
-    entry = _blocking(_Asking.entry)
-    keys = _blocking(_Asking.keys)
-    put = _blocking(_Asking.put)
-    put_if = _blocking(_Asking.put_if)
-    delete = _blocking(_Asking.delete)
-    delete_if = _blocking(_Asking.delete_if)
-    delete_prefix = _blocking(_Asking.delete_prefix)
-    txn = _blocking(_Asking.txn)
-    txn_json = _blocking(_Asking.txn_json)
-    watch = _same(_Asking.watch)
-    load = _blocking(_Asking.load)
+    get = _blocking(_Operations.get)
+    entry = _blocking(_Operations.entry)
+    keys = _blocking(_Operations.keys)
+    put = _blocking(_Operations.put)
+    put_if = _blocking(_Operations.put_if)
+    delete = _blocking(_Operations.delete)
+    delete_if = _blocking(_Operations.delete_if)
+    delete_prefix = _blocking(_Operations.delete_prefix)
+    txn = _blocking(_Operations.txn)
+    txn_json = _blocking(_Operations.txn_json)
+    watch = _delegated(_Operations.watch)
+    load = _blocking(_Operations.load)
 
-    status = _blocking(_Asking.status)
-    see_that_it_works = _blocking(_Asking.see_that_it_works)
-    why_not_ready = _blocking(_Asking.why_not_ready)
-    events = _blocking(_Asking.events)
-    members = _blocking(_Asking.members)
-    join = _blocking(_Asking.join)
-    remove = _blocking(_Asking.remove)
-    promote = _blocking(_Asking.promote)
-    replace_members = _blocking(_Asking.replace_members)
-    leader = _blocking(_Asking.leader)
-    transfer_leadership = _blocking(_Asking.transfer_leadership)
-    administer = _blocking(_Asking.administer)
+    status = _blocking(_Operations.status)
+    see_that_it_works = _blocking(_Operations.see_that_it_works)
+    why_not_ready = _blocking(_Operations.why_not_ready)
+    events = _blocking(_Operations.events)
+    members = _blocking(_Operations.members)
+    join = _blocking(_Operations.join)
+    remove = _blocking(_Operations.remove)
+    promote = _blocking(_Operations.promote)
+    replace_members = _blocking(_Operations.replace_members)
+    leader = _blocking(_Operations.leader)
+    transfer_leadership = _blocking(_Operations.transfer_leadership)
+    administer = _blocking(_Operations.administer)
 
-    _call = _blocking(_Asking._call)  # noqa: SLF001 - lets subclasses send other requests
+    _call = _blocking(_Operations._call)  # noqa: SLF001 - lets subclasses send other requests

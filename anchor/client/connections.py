@@ -21,22 +21,22 @@ import time
 from dataclasses import field
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.client.core.fork_safety import tell_in_child
+from anchor.client.core.fork_safety import reset_after_fork
 from anchor.frozen import frozen
 from anchor.settings import HTTP_PORT_OFFSET
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping
 
-IDLE_SECONDS_MAX = 30.0
+MAX_IDLE_SECONDS = 30.0
 """A connection that was idle longer is not reused, because the server may be closing it."""
 
-IDLE_PER_ENDPOINT_MAX = 16
+MAX_IDLE_PER_ENDPOINT = 16
 
 SILENCE_SECONDS = 1.0
 """After this long without a response, the client checks that the node is alive."""
 
-_REFUSAL = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
+_CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
 
 
 class ExchangeError(Exception):
@@ -47,30 +47,30 @@ class NotSent(ExchangeError):  # noqa: N818 - reads as a condition
     """No connection was established, so the request was certainly not sent."""
 
 
-class Broken(ExchangeError):  # noqa: N818 - reads as a condition
+class ConnectionBroken(ExchangeError):  # noqa: N818 - reads as a condition
     """The connection failed or timed out after the request may have been sent."""
 
 
-class NotHTTP(Broken):
+class NotHTTP(ConnectionBroken):
     """The response was not HTTP."""
 
 
 @frozen
-class Answer:
+class Response:
     """An HTTP response."""
 
     status: int
     headers: http.client.HTTPMessage
     body: bytes
-    rest: Stream | None = None
+    stream: Stream | None = None
     """The body of a streaming response."""
 
 
-class Resending(enum.Enum):
+class RetrySafety(enum.Enum):
     """Whether a request can be sent again after an unknown outcome."""
 
-    HARMLESS = "it changes nothing, or nothing that matters"
-    RECOGNIZED = "the cluster deduplicates it by its sequence number or idempotency key"
+    SAFE = "it changes nothing, or nothing that matters"
+    DEDUPLICATED = "the cluster deduplicates it by its sequence number or idempotency key"
     UNSAFE = "it could be applied twice and overwrite another client's write"
 
 
@@ -82,16 +82,16 @@ class Request:
     path: str
     body: bytes | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
-    is_endless: bool = False  # a 200 response is returned with its body unread
+    is_streaming: bool = False  # a 200 response is returned with its body unread
 
     @property
-    def resending(self) -> Resending:
+    def retry_safety(self) -> RetrySafety:
         """Whether this request can be sent again."""
         if self.method in {"GET", "HEAD"} or self.path.startswith("/sessions"):
-            return Resending.HARMLESS
+            return RetrySafety.SAFE
         if self.headers.keys() & {"X-Session", "Idempotency-Key"}:
-            return Resending.RECOGNIZED
-        return Resending.UNSAFE
+            return RetrySafety.DEDUPLICATED
+        return RetrySafety.UNSAFE
 
     @property
     def all_headers(self) -> dict[str, str]:
@@ -101,13 +101,13 @@ class Request:
             headers.setdefault("Content-Type", "application/octet-stream")
         return headers
 
-    def having(self, **headers: str) -> Request:
+    def with_headers(self, **headers: str) -> Request:
         """Return a copy with additional headers. Underscores in their names become dashes."""
         if not headers:
             return self
-        more = {name.replace("_", "-"): value for name, value in headers.items()}
-        whole = {**self.headers, **more}
-        return Request(self.method, self.path, self.body, whole, self.is_endless)
+        extra = {name.replace("_", "-"): value for name, value in headers.items()}
+        merged = {**self.headers, **extra}
+        return Request(self.method, self.path, self.body, merged, self.is_streaming)
 
 
 class Stream(Protocol):
@@ -118,10 +118,10 @@ class Stream(Protocol):
 
     endpoint: str
 
-    async def more(self, seconds: float) -> bytes:
+    async def read_chunk(self, seconds: float) -> bytes:
         """Wait up to ``seconds`` for a chunk, empty at the end. Raises Unreachable on failure."""
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Shut the connection down, which wakes a blocked reader."""
 
     def close(self) -> None:
@@ -135,13 +135,13 @@ class Connection(Protocol):
     OSError, HTTPException or ValueError.
     """
 
-    async def ask(self, request: Request, deadline: float) -> None:
+    async def write_request(self, request: Request, deadline: float) -> None:
         """Send a request. ``deadline`` is on the monotonic clock."""
 
-    async def hears_within(self, seconds: float) -> bool:
+    async def wait_readable(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for the response to start; return whether it did."""
 
-    async def answer(self, request: Request) -> tuple[Answer, bool]:
+    async def read_response(self, request: Request) -> tuple[Response, bool]:
         """Return the response, and whether the connection can be reused."""
 
     def fileno(self) -> int:
@@ -151,7 +151,7 @@ class Connection(Protocol):
         """Close the connection."""
 
 
-class Connections:
+class ConnectionPool:
     """A pool of idle connections by endpoint. It is thread-safe and fork-safe.
 
     ``connect(endpoint, timeout)`` opens a new connection or raises NotSent.
@@ -160,13 +160,13 @@ class Connections:
     def __init__(
         self,
         connect: Callable[[str, float], Awaitable[Connection]],
-        idle_max: int = IDLE_PER_ENDPOINT_MAX,
+        max_idle: int = MAX_IDLE_PER_ENDPOINT,
     ) -> None:
         self._connect = connect
-        self._idle_max = idle_max
+        self._max_idle = max_idle
         self._closed = False
         self.forked()
-        tell_in_child(self)
+        reset_after_fork(self)
 
     def forked(self) -> None:
         """Drop the connections, which belong to the parent process."""
@@ -179,8 +179,8 @@ class Connections:
         request: Request,
         timeout: float,
         connect_timeout: float,
-        when_silent: Callable[[], Awaitable[None]] | None = None,
-    ) -> Answer:
+        on_silence: Callable[[], Awaitable[None]] | None = None,
+    ) -> Response:
         """Send a request to one endpoint and wait up to ``timeout`` seconds for the response.
 
         After ``SILENCE_SECONDS`` without a response, ``on_silence`` is called; it can raise
@@ -191,33 +191,33 @@ class Connections:
         if connection is None:
             connection = await self._connect(endpoint, min(timeout, connect_timeout))
         try:
-            await connection.ask(request, deadline)
-            if when_silent is not None and not await connection.hears_within(SILENCE_SECONDS):
-                await when_silent()
-            answer, reusable = await connection.answer(request)
-        except Broken:
+            await connection.write_request(request, deadline)
+            if on_silence is not None and not await connection.wait_readable(SILENCE_SECONDS):
+                await on_silence()
+            response, reusable = await connection.read_response(request)
+        except ConnectionBroken:
             connection.close()
             raise
         except TimeoutError:
             connection.close()
-            raise Broken(f"{endpoint} did not respond in time") from None
+            raise ConnectionBroken(f"{endpoint} did not respond in time") from None
         except (OSError, http.client.HTTPException, ValueError) as error:
             connection.close()
-            raise _failure(endpoint, error) from None
+            raise _exchange_error(endpoint, error) from None
         except BaseException:
             connection.close()
             raise
-        if reusable and answer.status != 401:  # a new connection rereads the token
-            self._keep(endpoint, connection)
-        elif answer.rest is None:
+        if reusable and response.status != 401:  # a new connection rereads the token
+            self._return_to_pool(endpoint, connection)
+        elif response.stream is None:
             connection.close()
-        return answer
+        return response
 
     def close(self) -> None:
         """Close the idle connections. Those in use are closed when their exchange ends."""
         with self._lock:
             self._closed = True
-            idle = [connection for kept in self._idle.values() for _, connection in kept]
+            idle = [connection for pooled in self._idle.values() for _, connection in pooled]
             self._idle.clear()
         for connection in idle:
             connection.close()
@@ -226,19 +226,19 @@ class Connections:
         """Return the most recently used idle connection that is still open, if any."""
         while True:
             with self._lock:
-                kept = self._idle.get(endpoint)
-                if not kept:
+                pooled = self._idle.get(endpoint)
+                if not pooled:
                     return None
-                since, connection = kept.pop()
-            if time.monotonic() - since < IDLE_SECONDS_MAX and not _has_ended(connection):
+                since, connection = pooled.pop()
+            if time.monotonic() - since < MAX_IDLE_SECONDS and not _is_stale(connection):
                 return connection
             connection.close()
 
-    def _keep(self, endpoint: str, connection: Connection) -> None:
+    def _return_to_pool(self, endpoint: str, connection: Connection) -> None:
         with self._lock:
-            kept = self._idle.setdefault(endpoint, [])
-            if not self._closed and len(kept) < self._idle_max:
-                kept.append((time.monotonic(), connection))
+            pooled = self._idle.setdefault(endpoint, [])
+            if not self._closed and len(pooled) < self._max_idle:
+                pooled.append((time.monotonic(), connection))
                 return
         connection.close()
 
@@ -251,10 +251,10 @@ def connecting(endpoint: str) -> Iterator[None]:
     except TimeoutError:
         raise NotSent(f"{endpoint} did not respond in time") from None
     except (OSError, UnicodeError) as error:
-        raise NotSent(f"{endpoint}: {reason(error)}") from None
+        raise NotSent(f"{endpoint}: {describe_error(error)}") from None
 
 
-def _has_ended(connection: Connection) -> bool:
+def _is_stale(connection: Connection) -> bool:
     """Return whether an idle connection is readable, which means EOF or unexpected data."""
     with contextlib.suppress(OSError, ValueError):
         poll = select.poll()
@@ -263,20 +263,22 @@ def _has_ended(connection: Connection) -> bool:
     return True
 
 
-def _failure(endpoint: str, error: Exception) -> ExchangeError:
-    usual = f"is that its peer port (--port)? The HTTP port is usually {HTTP_PORT_OFFSET} higher"
-    if _is_refusal(error):  # TLS 1.3 reports it after the handshake, but before processing
+def _exchange_error(endpoint: str, error: Exception) -> ExchangeError:
+    hint = f"is that its peer port (--port)? The HTTP port is usually {HTTP_PORT_OFFSET} higher"
+    if _is_certificate_rejected(
+        error
+    ):  # TLS 1.3 reports it after the handshake, but before processing
         if "REQUIRED" in str(error):
-            return NotSent(f"{endpoint} requires a node certificate; {usual}")
+            return NotSent(f"{endpoint} requires a node certificate; {hint}")
         return NotSent(f"{endpoint} rejected this client's certificate")
     if _is_garbage(error):
-        return NotHTTP(f"{endpoint} is not an HTTP server; {usual}")
-    return Broken(f"{endpoint} dropped the connection: {reason(error)}")
+        return NotHTTP(f"{endpoint} is not an HTTP server; {hint}")
+    return ConnectionBroken(f"{endpoint} dropped the connection: {describe_error(error)}")
 
 
-def _is_refusal(error: Exception) -> bool:
+def _is_certificate_rejected(error: Exception) -> bool:
     """Return whether the server rejected the client certificate, or its absence."""
-    return isinstance(error, ssl.SSLError) and bool(_REFUSAL.search(error.reason or ""))
+    return isinstance(error, ssl.SSLError) and bool(_CERTIFICATE_ALERT.search(error.reason or ""))
 
 
 def _is_garbage(error: Exception) -> bool:
@@ -286,7 +288,7 @@ def _is_garbage(error: Exception) -> bool:
     )
 
 
-def reason(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     """Return a short description of a connection error."""
     if isinstance(error, http.client.RemoteDisconnected):
         return "closed without a response"

@@ -15,14 +15,14 @@ import math
 import threading
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.core.fork_safety import tell_in_child
+from anchor.client.core.fork_safety import reset_after_fork
 from anchor.settings import join_address, split_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
     from collections.abc import Set as AbstractSet
 
-    from anchor.client.connections import Answer
+    from anchor.client.connections import Response
 
 
 class Endpoints:
@@ -31,13 +31,15 @@ class Endpoints:
     ``resolve`` adds the scheme to a discovered address.
     """
 
-    def __init__(self, given: tuple[str, ...], resolve: Callable[[str], str] | None = None) -> None:
-        self.given = given
+    def __init__(
+        self, configured: tuple[str, ...], resolve: Callable[[str], str] | None = None
+    ) -> None:
+        self.configured = configured
         self._resolve = resolve
-        self.told_at = -math.inf  # when members were last discovered
+        self.discovered_at = -math.inf  # when members were last discovered
         self.forked()
-        tell_in_child(self)
-        self._answered_last = given[0]
+        reset_after_fork(self)
+        self._last_successful = configured[0]
         self._cluster_id: str | None = None
         self._leader_id: str | None = None
         self._ids: dict[str, str] = {}  # endpoint to member ID, as reported by that member
@@ -47,11 +49,11 @@ class Endpoints:
         """Replace the lock; the known endpoints remain valid in a forked child."""
         self._lock = threading.Lock()
 
-    def name(self, address: str) -> str:
+    def endpoint_for(self, address: str) -> str:
         """Return the endpoint for an address, with the scheme of the configured endpoints."""
-        if "://" in address or address in self.given:
+        if "://" in address or address in self.configured:
             return address
-        scheme, separator, _ = self.given[0].partition("://")
+        scheme, separator, _ = self.configured[0].partition("://")
         if separator:
             return f"{scheme}://{address}"
         return address if self._resolve is None else self._resolve(address)
@@ -70,38 +72,40 @@ class Endpoints:
     def all(self) -> list[str]:
         """Return all endpoints, the configured ones first."""
         with self._lock:
-            return [*self.given, *self._not_given()]
+            return [*self.configured, *self._discovered()]
 
-    def answered(self, endpoint: str) -> None:
+    def record_success(self, endpoint: str) -> None:
         """Record a successful request, so that the next one tries this endpoint first."""
         with self._lock:
-            self._answered_last = endpoint
+            self._last_successful = endpoint
 
-    def heard(self, answer: Answer) -> None:
+    def record_leader(self, response: Response) -> None:
         """Record the leader named in a response under ``/kv``."""
-        leader_id = answer.headers.get("X-Raft-Leader")
+        leader_id = response.headers.get("X-Raft-Leader")
         if leader_id:
             self._leader_id = leader_id
 
-    def is_to_be_confirmed(self, endpoint: str) -> bool:
+    def is_unverified(self, endpoint: str) -> bool:
         """Return whether a discovered endpoint has not yet identified itself."""
         with self._lock:
-            return endpoint not in self.given and endpoint not in self._ids
+            return endpoint not in self.configured and endpoint not in self._ids
 
-    def learn(self, endpoint: str, status: dict[str, Any]) -> bool:
+    def record_status(self, endpoint: str, status: dict[str, Any]) -> bool:
         """Record an endpoint's identity and members; return whether the endpoint is usable."""
         node_id, cluster_id = status.get("node_id"), status.get("cluster_id")
         if not isinstance(node_id, str) or not isinstance(cluster_id, str):
-            return endpoint in self.given
+            return endpoint in self.configured
         if status.get("wrong_cluster"):  # its member list is not that of our cluster
-            return endpoint in self.given
+            return endpoint in self.configured
         peers = status.get("peers", status.get("members"))
-        told = [status, *(peers if isinstance(peers, list) else [])]
+        records = [status, *(peers if isinstance(peers, list) else [])]
         with self._lock:
-            if endpoint not in self.given:
+            if endpoint not in self.configured:
                 if cluster_id != self._cluster_id or self._advertised.get(node_id) != endpoint:
                     self._advertised = {
-                        each: at for each, at in self._advertised.items() if at != endpoint
+                        each: address
+                        for each, address in self._advertised.items()
+                        if address != endpoint
                     }
                     self._ids.pop(endpoint, None)
                     return False
@@ -109,35 +113,39 @@ class Endpoints:
                 self._cluster_id = cluster_id
                 self._ids.clear()
             self._ids[endpoint] = node_id
-            self._advertised = {each: self.name(at) for each, at in _advertised(told)}
+            self._advertised = {
+                each: self.endpoint_for(address) for each, address in _advertised(records)
+            }
             leader_id = status.get("leader_id")
             if isinstance(leader_id, str):
                 self._leader_id = leader_id
         return True
 
     def _in_order(self) -> Iterable[str]:
-        yield self._answered_last
+        yield self._last_successful
         leader = self._leader_id and self._endpoint_of(self._leader_id)
         if leader:
             yield leader
         # Rotate from the last successful endpoint, so that clients fail over to different nodes.
-        given = self.given
-        at = given.index(self._answered_last) if self._answered_last in given else 0
-        yield from given[at:] + given[:at]
-        yield from self._not_given()
+        configured = self.configured
+        start = (
+            configured.index(self._last_successful) if self._last_successful in configured else 0
+        )
+        yield from configured[start:] + configured[:start]
+        yield from self._discovered()
 
     def _endpoint_of(self, member_id: str) -> str | None:
-        for endpoint in self.given:
+        for endpoint in self.configured:
             if self._ids.get(endpoint) == member_id:
                 return endpoint
         return self._advertised.get(member_id)
 
-    def _not_given(self) -> list[str]:
-        reached = {self._ids.get(endpoint) for endpoint in self.given}
+    def _discovered(self) -> list[str]:
+        reached = {self._ids.get(endpoint) for endpoint in self.configured}
         return [
             endpoint
             for member_id, endpoint in self._advertised.items()
-            if member_id not in reached and endpoint not in self.given
+            if member_id not in reached and endpoint not in self.configured
         ]
 
 
@@ -160,9 +168,9 @@ def host_and_port(endpoint: str) -> tuple[str, int]:
     return split_address(endpoint.rpartition("://")[2])
 
 
-def _advertised(told: list[Any]) -> Iterable[tuple[str, str]]:
+def _advertised(records: list[Any]) -> Iterable[tuple[str, str]]:
     """Yield the ID and client address of each valid member record."""
-    for each in told:
+    for each in records:
         if not isinstance(each, dict):
             continue
         member_id = each.get("id") or each.get("node_id")

@@ -7,14 +7,14 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote_from_bytes
 
-from anchor.client.core.responses import NONSENSE, json_object, not_anchor, revision_of
+from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor, revision_of
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
-    from anchor.client.connections import Answer
+    from anchor.client.connections import Response
 
 
-def _later() -> int:
+def _uncompared_field() -> int:
     """Return a field that ``==`` ignores, because it was added after the first release."""
     return field(default=0, compare=False)
 
@@ -33,8 +33,8 @@ class Entry:
     create_index: int
     mod_index: int
     version: int
-    create_revision: int = _later()
-    mod_revision: int = _later()
+    create_revision: int = _uncompared_field()
+    mod_revision: int = _uncompared_field()
 
 
 @frozen
@@ -73,8 +73,8 @@ class ListedKey:
     mod_index: int = 0
     version: int = 0
     size_bytes: int = 0
-    create_revision: int = _later()
-    mod_revision: int = _later()
+    create_revision: int = _uncompared_field()
+    mod_revision: int = _uncompared_field()
     seconds_left: float | None = field(default=None, compare=False)  # changes with every read
     session: str | None = field(default=None, compare=False)
 
@@ -89,7 +89,7 @@ class KeyPage:
 
     entries: tuple[ListedKey, ...]
     next: bytes | None
-    revision: int = _later()
+    revision: int = _uncompared_field()
 
 
 def path_of(key: str | bytes) -> str:
@@ -100,21 +100,21 @@ def path_of(key: str | bytes) -> str:
     return "/kv/" + quote_from_bytes(raw, safe="/")
 
 
-def page_of(answer: Answer) -> KeyPage:
+def page_of(response: Response) -> KeyPage:
     """Parse a listing response. Raises Refused (``not_anchor``)."""
-    read = json_object(answer)
+    fields = json_object(response)
     try:
-        following = read["next"]
+        next_key = fields["next"]
         return KeyPage(
-            tuple(map(_listed, read["entries"])),
-            None if following is None else bytes_of(following, read["next_encoding"]),
-            revision_of(answer),
+            tuple(map(_parse_listed_key, fields["entries"])),
+            None if next_key is None else bytes_of(next_key, fields["next_encoding"]),
+            revision_of(response),
         )
-    except NONSENSE:
-        raise not_anchor(answer) from None
+    except PARSE_ERRORS:
+        raise not_anchor(response) from None
 
 
-def _listed(entry: dict[str, Any]) -> ListedKey:
+def _parse_listed_key(entry: dict[str, Any]) -> ListedKey:
     if "prefix" in entry:
         return ListedKey(bytes_of(entry["prefix"], entry["key_encoding"]), is_prefix=True)
     return ListedKey(
@@ -129,45 +129,45 @@ def _listed(entry: dict[str, Any]) -> ListedKey:
     )
 
 
-def seconds_left_in(told: dict[str, Any]) -> float | None:
+def seconds_left_in(fields: dict[str, Any]) -> float | None:
     """Return the seconds until a key expires, or None. Raises TypeError or ValueError."""
-    ends = told.get("ends") or {}
-    return float(ends["seconds_left"]) if "seconds_left" in ends else None
+    expiry = fields.get("ends") or {}
+    return float(expiry["seconds_left"]) if "seconds_left" in expiry else None
 
 
-def entry_of(answer: Answer) -> Entry:
+def entry_of(response: Response) -> Entry:
     """Parse a response with one entry. Raises Refused (``not_anchor``)."""
-    read = json_object(answer)
+    fields = json_object(response)
     try:
-        return entry_in(read, bytes_of(read["key"], read["key_encoding"]))
-    except NONSENSE:
-        raise not_anchor(answer) from None
+        return entry_in(fields, bytes_of(fields["key"], fields["key_encoding"]))
+    except PARSE_ERRORS:
+        raise not_anchor(response) from None
 
 
-def entry_in(told: dict[str, Any], key: bytes) -> Entry:
+def entry_in(fields: dict[str, Any], key: bytes) -> Entry:
     """Parse the JSON fields of an entry. Raises KeyError, TypeError or ValueError."""
     return Entry(
         key,
-        bytes_of(told["value"], told.get("encoding", "utf-8")),
-        int(told["create_index"]),
-        int(told["mod_index"]),
-        int(told["version"]),
-        int(told.get("create_revision", 0)),
-        int(told.get("mod_revision", 0)),
+        bytes_of(fields["value"], fields.get("encoding", "utf-8")),
+        int(fields["create_index"]),
+        int(fields["mod_index"]),
+        int(fields["version"]),
+        int(fields.get("create_revision", 0)),
+        int(fields.get("mod_revision", 0)),
     )
 
 
-def change_of(told: dict[str, Any]) -> Change:
+def change_of(fields: dict[str, Any]) -> Change:
     """Parse a line of a watch. Raises KeyError, TypeError or ValueError."""
-    key = bytes_of(told["key"], told.get("key_encoding", "utf-8"))
-    previous = told.get("previous")
+    key = bytes_of(fields["key"], fields.get("key_encoding", "utf-8"))
+    previous = fields.get("previous")
     return Change(
-        int(told["revision"]),
+        int(fields["revision"]),
         key,
-        entry_in(told, key) if told["type"] == "put" else None,
+        entry_in(fields, key) if fields["type"] == "put" else None,
         None if previous is None else entry_in(previous, key),
-        told.get("more") is True,
-        told["type"] == "expire",
+        fields.get("more") is True,
+        fields["type"] == "expire",
     )
 
 

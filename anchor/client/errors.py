@@ -31,15 +31,15 @@ class Locked(ClientError):  # noqa: N818 - reads better in an except
     """
 
     def __init__(self, holder: bytes | None, key: bytes = b"") -> None:
-        name = "" if not holder else f" by {_shown(holder)}"
+        name = "" if not holder else f" by {_quote(holder)}"
         if key and not holder:
-            name = f" by the owner of the key {_shown(key)}"
+            name = f" by the owner of the key {_quote(key)}"
         super().__init__(f"the lock is held{name}")
         self.holder = holder
         self.key = key
 
 
-def _shown(text: bytes) -> str:
+def _quote(text: bytes) -> str:
     return repr(text[:200].decode(errors="replace"))
 
 
@@ -50,8 +50,8 @@ class PreconditionFailed(ClientError):  # noqa: N818 - reads better in an except
     """
 
     def __init__(self, mod_index: int | None) -> None:
-        now = "the key does not exist" if mod_index is None else f"the mod_index is {mod_index}"
-        super().__init__(f"precondition failed: {now}")
+        actual = "the key does not exist" if mod_index is None else f"the mod_index is {mod_index}"
+        super().__init__(f"precondition failed: {actual}")
         self.mod_index = mod_index
 
 

@@ -6,9 +6,9 @@ import threading
 from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.core.elections import leader_of
-from anchor.client.core.fork_safety import tell_in_child
+from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.lock_protocol import Held
-from anchor.client.sync_io import at_once
+from anchor.client.sync_io import run_sync
 from anchor.client.watch import Leaders
 
 if TYPE_CHECKING:
@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.client.core.elections import Leader
-    from anchor.client.core.lock_protocol import Holding
-    from anchor.client.core.operations import Asking
+    from anchor.client.core.lock_protocol import LockProtocol
+    from anchor.client.core.operations import Operations
 
 
 class Lock(Held):
@@ -29,11 +29,11 @@ class Lock(Held):
     """
 
     def __init__(
-        self, holding: Holding, wait: float | None, on_lost: Callable[[], None] | None
+        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], None] | None
     ) -> None:
         super().__init__(holding, wait, on_lost)
         self.forked()
-        tell_in_child(self)
+        reset_after_fork(self)
 
     def forked(self) -> None:
         """Reset in a forked child. The lock and its renewal thread stay with the parent."""
@@ -41,10 +41,12 @@ class Lock(Held):
 
     def acquire(self) -> None:
         """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
-        at_once(self._holding.acquire(self._wait))
+        run_sync(self._protocol.acquire(self._wait))
         try:
             self._released = released = threading.Event()
-            threading.Thread(target=self._keep, args=(released,), daemon=True, name="lock").start()
+            threading.Thread(
+                target=self._keep_alive, args=(released,), daemon=True, name="lock"
+            ).start()
         except BaseException:  # too many threads, or a signal: the caller will not release it
             self.release()
             raise
@@ -52,7 +54,7 @@ class Lock(Held):
     def release(self) -> None:
         """Release the lock."""
         self._released.set()
-        at_once(self._holding.release())
+        run_sync(self._protocol.release())
 
     def __enter__(self) -> Self:
         self.acquire()
@@ -66,11 +68,11 @@ class Lock(Held):
     ) -> None:
         self.release()
 
-    def _keep(self, released: threading.Event) -> None:
+    def _keep_alive(self, released: threading.Event) -> None:
         async def is_released(seconds: float) -> bool:
             return released.wait(seconds)
 
-        if not at_once(self._holding.keep(is_released)) and self._on_lost is not None:
+        if not run_sync(self._protocol.keep_alive(is_released)) and self._on_lost is not None:
             self._on_lost()
 
 
@@ -84,8 +86,8 @@ class Leadership(Lock):
 class Election:
     """Elects one leader among the candidates that campaign for a name. It is that name's lock."""
 
-    def __init__(self, asking: Asking[Any], name: str | bytes, ttl: float) -> None:
-        self._asking = asking
+    def __init__(self, asking: Operations[Any], name: str | bytes, ttl: float) -> None:
+        self._operations = asking
         self._name = name
         self._ttl = ttl
         self._leadership: Leadership | None = None
@@ -102,7 +104,9 @@ class Election:
         Check ``lost`` on the result while leading, and call its ``release``, or ``resign``, to step
         down. The other arguments are those of ``Client.lock``.
         """
-        leadership = Leadership(self._asking.holding(self._name, value, self._ttl), wait, on_lost)
+        leadership = Leadership(
+            self._operations.holding(self._name, value, self._ttl), wait, on_lost
+        )
         leadership.acquire()
         self._leadership = leadership
         return leadership
@@ -115,8 +119,8 @@ class Election:
 
     def leader(self) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return leader_of(at_once(self._asking.lines_of(self._name).first()))
+        return leader_of(run_sync(self._operations.lines_of(self._name).first()))
 
     def observe(self) -> Leaders:
         """Return an iterator that yields the current leader, then each new one."""
-        return Leaders(self._asking.succession(self._name))
+        return Leaders(self._operations.succession(self._name))

@@ -22,19 +22,19 @@ from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
 from anchor.client.connections import Request
-from anchor.client.core.fork_safety import tell_in_child
+from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.responses import json_object, not_anchor
-from anchor.client.core.retry import Span
+from anchor.client.core.retry import TimeBudget
 from anchor.client.errors import ClientError
 
 if TYPE_CHECKING:
-    from anchor.client.core.retry import Caller, Calls
+    from anchor.client.core.retry import Caller, RetryingCaller
 
 TTL_SECONDS = 60.0
 """The minimum TTL. It is raised for long timeouts, because a call must not outlive its session."""
 
-TTL_SECONDS_MAX = 86_400.0
-SAFE_SHARE = 0.5
+MAX_TTL_SECONDS = 86_400.0
+SAFE_FRACTION = 0.5
 
 CLOSE_SECONDS = 1.0
 """The time limit for deleting all sessions. Any that remain expire later."""
@@ -49,42 +49,42 @@ class Session:
     used_at: float
     sequence: int = 0
 
-    def number(self, request: Request) -> Request:
+    def with_next_sequence(self, request: Request) -> Request:
         """Return the write with the session's ID and next sequence number."""
-        return request.having(
+        return request.with_headers(
             X_Session=self.id, X_Sequence=str(self.sequence + 1), X_Acked=str(self.sequence)
         )
 
-    def settle(self, began: float) -> None:
+    def complete_write(self, sent_at: float) -> None:
         """Record that the pending write, first sent at ``sent_at``, got its response."""
         self.sequence += 1
-        self.used_at = began
+        self.used_at = sent_at
 
 
-class Sessions:
+class SessionPool:
     """A thread-safe LIFO pool of idle sessions."""
 
-    def __init__(self, calls: Calls, ttl_seconds: float) -> None:
+    def __init__(self, caller: RetryingCaller, ttl_seconds: float) -> None:
         self.closed = False
-        self._calls = calls
+        self._caller = caller
         self._ttl_seconds = ttl_seconds
         self.forked()
-        tell_in_child(self)
+        reset_after_fork(self)
 
     def forked(self) -> None:
         """Drop the parent's sessions: two processes must not share sequence numbers."""
         self._lock = threading.Lock()
         self._idle: list[Session] = []
 
-    async def take(self, span: Span) -> Session:
+    async def take(self, budget: TimeBudget) -> Session:
         """Return a session for one write, opening one if none is idle. Raises ClientError."""
         with self._lock:
-            self._drop_the_useless()
+            self._drop_stale()
             if self._idle:
                 return self._idle.pop()
-        return await open_session(self._calls, self._ttl_seconds, span)
+        return await open_session(self._caller, self._ttl_seconds, budget)
 
-    def give_back(self, session: Session) -> None:
+    def release(self, session: Session) -> None:
         """Return a session to the pool. Its last write must have completed or had no effect."""
         with self._lock:
             self._idle.append(session)
@@ -93,32 +93,32 @@ class Sessions:
         """Delete the idle sessions, within ``CLOSE_SECONDS``. Sessions in use expire later."""
         with self._lock:
             self.closed = True
-            self._drop_the_useless()
+            self._drop_stale()
             idle, self._idle = self._idle, []
-        span = Span.of(CLOSE_SECONDS, CLOSE_SECONDS)
+        budget = TimeBudget.start(CLOSE_SECONDS, CLOSE_SECONDS)
         for session in reversed(idle):
             try:
-                await self._calls.call(Request("DELETE", f"/sessions/{session.id}"), span)
+                await self._caller.call(Request("DELETE", f"/sessions/{session.id}"), budget)
             except ClientError:
                 return
 
-    def _drop_the_useless(self) -> None:
+    def _drop_stale(self) -> None:
         self._idle = [session for session in self._idle if _is_safe(session)]
 
 
-async def open_session(calls: Caller, ttl_seconds: float, span: Span) -> Session:
+async def open_session(caller: Caller, ttl_seconds: float, budget: TimeBudget) -> Session:
     """Open a session. Raises ClientError."""
-    began = clock()
+    sent_at = clock()
     body = json.dumps({"ttl_seconds": ttl_seconds}).encode()
-    answer = await calls.call(
-        Request("POST", "/sessions", body, {"Content-Type": "application/json"}), span
+    response = await caller.call(
+        Request("POST", "/sessions", body, {"Content-Type": "application/json"}), budget
     )
-    opened = json_object(answer)
-    session_id, given_seconds = opened.get("session"), opened.get("ttl_seconds")
-    if not isinstance(session_id, str) or not isinstance(given_seconds, int | float):
-        raise not_anchor(answer)
-    return Session(session_id, given_seconds, began)
+    fields = json_object(response)
+    session_id, granted_ttl = fields.get("session"), fields.get("ttl_seconds")
+    if not isinstance(session_id, str) or not isinstance(granted_ttl, int | float):
+        raise not_anchor(response)
+    return Session(session_id, granted_ttl, sent_at)
 
 
 def _is_safe(session: Session) -> bool:
-    return clock() - session.used_at < SAFE_SHARE * session.ttl_seconds
+    return clock() - session.used_at < SAFE_FRACTION * session.ttl_seconds

@@ -13,13 +13,13 @@ import socket
 import time
 from typing import TYPE_CHECKING
 
-from anchor.client.core.resolver import first_to_accept, look_up
+from anchor.client.core.resolver import connect_to_first, resolve_host
 
 if TYPE_CHECKING:
     import ssl
     from typing import Any
 
-    from anchor.client.core.resolver import Found
+    from anchor.client.core.resolver import Resolution
 
 
 class TimedSocket:
@@ -27,38 +27,38 @@ class TimedSocket:
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
         self.deadline = deadline
-        self.has_ended = False  # the last read returned EOF
+        self.at_eof = False  # the last read returned EOF
         self._sock = sock
-        self._is_encrypted = False
+        self._uses_tls = False
 
-    def encrypt(self, context: ssl.SSLContext, host: str) -> None:
+    def start_tls(self, context: ssl.SSLContext, host: str) -> None:
         """Perform the TLS handshake. On failure, closes the socket and raises OSError."""
         try:
-            self.limit()
+            self.apply_deadline()
             self._sock = context.wrap_socket(
                 self._sock, server_hostname=host, suppress_ragged_eofs=False
             )
         except BaseException:
             self._sock.close()
             raise
-        self._is_encrypted = True
+        self._uses_tls = True
 
     def sendall(self, content: bytes) -> None:
         """Send all bytes. Raises TimeoutError at the deadline."""
-        if not self._is_encrypted:
-            self.limit()
+        if not self._uses_tls:
+            self.apply_deadline()
             self._sock.sendall(content)
             return
         rest = memoryview(content)
         while rest:  # TLS sendall would restart the timeout for each record
-            self.limit()
+            self.apply_deadline()
             rest = rest[self._sock.send(rest) :]
 
     def makefile(self, _mode: str) -> io.BufferedReader:
         """Return a file for reading, which raises TimeoutError at the deadline."""
-        return io.BufferedReader(_Received(self._sock.makefile("rb", buffering=0), self))
+        return io.BufferedReader(_DeadlineReader(self._sock.makefile("rb", buffering=0), self))
 
-    def hears_within(self, seconds: float) -> bool:
+    def wait_readable(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for data; return whether there is any."""
         poll = select.poll()
         poll.register(self._sock, select.POLLIN)
@@ -68,7 +68,7 @@ class TimedSocket:
         """Return the file descriptor, or -1 after ``close``."""
         return self._sock.fileno()
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Shut the connection down, which wakes a thread that is blocked on it."""
         with contextlib.suppress(OSError):  # already disconnected
             self._sock.shutdown(socket.SHUT_RDWR)
@@ -77,7 +77,7 @@ class TimedSocket:
         """Close the socket. This takes effect once the files from ``makefile`` are closed too."""
         self._sock.close()
 
-    def limit(self) -> None:
+    def apply_deadline(self) -> None:
         """Set the socket's timeout to the time remaining. Raises TimeoutError if there is none."""
         remaining = self.deadline - time.monotonic()
         if remaining <= 0:
@@ -85,7 +85,7 @@ class TimedSocket:
         self._sock.settimeout(remaining)
 
 
-class _Received(io.RawIOBase):
+class _DeadlineReader(io.RawIOBase):
     """Reads from a socket, applying the deadline to each read."""
 
     def __init__(self, raw: socket.SocketIO, timed: TimedSocket) -> None:
@@ -96,9 +96,9 @@ class _Received(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int | None:  # noqa: ANN401 - as in the base class
-        self._timed.limit()
+        self._timed.apply_deadline()
         size = self._raw.readinto(buffer)
-        self._timed.has_ended = size == 0
+        self._timed.at_eof = size == 0
         return size
 
     def close(self) -> None:
@@ -108,13 +108,13 @@ class _Received(io.RawIOBase):
 
 async def open_socket(host: str, port: int, deadline: float) -> TimedSocket:
     """Connect to a host. Raises OSError or UnicodeError."""
-    found: list[Found] = []
-    looking = look_up(host, port, found.append)
-    if looking is not None:
-        looking.join(max(0.001, deadline - time.monotonic()))
-    if not found:
+    results: list[Resolution] = []
+    thread = resolve_host(host, port, results.append)
+    if thread is not None:
+        thread.join(max(0.001, deadline - time.monotonic()))
+    if not results:
         raise TimeoutError
-    return TimedSocket(await first_to_accept(found[0], deadline, _connect), deadline)
+    return TimedSocket(await connect_to_first(results[0], deadline, _connect), deadline)
 
 
 async def _connect(sock: socket.socket, address: Any, seconds: float) -> None:  # noqa: ANN401

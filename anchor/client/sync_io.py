@@ -10,7 +10,7 @@ import http.client
 import time
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from anchor.client.connections import Answer, reason
+from anchor.client.connections import Response, describe_error
 from anchor.client.core.credentials import open_connection
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
@@ -27,58 +27,58 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_PIECE_BYTES = 1 << 20
-_SHORT = "the response is incomplete"
+_READ_BYTES = 1 << 20
+_INCOMPLETE = "the response is incomplete"
 
 
-def at_once(steps: Coroutine[Any, Any, T]) -> T:
+def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends, and return its result."""
     try:
-        steps.send(None)
+        coroutine.send(None)
     except StopIteration as end:
         return end.value  # type: ignore[no-any-return]  # the coroutine's result
-    steps.close()
+    coroutine.close()
     raise RuntimeError("the coroutine suspended, but the blocking client has no event loop")
 
 
 class Connection(http.client.HTTPConnection):
     """An open connection. All operations time out at ``timed.deadline``."""
 
-    def __init__(self, endpoint: str, sock: TimedSocket, proof: Mapping[str, str]) -> None:
+    def __init__(self, endpoint: str, sock: TimedSocket, auth_headers: Mapping[str, str]) -> None:
         super().__init__(*host_and_port(endpoint))
         self.endpoint = endpoint
         self.sock = self.timed = sock
-        self._proof = proof  # the Authorization header, if any
+        self._auth_headers = auth_headers  # the Authorization header, if any
 
-    async def ask(self, request: Request, deadline: float) -> None:
+    async def write_request(self, request: Request, deadline: float) -> None:
         self.send_request(request, deadline)
 
-    async def hears_within(self, seconds: float) -> bool:
-        return self.timed.hears_within(seconds)
+    async def wait_readable(self, seconds: float) -> bool:
+        return self.timed.wait_readable(seconds)
 
-    async def answer(self, request: Request) -> tuple[Answer, bool]:
+    async def read_response(self, request: Request) -> tuple[Response, bool]:
         response = self.getresponse()
-        if request.is_endless and response.status == 200:
-            return Answer(200, response.headers, b"", Download(self, response)), False
-        if response.length is not None and response.length <= _PIECE_BYTES:  # the common case
+        if request.is_streaming and response.status == 200:
+            return Response(200, response.headers, b"", Download(self, response)), False
+        if response.length is not None and response.length <= _READ_BYTES:  # the common case
             body = response.read()
         else:  # allocate for the bytes received, not the declared length
-            body = b"".join(iter(lambda: response.read(_PIECE_BYTES), b""))
+            body = b"".join(iter(lambda: response.read(_READ_BYTES), b""))
         if response.length:  # shorter than its Content-Length
             raise http.client.IncompleteRead(body, response.length)
-        return Answer(response.status, response.headers, body), not response.will_close
+        return Response(response.status, response.headers, body), not response.will_close
 
     def getresponse(self) -> http.client.HTTPResponse:
         """Read the response head. A truncated head raises IncompleteRead."""
         response = super().getresponse()
-        if self.timed.has_ended:  # EOF within the head
+        if self.timed.at_eof:  # EOF within the head
             raise http.client.IncompleteRead(b"")
         return response
 
     def send_request(self, request: Request, deadline: float) -> None:
         """Send a request, and set the deadline for it and its response."""
         self.timed.deadline = deadline
-        request = request.having(**self._proof)
+        request = request.with_headers(**self._auth_headers)
         self.request(request.method, request.path, request.body, request.all_headers)
 
     def fileno(self) -> int:
@@ -87,32 +87,32 @@ class Connection(http.client.HTTPConnection):
 
 def connect(endpoint: str, timeout: float, credentials: Credentials | None = None) -> Connection:
     """Connect to an endpoint; ``timeout`` also covers later operations. Raises NotSent."""
-    return at_once(connected(endpoint, timeout, credentials))
+    return run_sync(connect_async(endpoint, timeout, credentials))
 
 
-async def connected(
+async def connect_async(
     endpoint: str, timeout: float, credentials: Credentials | None = None
 ) -> Connection:
     """``connect`` as a coroutine."""
     deadline = time.monotonic() + timeout
     host, port = host_and_port(endpoint)
 
-    async def opened(context: ssl.SSLContext | None) -> TimedSocket:
+    async def open_transport(context: ssl.SSLContext | None) -> TimedSocket:
         sock = await open_socket(host, port, deadline)
         if context is not None:
-            sock.encrypt(context, host)
+            sock.start_tls(context, host)
         return sock
 
-    return Connection(endpoint, *await open_connection(endpoint, credentials, opened))
+    return Connection(endpoint, *await open_connection(endpoint, credentials, open_transport))
 
 
-def sleeping(sleep: Callable[[float], None]) -> Callable[[float], Coroutine[Any, Any, None]]:
+def as_async_sleep(sleep: Callable[[float], None]) -> Callable[[float], Coroutine[Any, Any, None]]:
     """Wrap a blocking sleep function as a coroutine function."""
 
-    async def slept(seconds: float) -> None:
+    async def async_sleep(seconds: float) -> None:
         sleep(seconds)
 
-    return slept
+    return async_sleep
 
 
 class Download:
@@ -142,39 +142,39 @@ class Download:
         self._response.close()
         self._connection.close()
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Shut the connection down, which wakes a blocked reader."""
-        self._connection.timed.cut()
+        self._connection.timed.abort()
 
     def read(self, size: int) -> bytes:
         """Return up to ``size`` bytes, or b"" at the end. Raises Unreachable on failure."""
         try:
             self._connection.timed.deadline = time.monotonic() + self.timeout
-            piece = self._response.read1(size)
+            chunk = self._response.read1(size)
         except TimeoutError:
             raise Unreachable(f"{self.endpoint} stopped sending data") from None
         except (OSError, http.client.HTTPException, ValueError) as error:
-            why = why_it_broke(error)
-            raise Unreachable(f"{self.endpoint} dropped the connection: {why}") from None
-        if size and not piece and self._response.length:  # shorter than its Content-Length
-            raise Unreachable(f"{self.endpoint} dropped the connection: {_SHORT}")
-        return piece
+            reason = describe_read_error(error)
+            raise Unreachable(f"{self.endpoint} dropped the connection: {reason}") from None
+        if size and not chunk and self._response.length:  # shorter than its Content-Length
+            raise Unreachable(f"{self.endpoint} dropped the connection: {_INCOMPLETE}")
+        return chunk
 
-    async def more(self, seconds: float) -> bytes:
+    async def read_chunk(self, seconds: float) -> bytes:
         """Read the next chunk. An interruption closes the stream, since it may split a chunk."""
         self.timeout = seconds
         try:
-            return self.read(_PIECE_BYTES)
+            return self.read(_READ_BYTES)
         except Unreachable:
             raise
         except BaseException:
-            self.cut()  # a forked child may share the socket
+            self.abort()  # a forked child may share the socket
             self.close()
             raise
 
 
-def why_it_broke(error: Exception) -> str:
+def describe_read_error(error: Exception) -> str:
     """Return a short description of why a response was cut short."""
     if isinstance(error, http.client.IncompleteRead):
-        return _SHORT
-    return reason(error)
+        return _INCOMPLETE
+    return describe_error(error)

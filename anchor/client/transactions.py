@@ -18,14 +18,14 @@ from __future__ import annotations
 import base64
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
-from anchor.client.core.responses import NONSENSE, json_object, not_anchor
+from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
 from anchor.client.entries import Entry, bytes_of, entry_in
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.client.connections import Answer
+    from anchor.client.connections import Response
 
     Json: TypeAlias = Mapping[str, Any]
 
@@ -88,36 +88,36 @@ class Key:
 
     def __init__(self, key: str | bytes) -> None:
         self._text, self._encoding = _text("key_encoding", key)
-        itself = self._named("key")
-        self.version = Compared(itself, "version")
-        self.value = Compared(itself, "value")
-        self.mod_index = Compared(itself, "mod_index")
-        self.create_revision = Compared(itself, "create_revision")
-        self.mod_revision = Compared(itself, "mod_revision")
+        key_fields = self._with_key("key")
+        self.version = Compared(key_fields, "version")
+        self.value = Compared(key_fields, "value")
+        self.mod_index = Compared(key_fields, "mod_index")
+        self.create_revision = Compared(key_fields, "create_revision")
+        self.mod_revision = Compared(key_fields, "mod_revision")
 
     def unused_prefix(self) -> Condition:
         """Return the condition that no key starts with this key."""
-        return Condition({**self._named("key"), "prefix": True, "version": 0})
+        return Condition({**self._with_key("key"), "prefix": True, "version": 0})
 
     def put(self, value: str | bytes, *, ttl: float | None = None) -> Json:
         """Return an operation that sets the value, with a ``ttl`` in seconds if given."""
         text, encoding = _text("encoding", value)
-        ends = {} if ttl is None else {"ttl": f"{ttl:.3f}s"}
-        return {**self._named("put"), "value": text, **encoding, **ends}
+        expiry = {} if ttl is None else {"ttl": f"{ttl:.3f}s"}
+        return {**self._with_key("put"), "value": text, **encoding, **expiry}
 
     def delete(self) -> Json:
         """Return an operation that deletes the key, if it exists."""
-        return self._named("delete")
+        return self._with_key("delete")
 
     def delete_prefix(self) -> Json:
         """Return an operation that deletes all keys that start with this key."""
-        return {**self._named("delete"), "prefix": True}
+        return {**self._with_key("delete"), "prefix": True}
 
     def get(self) -> Json:
         """Return an operation that reads the key into the ``entry`` of its result."""
-        return self._named("get")
+        return self._with_key("get")
 
-    def _named(self, field: str) -> dict[str, Any]:
+    def _with_key(self, field: str) -> dict[str, Any]:
         return {field: self._text, **self._encoding}
 
 
@@ -146,27 +146,27 @@ class Outcome:
     results: tuple[Result, ...]
 
 
-def outcome_of(answer: Answer) -> Outcome:
+def outcome_of(response: Response) -> Outcome:
     """Parse a transaction response. Raises Refused (``not_anchor``)."""
-    told = json_object(answer)
+    fields = json_object(response)
     try:
-        results = tuple(map(_result_of, told["results"]))
-        return Outcome(bool(told["succeeded"]), int(told["revision"]), results)
-    except NONSENSE:
-        raise not_anchor(answer) from None
+        results = tuple(map(_result_of, fields["results"]))
+        return Outcome(bool(fields["succeeded"]), int(fields["revision"]), results)
+    except PARSE_ERRORS:
+        raise not_anchor(response) from None
 
 
-def _result_of(told: dict[str, Any]) -> Result:
-    kind = next((each for each in ("put", "delete", "get") if each in told), "")
-    key = bytes_of(told[kind], told.get("key_encoding", "utf-8"))
+def _result_of(fields: dict[str, Any]) -> Result:
+    kind = next((each for each in ("put", "delete", "get") if each in fields), "")
+    key = bytes_of(fields[kind], fields.get("key_encoding", "utf-8"))
     if kind == "get":
-        return Result(key, None if told["value"] is None else entry_in(told, key))
-    return Result(key, version=told.get("version", 0), deleted=told.get("deleted", 0))
+        return Result(key, None if fields["value"] is None else entry_in(fields, key))
+    return Result(key, version=fields.get("version", 0), deleted=fields.get("deleted", 0))
 
 
-def _text(field: str, content: str | bytes) -> tuple[str, dict[str, str]]:
+def _text(field: str, value: str | bytes) -> tuple[str, dict[str, str]]:
     """Encode content for JSON as UTF-8 text, or as base64 with ``field`` set to "base64"."""
-    raw = content.encode() if isinstance(content, str) else content
+    raw = value.encode() if isinstance(value, str) else value
     try:
         return raw.decode(), {}
     except UnicodeDecodeError:

@@ -6,14 +6,14 @@ import threading
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
 from anchor.client.core.elections import Leader
-from anchor.client.core.fork_safety import tell_in_child
+from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.entries import Change
-from anchor.client.sync_io import at_once
+from anchor.client.sync_io import run_sync
 
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from anchor.client.core.watch_resume import Followed, Following
+    from anchor.client.core.watch_resume import EventSource, ResumingWatch
 
 T = TypeVar("T")
 
@@ -21,18 +21,18 @@ T = TypeVar("T")
 class _Iterator(Generic[T]):
     """A blocking iterator that yields events until it is closed."""
 
-    def __init__(self, followed: Followed[T]) -> None:
-        self._followed = followed
+    def __init__(self, source: EventSource[T]) -> None:
+        self._source = source
         self._reading = threading.Lock()
-        at_once(followed.begin())
-        tell_in_child(self)
+        run_sync(source.start())
+        reset_after_fork(self)
 
     def forked(self) -> None:
         """Leave the connection to the parent process; the child reconnects on its next read."""
-        stream = self._followed.leave()
+        stream = self._source.detach()
         if self._reading.locked():
             # The reading thread does not exist in the child, and closing would wait for it.
-            self._of_parent = stream
+            self._parent_stream = stream
         elif stream is not None:
             stream.close()
         self._reading = threading.Lock()
@@ -53,19 +53,19 @@ class _Iterator(Generic[T]):
 
     def close(self) -> None:
         """Close the iterator. A thread that waits for the next event stops iterating."""
-        self._followed.close()
+        self._source.close()
         if self._reading.acquire(blocking=False):  # otherwise the reading thread disconnects
             try:
-                self._followed.let_go()
+                self._source.disconnect()
             finally:
                 self._reading.release()
 
     def __next__(self) -> T:
         with self._reading:
-            found = at_once(self._followed.next())
-        if found is None:
+            event = run_sync(self._source.next())
+        if event is None:
             raise StopIteration
-        return found
+        return event
 
 
 class Watch(_Iterator[Change]):
@@ -75,14 +75,14 @@ class Watch(_Iterator[Change]):
     Compacted if the next change was compacted, or Refused.
     """
 
-    def __init__(self, following: Following) -> None:
-        self._following = following
+    def __init__(self, following: ResumingWatch) -> None:
+        self._watch = following
         super().__init__(following)
 
     @property
     def revision(self) -> int:
         """The revision up to which all changes were delivered."""
-        return self._following.revision
+        return self._watch.revision
 
     def begin_anew(self) -> None:
         """After Compacted, restart at the current revision, which ``revision`` then reports.
@@ -90,7 +90,7 @@ class Watch(_Iterator[Change]):
         Waits indefinitely for an unavailable cluster, and raises only permanent errors.
         """
         with self._reading:
-            at_once(self._following.begin_anew())
+            run_sync(self._watch.restart())
 
 
 class Leaders(_Iterator[Leader]):

@@ -27,7 +27,7 @@ MAX_EVENTS_PER_KIND = 200
 
 
 class Event(NamedTuple):
-    """One event. ``facts`` holds its machine-readable fields."""
+    """One event. ``fields`` holds its machine-readable fields."""
 
     number: int
     time: float

@@ -68,7 +68,7 @@ from anchor.replica.replica import Replica
 from anchor.settings import DISK_FULL_EXIT_CODE, HISTORY_PROTOCOL
 from anchor.storage import DiskFullError, StorageError
 from anchor.system import aligned_timers, allocator
-from anchor.system.yielding import give_way
+from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -276,14 +276,14 @@ class Node:
         self.forwarding.renewals.abandon()
         self.space.release_waiters()  # who waited there finds out why
 
-    def die(self, why: str, status: int = 1) -> None:
+    def die(self, message: str, status: int = 1) -> None:
         """Stop taking part at once, because something is wrong that no retry can mend."""
         if self._dead or self._stopping:
             return
         self._dead = True
         self.snapshots.halt()
-        self._fail_all(f"the node stopped: {why}")
-        self._fatal(why, status)
+        self._fail_all(f"the node stopped: {message}")
+        self._fatal(message, status)
 
     def die_of(self, error: Exception) -> None:
         """Stop because of this error.
@@ -307,7 +307,7 @@ class Node:
         while not self._dead:
             self._wake.wait()
             while self._work():
-                give_way()
+                yield_to_loop()
 
     def _work(self) -> bool:
         """Let the replica do what it can in one turn, never from inside itself; True for more.

@@ -27,7 +27,7 @@ from anchor.node.snapshots.receiving import SnapshotInbox
 from anchor.raft import Member, Options, Raft
 from anchor.replica.auto_compaction import MIN_REVISIONS_KEPT
 from anchor.storage import DataDirectory, StorageError
-from anchor.storage.recovery import configuration_in_force
+from anchor.storage.recovery import latest_configuration
 from anchor.system import allocator
 from anchor.transport import LocalMember, Transport, TransportOptions
 
@@ -170,7 +170,7 @@ def _join_options(settings: Settings) -> JoinOptions:
 
 def _resume_bootstrap(directory: DataDirectory, events: Events) -> None:
     """Complete a bootstrap that was interrupted: see :mod:`anchor.node.bootstrap.expect`."""
-    cluster_id = cluster_id_of(configuration_in_force(directory.log)[0])
+    cluster_id = cluster_id_of(latest_configuration(directory.log)[0])
     directory.set_cluster_id(cluster_id)
     events.emit("membership", f"resumed the interrupted bootstrap of cluster {cluster_id}")
 

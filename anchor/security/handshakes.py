@@ -53,7 +53,7 @@ class _HandshakePool:
 
     def __init__(self) -> None:
         self.slots = Semaphore(_MAX_QUEUED)
-        self._pending: SimpleQueue[tuple[Secured, bytes, Waiter[_Outcome]]]
+        self._pending: SimpleQueue[tuple[TlsHandshake, bytes, Waiter[_Outcome]]]
         self._pending = get_original("queue", "SimpleQueue")()
         self._done: deque[tuple[Waiter[_Outcome], _Outcome]] = deque()
         self._wakeup = get_hub().loop.async_()
@@ -63,7 +63,7 @@ class _HandshakePool:
         self._next_inline_at = 0.0
 
     def try_inline(
-        self, handshake: Secured, received: bytes, *, has_fast_key: bool
+        self, handshake: TlsHandshake, received: bytes, *, has_fast_key: bool
     ) -> _Outcome | None:
         """Run a step on the hub if that barely delays other requests; otherwise return None.
 
@@ -82,7 +82,7 @@ class _HandshakePool:
         self._next_inline_at = finished_at + (finished_at - started_at)
         return outcome
 
-    def step(self, handshake: Secured, received: bytes) -> _Outcome:
+    def step(self, handshake: TlsHandshake, received: bytes) -> _Outcome:
         """Run a step in a thread and wait for its result."""
         waiter: Waiter[_Outcome] = Waiter()
         self._pending.put((handshake, received, waiter))
@@ -108,7 +108,7 @@ class _HandshakePool:
 _pools: list[_HandshakePool] = []
 
 
-class Secured:
+class TlsHandshake:
     """One side of a handshake. When it is complete, ``uris`` holds the peer's verified identity."""
 
     __slots__ = ("_context", "_incoming", "_is_server", "_outgoing", "_session", "uris")
@@ -167,7 +167,7 @@ def run_handshake(
     is_cancelled: Callable[[], bool] = lambda: False,
     *,
     has_fast_key: bool = False,
-) -> Secured:
+) -> TlsHandshake:
     """Run a handshake: as the server if bytes were already ``received``, else as the client.
 
     ``sock`` is a gevent socket. ``has_fast_key`` means that signing with the context's key takes
@@ -176,7 +176,7 @@ def run_handshake(
     if not _pools:
         _pools.append(_HandshakePool())
     pool = _pools[0]
-    handshake = Secured(context, is_server=bool(received))
+    handshake = TlsHandshake(context, is_server=bool(received))
     while True:
         inline_result = pool.try_inline(handshake, received, has_fast_key=has_fast_key)
         if inline_result is None:

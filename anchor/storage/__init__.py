@@ -101,7 +101,7 @@ Modules
 from __future__ import annotations
 
 from anchor.storage.directory import DataDirectory, Installation
-from anchor.storage.disk_space import Room
+from anchor.storage.disk_space import DiskSpace
 from anchor.storage.errors import (
     CorruptionError,
     DiskFullError,
@@ -120,7 +120,7 @@ from anchor.storage.snapshot_manifest import (
     SnapshotManifest,
     checked_file,
 )
-from anchor.storage.snapshot_staging import Reception
+from anchor.storage.snapshot_staging import SnapshotStaging
 from anchor.storage.snapshots import Snapshot, SnapshotStore
 from anchor.storage.stable import Identity
 from anchor.storage.state import RocksState
@@ -131,18 +131,18 @@ __all__ = [
     "CorruptionError",
     "DataDirectory",
     "DiskFullError",
+    "DiskSpace",
     "ForeignDirectoryError",
     "Identity",
     "Installation",
     "LockedError",
     "MemoryLog",
-    "Reception",
     "RocksLog",
     "RocksState",
-    "Room",
     "Scrub",
     "Snapshot",
     "SnapshotManifest",
+    "SnapshotStaging",
     "SnapshotStore",
     "StorageError",
     "UnsupportedFormatError",

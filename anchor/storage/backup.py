@@ -28,7 +28,7 @@ class StateView:
     def __init__(self, state: RocksState) -> None:
         self.path = state.path
         try:
-            self._iterator = state.family().iter(rocks.passing_by())
+            self._iterator = state.family().iter(rocks.scan_options())
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
             raise translate(error, self.path) from None
         state.views.add(self)
@@ -36,8 +36,8 @@ class StateView:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``, or None."""
-        found, record = next(self.iterate(key), (b"", b""))
-        return record if found == key else None
+        found_key, record = next(self.iterate(key), (b"", b""))
+        return record if found_key == key else None
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the records at these keys."""
@@ -91,18 +91,18 @@ class Backup:
             created=created,
             version=version,
         )
-        self._pieces: Iterator[bytes] | None = encode_backup(
+        self._chunks: Iterator[bytes] | None = encode_backup(
             self.header, records_without_history(self._view)
         )
 
     def read(self) -> bytes:
         """Return the next chunk (about 64 KiB, or one record), or no bytes at the end."""
-        if self._pieces is None:
+        if self._chunks is None:
             raise StorageError("the backup was aborted")
-        return next(self._pieces, b"")
+        return next(self._chunks, b"")
 
     def close(self) -> None:
         """Release the state. This is idempotent, but must not overlap a ``read``."""
-        if self._pieces is not None:
-            self._pieces = None  # its iterator also refers to the state
+        if self._chunks is not None:
+            self._chunks = None  # its iterator also refers to the state
             self._view.close()

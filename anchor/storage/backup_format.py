@@ -136,10 +136,10 @@ class _Framing:
         return self._written(PREAMBLE.pack(MAGIC, BACKUP_FORMAT))
 
     def part(self, kind: bytes, content: bytes) -> bytes:
-        piece = self._written(PART_HEAD.pack(kind, len(content)) + content)
-        return piece + self._written(PART_CHECKSUM.pack(self._crc))
+        chunk = self._written(PART_HEAD.pack(kind, len(content)) + content)
+        return chunk + self._written(PART_CHECKSUM.pack(self._crc))
 
-    def _written(self, piece: bytes) -> bytes:
-        self._crc = zlib.crc32(piece, self._crc)
-        self.digest.update(piece)
-        return piece
+    def _written(self, chunk: bytes) -> bytes:
+        self._crc = zlib.crc32(chunk, self._crc)
+        self.digest.update(chunk)
+        return chunk

@@ -27,8 +27,8 @@ from anchor.storage.backup_format import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-_NO_BACKUP = "is not an anchor backup; use `anchor.pyz import` for etcd snapshots"
-_ALTERED = "is damaged: checksum mismatch near byte {}"
+_NOT_A_BACKUP = "is not an anchor backup; use `anchor.pyz import` for etcd snapshots"
+_BAD_CHECKSUM = "is damaged: checksum mismatch near byte {}"
 
 
 class BackupReader:
@@ -59,10 +59,10 @@ class BackupReader:
         """Yield all keys of the state with their records, in order and in batches."""
         last_key = b""
         while True:
-            before = self._digest.digest()
+            digest_before = self._digest.digest()
             kind, content = self._part()
             if kind == END_PART:
-                self._check_end(content, before)
+                self._check_end(content, digest_before)
                 return
             if kind != RECORDS_PART:
                 raise self._error(f"has a part of unknown kind {kind!r}")
@@ -82,13 +82,13 @@ class BackupReader:
             pass
 
     def _read_preamble(self) -> None:
-        preamble = self._read(PREAMBLE.size, short=_NO_BACKUP)
-        magic, found = PREAMBLE.unpack(preamble)
+        preamble = self._read(PREAMBLE.size, eof_message=_NOT_A_BACKUP)
+        magic, format_version = PREAMBLE.unpack(preamble)
         if magic != MAGIC:
-            raise self._error(_NO_BACKUP)
-        if found != BACKUP_FORMAT:
+            raise self._error(_NOT_A_BACKUP)
+        if format_version != BACKUP_FORMAT:
             raise self._error(
-                f"is a backup of format {found}, this version of anchor supports {BACKUP_FORMAT}; "
+                f"is a backup of format {format_version}, this version of anchor supports {BACKUP_FORMAT}; "
                 "use the version that made it, or a newer one"
             )
 
@@ -96,25 +96,25 @@ class BackupReader:
         start = self.bytes_read
         kind, length = PART_HEAD.unpack(self._read(PART_HEAD.size))
         if length > MAX_PART_BYTES:
-            raise self._error(_ALTERED.format(start))
+            raise self._error(_BAD_CHECKSUM.format(start))
         content = self._read(length)
         expected = self._crc
-        (found,) = PART_CHECKSUM.unpack(self._read(PART_CHECKSUM.size))
-        if found != expected:
-            raise self._error(_ALTERED.format(start))
+        (actual,) = PART_CHECKSUM.unpack(self._read(PART_CHECKSUM.size))
+        if actual != expected:
+            raise self._error(_BAD_CHECKSUM.format(start))
         return kind, content
 
-    def _check_end(self, content: bytes, before: bytes) -> None:
+    def _check_end(self, content: bytes, digest_before: bytes) -> None:
         if len(content) != END.size:
-            raise self._error(_ALTERED.format(self.bytes_read))
+            raise self._error(_BAD_CHECKSUM.format(self.bytes_read))
         count, digest = END.unpack(content)
-        if (count, digest) != (self.record_count, before):
+        if (count, digest) != (self.record_count, digest_before):
             raise self._error("is damaged: the record count or hash does not match")
         if self._read_some(1):
             raise self._error("is damaged: data follows its end")
 
     def _records(self, content: bytes) -> list[tuple[bytes, bytes]]:
-        found: list[tuple[bytes, bytes]] = []
+        records: list[tuple[bytes, bytes]] = []
         position, end = 0, len(content)
         try:
             while position < end:
@@ -122,28 +122,28 @@ class BackupReader:
                 key_at = position + RECORD_HEAD.size
                 record_at = key_at + key_bytes
                 position = record_at + record_bytes
-                found.append((content[key_at:record_at], content[record_at:position]))
+                records.append((content[key_at:record_at], content[record_at:position]))
         except struct.error:
             position = -1
         if position != end:
             raise self._error("has a part that is not a list of records")
-        return found
+        return records
 
-    def _read(self, size: int, short: str = "") -> bytes:
+    def _read(self, size: int, eof_message: str = "") -> bytes:
         """Read exactly ``size`` bytes."""
-        pieces: list[bytes] = []
-        left = size
-        while left:
-            piece = self._read_some(left)
-            if not piece:
-                raise self._error(short or f"is truncated after {self.bytes_read} bytes")
-            pieces.append(piece)
-            left -= len(piece)
-            self.bytes_read += len(piece)
-        found = b"".join(pieces)
-        self._crc = zlib.crc32(found, self._crc)
-        self._digest.update(found)
-        return found
+        chunks: list[bytes] = []
+        remaining = size
+        while remaining:
+            chunk = self._read_some(remaining)
+            if not chunk:
+                raise self._error(eof_message or f"is truncated after {self.bytes_read} bytes")
+            chunks.append(chunk)
+            remaining -= len(chunk)
+            self.bytes_read += len(chunk)
+        content = b"".join(chunks)
+        self._crc = zlib.crc32(content, self._crc)
+        self._digest.update(content)
+        return content
 
-    def _error(self, what: str) -> BackupError:
-        return BackupError(f"{self.name}: {what}")
+    def _error(self, detail: str) -> BackupError:
+        return BackupError(f"{self.name}: {detail}")

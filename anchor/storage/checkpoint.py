@@ -21,10 +21,10 @@ from anchor.storage.rocksdb_files.manifest import current_manifest, read_manifes
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.storage.hard_links import Sharing
+    from anchor.storage.hard_links import TableLinker
 
 
-def make_checkpoint(database: Path, copy: Path, sharing: Sharing) -> None:
+def make_checkpoint(database: Path, copy: Path, linker: TableLinker) -> None:
     """Create ``copy`` with all flushed data of the database. Blocking, GIL released.
 
     Writes may continue meanwhile. The copy is not synced. Raises StorageError.
@@ -34,7 +34,7 @@ def make_checkpoint(database: Path, copy: Path, sharing: Sharing) -> None:
         copy.mkdir(mode=0o700)
         while True:
             try:
-                _copy(database, copy, sharing)
+                _copy(database, copy, linker)
             except CorruptionError:
                 # Compactions delete tables and manifests concurrently, so retry. A file is really
                 # missing only if the directory is unchanged between two attempts.
@@ -48,19 +48,19 @@ def make_checkpoint(database: Path, copy: Path, sharing: Sharing) -> None:
         raise translate_os(error, copy) from None
 
 
-def _copy(database: Path, copy: Path, sharing: Sharing) -> None:
+def _copy(database: Path, copy: Path, linker: TableLinker) -> None:
     """Copy the manifest and link its tables. Raises CorruptionError if a file is missing."""
     manifest = current_manifest(database)
     try:
         shutil.copyfile(manifest, copy / manifest.name)
-        known = read_manifest(copy / manifest.name)
-        if known is None:
+        parsed = read_manifest(copy / manifest.name)
+        if parsed is None:
             raise StorageError(f"{manifest}: has an unknown field")
-        names = {f"{number:06d}.sst" for number in known.tables}
+        names = {f"{number:06d}.sst" for number in parsed.tables}
         for file in copy.iterdir():  # left by an earlier attempt
             if file.name not in {manifest.name, *names}:
                 file.unlink()
-        sharing.share((database / name for name in sorted(names)), copy)
+        linker.share((database / name for name in sorted(names)), copy)
     except FileNotFoundError as error:
         raise CorruptionError(error.filename, "is missing") from None
     (copy / "CURRENT").write_text(f"{manifest.name}\n", "ascii")

@@ -16,18 +16,23 @@ from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
 from anchor.storage import formats, inspection, stable
 from anchor.storage.directory_lock import DirectoryLock
-from anchor.storage.disk_space import BALLAST_FILE, Room
+from anchor.storage.disk_space import BALLAST_FILE, DiskSpace
 from anchor.storage.errors import (
     CorruptionError,
     ForeignDirectoryError,
     StorageError,
     translate_os,
 )
-from anchor.storage.hard_links import Sharing
+from anchor.storage.hard_links import TableLinker
 from anchor.storage.network_volume import HOLDER_FILE
-from anchor.storage.ownership import NOT_OURS, make_private, warn_root, why_denied
-from anchor.storage.raft_database import Changes, RaftDatabase, WriteCounts
-from anchor.storage.rocks import SLICE_NEEDS, sizes_on
+from anchor.storage.ownership import (
+    FILE_SYSTEM_ENTRIES,
+    make_private,
+    permission_denied_message,
+    warn_root,
+)
+from anchor.storage.raft_database import RaftBatch, RaftDatabase, WriteCounts
+from anchor.storage.rocks import SLICE_SPACE_FACTOR, sizes_on
 from anchor.storage.rocks_log import RocksLog
 from anchor.storage.scrub import Scrub
 from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
@@ -36,7 +41,7 @@ from anchor.storage.state import RocksState
 from anchor.storage.sync_mark import SyncMark
 from anchor.storage.torn_tails import discard_torn_tails
 from anchor.system.failpoints import point
-from anchor.system.fsync import sync_directory, sync_place
+from anchor.system.fsync import sync_ancestors, sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -48,7 +53,7 @@ RAFT_DATABASE = "raft.db"
 STATE = "state"
 SNAPSHOTS = "snapshots"
 
-_OURS = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HOLDER_FILE}
+_OWN_FILES = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HOLDER_FILE}
 
 
 @frozen
@@ -68,8 +73,8 @@ class DataDirectory:
         self._resources = resources
         # Messages for the operator; the caller logs and removes them.
         self.warnings: deque[str] = deque()
-        self._sharing = Sharing(self.spare_bytes, self.warnings)
-        self.snapshots = SnapshotStore(path / SNAPSHOTS, self._sharing)
+        self._linker = TableLinker(self.spare_bytes, self.warnings)
+        self.snapshots = SnapshotStore(path / SNAPSHOTS, self._linker)
         self._database: RaftDatabase
         self.identity: Identity
         self._record: formats.IdentityRecord
@@ -80,7 +85,7 @@ class DataDirectory:
         # Replaced states that are still open: those that a crash would restore, and the rest.
         self._replaced: list[RocksState] = []
         self._retired: list[RocksState] = []
-        self.room: Room
+        self.disk: DiskSpace
         self._lock: DirectoryLock
 
     @classmethod
@@ -92,7 +97,7 @@ class DataDirectory:
         with ExitStack() as resources:
             directory = cls(path, resources)
             try:
-                directory._prepare()
+                directory._claim()
                 if directory._is_new():
                     directory._create(node_id, rng or random.SystemRandom())
                 else:
@@ -100,7 +105,9 @@ class DataDirectory:
                 inspection.check_state(path / RAFT_DATABASE, directory.log, directory.state)
                 directory._remove_leftovers()
             except PermissionError as error:
-                raise StorageError(why_denied(Path(error.filename or path), path)) from None
+                raise StorageError(
+                    permission_denied_message(Path(error.filename or path), path)
+                ) from None
             except OSError as error:
                 if error.errno in DISK_FULL_ERRORS:
                     raise translate_os(error, path) from None
@@ -122,7 +129,7 @@ class DataDirectory:
             raise ForeignDirectoryError(
                 f"{self.path}: belongs to cluster {self.identity.cluster_id}, not {cluster_id}"
             )
-        self._become(lambda old: replace(old, cluster_id=cluster_id))
+        self._update_identity(lambda old: replace(old, cluster_id=cluster_id))
 
     def bootstrap(self, cluster_id: str, configuration: Configuration) -> None:
         """Durably make this node the only member of a new cluster. Blocking.
@@ -132,9 +139,13 @@ class DataDirectory:
         if self.log.last_index() or self.log.hard_state() != HardState():
             raise StorageError(f"{self.path}: already has a log; cannot bootstrap a cluster")
         entry = Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())
-        self._become(lambda old: replace(old, cluster_id=cluster_id), [entry], HardState(term=1))
+        self._update_identity(
+            lambda old: replace(old, cluster_id=cluster_id), [entry], HardState(term=1)
+        )
 
-    def continue_as(self, cluster_id: str, entries: Sequence[Entry], hard_state: HardState) -> None:
+    def force_cluster(
+        self, cluster_id: str, entries: Sequence[Entry], hard_state: HardState
+    ) -> None:
         """Atomically and durably set the cluster id and append the entries. Blocking.
 
         Only :mod:`anchor.storage.recovery` may call this; it explains when that is safe.
@@ -142,23 +153,25 @@ class DataDirectory:
         before = self.identity
         succeeds = before.succeeds if before.cluster_id == cluster_id else before.cluster_id
         identity = replace(
-            before, cluster_id=cluster_id, forgotten="", succeeds=succeeds, restored=False
+            before, cluster_id=cluster_id, lost_state="", succeeds=succeeds, restored=False
         )
-        self._become(lambda _: identity, entries, hard_state)
+        self._update_identity(lambda _: identity, entries, hard_state)
 
-    def disown(self, forgotten: str) -> None:
+    def mark_stale(self, lost_state: str) -> None:
         """Durably mark the directory as stale and give it a new incarnation. Blocking.
 
         The other members then treat it as a different disk. Its data stays, for rejoining. Call
         this from the thread that appends to the log.
         """
         incarnation = random.SystemRandom().getrandbits(63)
-        self._become(lambda old: replace(old, incarnation=incarnation, forgotten=forgotten))
+        self._update_identity(
+            lambda old: replace(old, incarnation=incarnation, lost_state=lost_state)
+        )
 
-    def be_let_in(self) -> None:
+    def clear_stale(self) -> None:
         """Clear the stale mark after rejoining. Durable with the next log sync. Hub-safe."""
-        self._record.update(lambda old: replace(old, forgotten=""))
-        self.identity = replace(self.identity, forgotten="")
+        self._record.update(lambda old: replace(old, lost_state=""))
+        self.identity = replace(self.identity, lost_state="")
 
     def finish_restore(self) -> None:
         """Record that the restored cluster has other voters. Hub-safe.
@@ -184,11 +197,11 @@ class DataDirectory:
 
     def free_bytes(self) -> int:
         """Return the disk space that this process can still use. Hub-safe."""
-        return self.room.free_bytes()
+        return self.disk.free_bytes()
 
     def reserve_bytes(self) -> int:
         """Return the space that must stay free for flushes and compactions. Hub-safe."""
-        return self.room.reserve_bytes(self.state.table_bytes() + self._database.table_bytes())
+        return self.disk.reserve_bytes(self.state.table_bytes() + self._database.table_bytes())
 
     def is_short_of_space(self) -> bool:
         """Return whether a second copy of the tables would not fit above the reserve. Hub-safe."""
@@ -201,33 +214,33 @@ class DataDirectory:
         freed by it.
         """
         sizes = sizes_on(self.path)
-        if self.snapshots.is_any_here():
+        if self.snapshots.has_any():
             return 0 if self.is_short_of_space() else sizes.slice_bytes
-        left = self.free_bytes() - self.room.least_bytes
-        if left >= self.state.table_bytes():
+        available = self.free_bytes() - self.disk.flush_reserve_bytes
+        if available >= self.state.table_bytes():
             return sizes.slice_bytes
-        slice_bytes = min(sizes.slice_bytes, int(left / SLICE_NEEDS))
-        return slice_bytes if slice_bytes >= sizes.least_slice_bytes else 0
+        slice_bytes = min(sizes.slice_bytes, int(available / SLICE_SPACE_FACTOR))
+        return slice_bytes if slice_bytes >= sizes.min_slice_bytes else 0
 
-    def spare_for_all_bytes(self) -> int:
+    def full_compaction_limit_bytes(self) -> int:
         """Return the live data size up to which a full compaction fits. Hub-safe.
 
         After mass deletions, a full compaction can need less space than a slice.
         """
-        left = self.free_bytes() - self.room.least_bytes
+        available = self.free_bytes() - self.disk.flush_reserve_bytes
         # Tables also contain an index and filters.
-        return 0 if self.snapshots.is_any_here() else max(0, left * 3 // 4)
+        return 0 if self.snapshots.has_any() else max(0, available * 3 // 4)
 
-    def unfinished_bytes(self) -> int:
+    def compaction_bytes(self) -> int:
         """Return the temporary space that running compactions use. Hub-safe."""
-        return self.state.unfinished_bytes() + self._database.unfinished_bytes()
+        return self.state.compaction_bytes() + self._database.compaction_bytes()
 
-    def untidied_bytes(self) -> int:
+    def reclaimable_bytes(self) -> int:
         """Return the space used only by snapshots and the log, most of which can be freed.
 
         Hub-safe: a few µs per table.
         """
-        return self.snapshots.own_bytes(self.state.path) + self._database.table_bytes()
+        return self.snapshots.pinned_bytes(self.state.path) + self._database.table_bytes()
 
     def spare_bytes(self) -> int:
         """Return the free space above the reserve, which may be negative. Hub-safe."""
@@ -261,7 +274,7 @@ class DataDirectory:
         path = self._generation_path(generation)
         try:
             point("install.before")
-            snapshot.place(path, self._sharing)
+            snapshot.materialize(path, self._linker)
             point("install.placed")
             state = RocksState(path)
             try:
@@ -364,20 +377,20 @@ class DataDirectory:
 
     # Opening, step by step.
 
-    def _prepare(self) -> None:
+    def _claim(self) -> None:
         """Create the directory, lock it and make it private."""
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        names = {found.name for found in self.path.iterdir()} - NOT_OURS
-        if names and not names & _OURS:
+        names = {entry.name for entry in self.path.iterdir()} - FILE_SYSTEM_ENTRIES
+        if names and not names & _OWN_FILES:
             raise ForeignDirectoryError(
                 f"{self.path}: contains {min(names)!r} and no anchor data; "
                 "choose an empty directory"
             )
         self._lock = DirectoryLock(self.path / LOCK_FILE)
         self._resources.callback(self._lock.release)
-        self.room = Room(self.path)
-        self.room.make_room_to_start()
-        if (warning := make_private(self.path, _OURS)) is not None:
+        self.disk = DiskSpace(self.path)
+        self.disk.free_space_for_startup()
+        if (warning := make_private(self.path, _OWN_FILES)) is not None:
             self.warnings.append(warning)
         if (warning := warn_root(self.path)) is not None:
             self.warnings.append(warning)
@@ -389,7 +402,7 @@ class DataDirectory:
         # The mark is empty or zero-filled if its own creation was interrupted.
         if exists and any(mark_path.read_bytes()) and any(SyncMark.read(mark_path)):
             return False
-        if not inspection.holds_nothing(self.path / RAFT_DATABASE):
+        if not inspection.is_empty(self.path / RAFT_DATABASE):
             raise CorruptionError(mark_path, "is damaged" if exists else "is missing")
         if any((self.path / STATE).rglob("*.sst")):
             raise CorruptionError(self.path / RAFT_DATABASE, "is missing")
@@ -409,14 +422,14 @@ class DataDirectory:
         self._database = database = RaftDatabase(self.path / RAFT_DATABASE, create=True)
         self._resources.callback(database.close)
         self.identity = Identity(node_id, rng.getrandbits(63), "")
-        changes = Changes(database)
+        changes = RaftBatch(database)
         changes.put(stable.IDENTITY, stable.encode_identity(self.identity))
         changes.put(stable.GENERATION, stable.encode_generation(1))
         database.write(changes)
         database.sync()
         for directory in (self.path / STATE, self.path):
             sync_directory(directory)
-        sync_place(self.path)
+        sync_ancestors(self.path)
         point("create.database")
         SyncMark.create(self.path / MARK_FILE, database.counts)
         mark = SyncMark(self.path / MARK_FILE)
@@ -430,19 +443,21 @@ class DataDirectory:
         raft_path = self.path / RAFT_DATABASE
         self.warnings += discard_torn_tails(raft_path, self._generation_path, node_id, mark)
         self.identity = inspection.inspect_raft_database(raft_path, node_id, mark.counts)
-        with inspection.naming_the_file(raft_path):
+        with inspection.locating_corruption(raft_path):
             self._database = RaftDatabase(raft_path)
         self._resources.callback(self._database.close)
         self.generation = self._last_generation = inspection.read_generation(self._database)
         self._open_log(mark)
         state_path = self._generation_path(self.generation)
-        with inspection.naming_the_file(state_path):
+        with inspection.locating_corruption(state_path):
             self.state = RocksState(state_path)
         self._resources.callback(self._close_state)
 
     def _open_log(self, mark: SyncMark) -> None:
         self.log = RocksLog(self._database, mark)
-        self.log.before_write = self._before_write if self._lock.presence else self.room.relieve
+        self.log.before_write = (
+            self._before_write if self._lock.heartbeat else self.disk.release_ballast_if_full
+        )
         self.log.before_configuration = self._before_configuration
         self._record = formats.IdentityRecord(self.log, self.identity)
 
@@ -450,9 +465,9 @@ class DataDirectory:
         self.raise_format(formats.protocol_of([entry]))
 
     def _before_write(self) -> None:
-        if self._lock.presence is not None:
-            self._lock.presence.check()
-        self.room.relieve()
+        if self._lock.heartbeat is not None:
+            self._lock.heartbeat.check()
+        self.disk.release_ballast_if_full()
 
     def _close_state(self) -> None:
         """Close the live state and all replaced ones."""
@@ -462,7 +477,7 @@ class DataDirectory:
     def _generation_path(self, generation: int) -> Path:
         return generation_path(self.path, generation)
 
-    def _become(
+    def _update_identity(
         self,
         change: Callable[[Identity], Identity],
         entries: Sequence[Entry] = (),

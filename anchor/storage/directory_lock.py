@@ -7,7 +7,7 @@ import os
 from typing import TYPE_CHECKING
 
 from anchor.storage.errors import LockedError, NoLocksError
-from anchor.storage.network_volume import Presence, is_on_network
+from anchor.storage.network_volume import VolumeHeartbeat, is_on_network
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -36,16 +36,16 @@ class DirectoryLock:
         os.ftruncate(self._file, 0)
         # Include the host name, because a PID from another container is ambiguous.
         os.pwrite(self._file, f"{os.getpid()} on {os.uname().nodename}\n".encode(), 0)
-        self.presence: Presence | None = None
+        self.heartbeat: VolumeHeartbeat | None = None
         if is_on_network(path.parent):
             try:
-                self.presence = Presence(path.parent)
+                self.heartbeat = VolumeHeartbeat(path.parent)
             except BaseException:
                 os.close(self._file)
                 raise
 
     def release(self) -> None:
         """Release the lock."""
-        if self.presence is not None:
-            self.presence.release()
+        if self.heartbeat is not None:
+            self.heartbeat.release()
         os.close(self._file)

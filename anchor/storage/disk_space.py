@@ -35,8 +35,8 @@ BALLAST_PIECES = 8
 MINIMUM_BYTES = 1 << 20
 START_BYTES = 8 << 20  # needed to open the databases
 # The free space assumed if the file system reports no size, such as an unlimited tmpfs.
-UNTOLD_BYTES = 1 << 50
-LOOK_SECONDS = 0.005  # minimum interval between checks before writes; each takes a few µs
+UNLIMITED_BYTES = 1 << 50
+CHECK_SECONDS = 0.005  # minimum interval between checks before writes; each takes a few µs
 
 BALLAST_FILE = "ballast"
 
@@ -44,7 +44,7 @@ BALLAST_FILE = "ballast"
 def size_bytes(directory: Path) -> int:
     """Return the size of the file system that holds the directory."""
     disk = os.statvfs(directory)
-    return disk.f_blocks * disk.f_frsize or UNTOLD_BYTES
+    return disk.f_blocks * disk.f_frsize or UNLIMITED_BYTES
 
 
 def is_small(directory: Path) -> bool:
@@ -52,7 +52,7 @@ def is_small(directory: Path) -> bool:
     return size_bytes(directory) < SMALL_BYTES
 
 
-class Room:
+class DiskSpace:
     """The free space and ballast of a data directory. Hub-safe, except for ``fill_ballast``."""
 
     def __init__(self, directory: Path) -> None:
@@ -60,12 +60,12 @@ class Room:
         self._scale = min(1.0, size_bytes(directory) / SMALL_BYTES)
         self.minimum_bytes = MINIMUM_BYTES
         self._name = str(directory)
-        self._next_look = 0.0
+        self._next_check_at = 0.0
 
     def free_bytes(self) -> int:
         """Return the disk space that this process can still use."""
         disk = os.statvfs(self._name)
-        return disk.f_bavail * disk.f_frsize if disk.f_blocks else UNTOLD_BYTES
+        return disk.f_bavail * disk.f_frsize if disk.f_blocks else UNLIMITED_BYTES
 
     def reserve_bytes(self, table_bytes: int = 0) -> int:
         """Return the space that must stay free, given tables of this total size."""
@@ -73,7 +73,7 @@ class Room:
         return int(self._scale * RESERVE_BYTES) + min(COMPACTIONS_BYTES, table_bytes)
 
     @property
-    def least_bytes(self) -> int:
+    def flush_reserve_bytes(self) -> int:
         """The space that a flush of the memtables and the write-ahead logs may need."""
         return self.reserve_bytes() // 2
 
@@ -90,7 +90,7 @@ class Room:
         except OSError:
             return 0
 
-    def hold(self) -> None:
+    def fill_ballast(self) -> None:
         """Allocate the ballast if there is space for it. Blocking; call it in a native thread.
 
         This takes a few ms, or as long as writing the file if it cannot be preallocated.
@@ -100,7 +100,7 @@ class Room:
             try:
                 self._allocate(handle)
             except OSError:
-                self.give_up()
+                self.release_ballast()
                 raise
             finally:
                 os.close(handle)
@@ -127,23 +127,23 @@ class Room:
             while missing > 0:  # append, so that a concurrent release leaves no hole
                 missing -= file.write(zeros[:missing])
 
-    def give_up(self) -> None:
+    def release_ballast(self) -> None:
         """Release the whole ballast."""
         with suppress(OSError):
             self._ballast.unlink()
 
-    def relieve(self) -> None:
+    def release_ballast_if_full(self) -> None:
         """Release a piece of ballast if the disk is full. Called before each write; throttled."""
         now = perf_counter()
-        if now < self._next_look:
+        if now < self._next_check_at:
             return
-        self._next_look = now + LOOK_SECONDS
+        self._next_check_at = now + CHECK_SECONDS
         if self.free_bytes() < self.minimum_bytes and (left := self.ballast_left):
             piece = self.ballast_bytes // BALLAST_PIECES
             with suppress(OSError):
                 os.truncate(self._ballast, max(0, left - piece))
 
-    def make_room_to_start(self) -> None:
+    def free_space_for_startup(self) -> None:
         """Release the ballast if opening the databases, which replays and flushes, might fail."""
         if self.free_bytes() < START_BYTES:
-            self.give_up()
+            self.release_ballast()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from anchor.settings import DISK_FULL_ERRORS
 
-_REPLACE = (
+_CORRUPTION_HINT = (
     "stop using this copy: move the data directory away, remove this node from the cluster "
     "and let it join again"
 )
@@ -23,7 +23,7 @@ class CorruptionError(StorageError):
     """The file at ``path`` is damaged or missing; ``detail`` says how."""
 
     def __init__(self, path: Path | str, detail: str) -> None:
-        super().__init__(f"{path}: {detail}; {_REPLACE}")
+        super().__init__(f"{path}: {detail}; {_CORRUPTION_HINT}")
         self.path = Path(path)
         self.detail = detail
 
@@ -39,9 +39,9 @@ class LockedError(StorageError):
 class NoLocksError(StorageError):
     """The file system does not support locks, so a second node could not be kept out."""
 
-    def __init__(self, path: Path, why: str) -> None:
+    def __init__(self, path: Path, reason: str) -> None:
         super().__init__(
-            f"{path}: cannot be locked ({why}), and two nodes in one directory would destroy it; "
+            f"{path}: cannot be locked ({reason}), and two nodes in one directory would destroy it; "
             "mount its file system with locks, or use another --dir"
         )
 
@@ -87,16 +87,16 @@ def translate(error: Exception, path: Path) -> StorageError:
 def _file_named_in(message: str, path: Path) -> Path:
     """Return the damaged file if RocksDB's message names it, or else the database."""
     # The path itself may be relative, and may contain spaces and colons.
-    if found := re.search(re.escape(" ".join(str(path).split())) + _FILE_BELOW, message):
-        return path / found[1]
-    if found := _NAME_IN_MESSAGE.search(message):
-        return path / found[1]
+    if match := re.search(re.escape(" ".join(str(path).split())) + _FILE_BELOW, message):
+        return path / match[1]
+    if match := _NAME_IN_MESSAGE.search(message):
+        return path / match[1]
     return path
 
 
 def translate_os(error: OSError, path: Path) -> StorageError:
     """Convert an OSError for a file at or below ``path`` to a StorageError."""
-    where = error.filename or path
+    location = error.filename or path
     if error.errno in DISK_FULL_ERRORS:
-        return DiskFullError(f"{where}: no space left on the disk; free some")
-    return StorageError(f"{where}: {error.strerror or error}")
+        return DiskFullError(f"{location}: no space left on the disk; free some")
+    return StorageError(f"{location}: {error.strerror or error}")

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _ORIGIN = 1  # of their batch; nodes choose random 64-bit origins
 
 
-def entries_to_go_on(last_index: int, term: int, configuration: Configuration) -> list[Entry]:
+def new_cluster_entries(last_index: int, term: int, configuration: Configuration) -> list[Entry]:
     """Return the new configuration, and a command that bumps the revision past any seen before.
 
     If the protocol has no revisions yet, the batch is empty. It still has an origin, so that the

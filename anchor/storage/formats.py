@@ -46,7 +46,7 @@ def with_format_for(identity: Identity, protocol_version: int) -> Identity:
 def protocol_of(entries: Iterable[Entry]) -> int:
     """Return the highest protocol that a configuration among the entries names, or 0."""
     payloads = (entry.payload for entry in entries if entry.kind is EntryKind.CONFIGURATION)
-    return max((Configuration.decode(each).protocol_version for each in payloads), default=0)
+    return max((Configuration.decode(payload).protocol_version for payload in payloads), default=0)
 
 
 def protocol_in(log: LogStorage) -> int:

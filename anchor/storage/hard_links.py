@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-class Sharing:
+class TableLinker:
     """Links or copies tables into another directory. Blocks, GIL released; a link takes µs."""
 
     def __init__(self, spare_bytes: Callable[[], int], warnings: deque[str]) -> None:
@@ -54,10 +54,10 @@ class Sharing:
                 return tables[number:]
         return []
 
-    def _warn(self, why: str) -> None:
+    def _warn(self, reason: str) -> None:
         if not self.is_copying:
             self._warnings.append(
-                f"{why}: each snapshot is a copy, which is slow and needs as much space as the data"
+                f"{reason}: each snapshot is a copy, which is slow and needs as much space as the data"
             )
         self.is_copying = True
 

@@ -36,7 +36,7 @@ def inspect_raft_database(
     ``synced`` holds the sync mark's counts. If ``path`` is a trial copy without torn tails, the
     receipts in the write-ahead logs of the ``original`` may prove that more was synced.
     """
-    with naming_the_file(path):
+    with locating_corruption(path):
         check_write_ahead_logs(path)
         database = RaftDatabase(path, read_only=True)
     with closing(database):
@@ -45,11 +45,11 @@ def inspect_raft_database(
         if original is not None and original != path:
             for log in original.glob("*.log"):
                 synced = max([synced, *database.receipts_in(log)])
-        for family, found, expected in zip(synced._fields, database.counts, synced, strict=True):
-            if found < expected:
+        for family, actual, expected in zip(synced._fields, database.counts, synced, strict=True):
+            if actual < expected:
                 raise CorruptionError(
                     path,
-                    f"has {found} of at least {expected} writes that were synced to its "
+                    f"has {actual} of at least {expected} writes that were synced to its "
                     f"{family!r} family: acknowledged data was lost",
                 )
     return identity
@@ -81,20 +81,20 @@ def read_generation(database: RaftDatabase) -> int:
         raise CorruptionError(database.path, str(error)) from None
 
 
-def holds_nothing(path: Path) -> bool:
+def is_empty(path: Path) -> bool:
     """Return whether the database holds only what an interrupted creation leaves. Blocking."""
     # Column families are made one by one, after the database itself.
     if not (path / "CURRENT").exists() or not rocks.has_raft_families(path):
         return not any(
-            found.suffix == ".sst" or (found.suffix == ".log" and found.stat().st_size > 0)
-            for found in path.rglob("*")
+            file.suffix == ".sst" or (file.suffix == ".log" and file.stat().st_size > 0)
+            for file in path.rglob("*")
         )
     with closing(RaftDatabase(path, read_only=True)) as database:
         return database.last_entry_index() is None and database.get(stable.HARD_STATE) is None
 
 
 @contextmanager
-def naming_the_file(database: Path) -> Iterator[None]:
+def locating_corruption(database: Path) -> Iterator[None]:
     """Within the block, make each CorruptionError name the file that is really damaged.
 
     Use it while opening a database; it blocks. RocksDB never names a write-ahead log, and blames

@@ -13,7 +13,7 @@ import platform
 import sys
 
 # io_setup, io_destroy, io_getevents, io_submit. The C library has no wrappers for them.
-_CALLS = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
+_SYSCALLS = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
 _FDSYNC = 3  # IOCB_CMD_FDSYNC
 _WITH_EVENT = 1  # IOCB_FLAG_RESFD
 
@@ -37,7 +37,7 @@ class _Request(ctypes.Structure):
     )
 
 
-class _Outcome(ctypes.Structure):
+class _Event(ctypes.Structure):
     """``struct io_event`` of ``linux/aio_abi.h``."""
 
     _fields_ = (
@@ -52,42 +52,42 @@ class KernelSync:
     """Syncs one file at a time. Raises OSError if AIO is unsupported or not permitted."""
 
     def __init__(self) -> None:
-        if sys.platform != "linux" or platform.machine() not in _CALLS:
+        if sys.platform != "linux" or platform.machine() not in _SYSCALLS:
             raise OSError("AIO is not supported on this platform")
-        setup, self._destroy, get, submit = _CALLS[platform.machine()]
+        setup, self._destroy, get, submit = _SYSCALLS[platform.machine()]
         # PyDLL keeps the GIL: these calls take 1 µs, and reacquiring it may take much longer.
         self._call = ctypes.PyDLL(None, use_errno=True).syscall
         self._call.restype = ctypes.c_long
         self._context = ctypes.c_ulong(0)
-        self._ask(setup, ctypes.c_long(1), ctypes.byref(self._context))
+        self._syscall(setup, ctypes.c_long(1), ctypes.byref(self._context))
         self.event_file = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self._request = _Request(opcode=_FDSYNC, flags=_WITH_EVENT, event_file=self.event_file)
         self._requests = ctypes.pointer(self._request)
-        self._outcome = _Outcome()
+        self._event = _Event()
         # The system call arguments are the same for every sync.
         one = ctypes.c_long(1)
-        self._asking = submit, self._context, one, ctypes.byref(self._requests)
-        self._hearing = (get, self._context, one, one, ctypes.byref(self._outcome), None)
+        self._submit_arguments = submit, self._context, one, ctypes.byref(self._requests)
+        self._getevents_arguments = (get, self._context, one, one, ctypes.byref(self._event), None)
 
     def begin(self, file: int) -> None:
         """Start syncing the file. ``event_file`` becomes readable when the sync has finished."""
         self._request.file = file
-        self._ask(*self._asking)
+        self._syscall(*self._submit_arguments)
 
     def end(self) -> None:
         """Collect the result of the finished sync. Raises OSError if it failed."""
         os.eventfd_read(self.event_file)
-        self._ask(*self._hearing)
-        if self._outcome.result < 0:
-            number = -self._outcome.result
+        self._syscall(*self._getevents_arguments)
+        if self._event.result < 0:
+            number = -self._event.result
             raise OSError(number, os.strerror(number))
 
     def close(self) -> None:
         """Wait for any running sync and release the AIO context."""
-        self._ask(self._destroy, self._context)
+        self._syscall(self._destroy, self._context)
         os.close(self.event_file)
 
-    def _ask(self, *arguments: object) -> None:
+    def _syscall(self, *arguments: object) -> None:
         if self._call(*arguments) < 0:
             number = ctypes.get_errno()
             raise OSError(number, os.strerror(number))

@@ -35,7 +35,7 @@ class LargeRecords:
         """Return the size of the record of a client's key, or 0 if it is small or unknown."""
         return self._sizes.get(hash(KEY_PREFIX + key), 0) if self._sizes else 0
 
-    def note(self, stored_key: bytes, record: bytes) -> None:
+    def add(self, stored_key: bytes, record: bytes) -> None:
         """Add the record if it holds a large value."""
         is_large_value = len(record) >= LARGE_RECORD_BYTES and stored_key.startswith(KEY_PREFIX)
         if is_large_value and len(self._sizes) < MAX_RECORDS:

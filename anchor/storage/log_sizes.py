@@ -14,7 +14,7 @@ class LogSizes:
         self._marks: deque[tuple[int, int]]  # (index, total bytes up to and including it)
         self._last_index: int
         self._total_bytes: int
-        self.restarted()
+        self.reset()
 
     def appended(self, first_index: int, last_index: int, size_bytes: int) -> None:
         """Count appended entries, which replace any existing ones from ``first_index`` on."""
@@ -32,7 +32,7 @@ class LogSizes:
         while len(self._marks) > 1 and self._marks[1][0] <= last_index:
             self._marks.popleft()
 
-    def restarted(self) -> None:
+    def reset(self) -> None:
         self._marks = deque([(0, 0)])
         self._last_index = self._total_bytes = 0
 

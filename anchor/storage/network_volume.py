@@ -29,13 +29,13 @@ from anchor.storage.errors import LockedError
 
 HOLDER_FILE = "holder"
 
-SIGN_SECONDS = 1.0
+HEARTBEAT_SECONDS = 1.0
 LATE_SECONDS = 2.5  # after this long without a heartbeat, another node may soon take over
 WATCH_SECONDS = 5.0
-LOOK_SECONDS = 0.2
-_SIGN_BYTES = 128  # a host name has at most 64
+POLL_SECONDS = 0.2
+_HEARTBEAT_BYTES = 128  # a host name has at most 64
 
-_ON_NETWORK = frozenset(
+_NETWORK_FILE_SYSTEMS = frozenset(
     {"9p", "afs", "beegfs", "ceph", "cifs", "gfs2", "glusterfs", "gpfs", "lustre", "nfs", "nfs4",
      "ocfs2", "smb3", "smbfs", "virtiofs"}
 )  # fmt: skip
@@ -48,17 +48,17 @@ def is_on_network(directory: Path) -> bool:
     except OSError:
         return False  # not Linux, which is supported only for development
     kinds = file_systems_of(directory.stat().st_dev, mounts)
-    return any(kind in _ON_NETWORK or kind.startswith("fuse.") for kind in kinds)
+    return any(kind in _NETWORK_FILE_SYSTEMS or kind.startswith("fuse.") for kind in kinds)
 
 
 def file_systems_of(device: int, mounts: str) -> set[str]:
     """Return the file system types of a device, according to ``mountinfo`` (proc(5))."""
-    place = f"{os.major(device)}:{os.minor(device)}"
+    device_id = f"{os.major(device)}:{os.minor(device)}"
     fields = [line.split(" ") for line in mounts.splitlines()]
-    return {each[each.index("-") + 1] for each in fields if each[2] == place}
+    return {mount[mount.index("-") + 1] for mount in fields if mount[2] == device_id}
 
 
-class Presence:
+class VolumeHeartbeat:
     """Writes heartbeats to the directory until released. The constructor blocks."""
 
     def __init__(self, directory: Path) -> None:
@@ -67,51 +67,51 @@ class Presence:
 
         self._path = directory / HOLDER_FILE
         self._name = f"{secrets.token_hex(8)} {os.uname().nodename}"
-        self._signs = 0
+        self._heartbeats = 0
         self._is_lost = False
         self._watch()
         self._write()
-        time.sleep(2 * LOOK_SECONDS)
-        if not self._sign():
-            raise self._in_use()
+        time.sleep(2 * POLL_SECONDS)
+        if not self._beat():
+            raise self._in_use_error()
         allocate_lock = get_original("_thread", "allocate_lock")
-        self._end, self._ended = allocate_lock(), allocate_lock()
-        self._end.acquire()
-        self._ended.acquire()
+        self._stop, self._stopped = allocate_lock(), allocate_lock()
+        self._stop.acquire()
+        self._stopped.acquire()
         # Use a native thread, because opening a large database outlasts the other nodes' wait.
         get_original("_thread", "start_new_thread")(self._run, ())
 
     def check(self) -> None:
         """Raise LockedError if another node has taken over. Cheap, except after a pause."""
-        is_late = time.monotonic() - self._signed_at > LATE_SECONDS
-        if self._is_lost or (is_late and not self._sign()):
-            raise self._in_use()
+        is_late = time.monotonic() - self._written_at > LATE_SECONDS
+        if self._is_lost or (is_late and not self._beat()):
+            raise self._in_use_error()
 
     def release(self) -> None:
         """Stop the heartbeats and empty the file, so that the next node need not wait."""
-        self._end.release()
-        self._ended.acquire(timeout=SIGN_SECONDS)  # a hung volume must not block shutdown
+        self._stop.release()
+        self._stopped.acquire(timeout=HEARTBEAT_SECONDS)  # a hung volume must not block shutdown
 
     def _watch(self) -> None:
         """Return once no other node is writing heartbeats. Raises LockedError if one is."""
-        found = self._read()
-        until = time.monotonic() + WATCH_SECONDS
-        while found and time.monotonic() < until:
-            time.sleep(LOOK_SECONDS)
-            if (now := self._read()) and now != found:
-                raise self._in_use()
-            found = now
+        previous = self._read()
+        deadline = time.monotonic() + WATCH_SECONDS
+        while previous and time.monotonic() < deadline:
+            time.sleep(POLL_SECONDS)
+            if (now := self._read()) and now != previous:
+                raise self._in_use_error()
+            previous = now
 
     def _run(self) -> None:
-        while not self._end.acquire(timeout=SIGN_SECONDS):
+        while not self._stop.acquire(timeout=HEARTBEAT_SECONDS):
             with suppress(OSError):  # the next log write detects it
-                self._sign()
+                self._beat()
         with suppress(OSError):
             if self._is_ours():
                 os.truncate(self._path, 0)
-        self._ended.release()
+        self._stopped.release()
 
-    def _sign(self) -> bool:
+    def _beat(self) -> bool:
         """Write a heartbeat if the file is still ours; return whether it is."""
         if self._is_ours():
             self._write()
@@ -130,16 +130,16 @@ class Presence:
 
     def _write(self) -> None:
         """Overwrite the file in a single write, so that readers never see part of a heartbeat."""
-        self._signs += 1
-        sign = f"{self._name} {self._signs}".ljust(_SIGN_BYTES).encode()
+        self._heartbeats += 1
+        heartbeat = f"{self._name} {self._heartbeats}".ljust(_HEARTBEAT_BYTES).encode()
         file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            os.pwrite(file, sign, 0)
+            os.pwrite(file, heartbeat, 0)
         finally:
             os.close(file)  # closing flushes it to the server
-        self._signed_at = time.monotonic()
+        self._written_at = time.monotonic()
 
-    def _in_use(self) -> LockedError:
+    def _in_use_error(self) -> LockedError:
         host = (self._read().split() or ["", "another host"])[1]
         return LockedError(
             f"{self._path.parent}: is in use by a node on {host}, and two would destroy it; "

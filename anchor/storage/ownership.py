@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 # Entries that file systems create at their root: ext4, NFS servers with snapshots, and macOS.
-NOT_OURS = frozenset(
+FILE_SYSTEM_ENTRIES = frozenset(
     {"lost+found", ".snapshot", ".zfs", ".fseventsd", ".Spotlight-V100", ".Trashes"}
 )
 _OTHERS = 0o007
 
 
-def make_private(directory: Path, parts: Iterable[str]) -> str | None:
+def make_private(directory: Path, children: Iterable[str]) -> str | None:
     """Restrict the directory and the named children to their owner.
 
     Returns a warning if other users still have access. The directory may belong to root and be
@@ -30,10 +30,10 @@ def make_private(directory: Path, parts: Iterable[str]) -> str | None:
     private.
     """
     _restrict(directory)
-    for path in (directory / part for part in parts):
-        for found in (path, *path.rglob("*")):
-            if not found.is_symlink():
-                _restrict(found)
+    for path in (directory / child for child in children):
+        for entry in (path, *path.rglob("*")):
+            if not entry.is_symlink():
+                _restrict(entry)
     status = directory.stat()
     if not status.st_mode & _OTHERS:
         return None
@@ -75,10 +75,12 @@ def warn_root(directory: Path) -> str | None:
     )
 
 
-def why_denied(path: Path, directory: Path) -> str:
+def permission_denied_message(path: Path, directory: Path) -> str:
     """Return an error message for a denied file access, with the owner and the fix."""
-    found = next((each for each in (path, *path.parents) if os.path.lexists(each)), directory)
-    owner, user = user_name(found.lstat().st_uid), user_name(os.geteuid())
+    existing = next(
+        (candidate for candidate in (path, *path.parents) if os.path.lexists(candidate)), directory
+    )
+    owner, user = user_name(existing.lstat().st_uid), user_name(os.geteuid())
     if owner == user:
         return f"{path}: permission denied; let its owner {owner} read and write it (chmod u+rwX)"
     return (

@@ -41,7 +41,7 @@ class WriteCounts(NamedTuple):
     stable: int = 0
 
 
-class Changes:
+class RaftBatch:
     """A batch of changes that ``RaftDatabase.write`` applies atomically."""
 
     def __init__(self, database: RaftDatabase) -> None:
@@ -122,13 +122,13 @@ class RaftDatabase:
         return encoded
 
     def entries(
-        self, low: int, high: int, *, passing_by: bool = False
+        self, low: int, high: int, *, bypass_cache: bool = False
     ) -> Iterator[tuple[int, bytes]]:
         """Yield the entries from ``low`` to ``high``. Raises CorruptionError if one is missing.
 
         ``bypass_cache`` keeps the scan out of the block cache.
         """
-        iterator = self._log.iter(rocks.passing_by() if passing_by else ReadOptions())
+        iterator = self._log.iter(rocks.scan_options() if bypass_cache else ReadOptions())
         iterator.seek(pack_index(low))
         for index in range(low, high + 1):
             if not iterator.valid() or iterator.key() != pack_index(index):
@@ -150,14 +150,14 @@ class RaftDatabase:
         """Return the indexes, from ``low`` on, that follow this prefix in stable keys."""
         iterator = self._stable.iter(ReadOptions())
         iterator.seek(prefix + pack_index(low))
-        found: list[int] = []
+        indexes: list[int] = []
         while iterator.valid() and iterator.key().startswith(prefix):
-            found += _INDEX.unpack(iterator.key()[len(prefix) :])
+            indexes += _INDEX.unpack(iterator.key()[len(prefix) :])
             iterator.next()
         rocks.check_status(iterator, self.path)
-        return found
+        return indexes
 
-    def write(self, changes: Changes) -> None:
+    def write(self, changes: RaftBatch) -> None:
         """Write the changes to the page cache, without syncing. Hub-safe."""
         counts, synced = changes.count(self.counts), self._synced_counts
         if synced is not self._receipted_counts:
@@ -178,7 +178,7 @@ class RaftDatabase:
             self._rocks.flush_wal(True)
             complete_sync(self.path / "CURRENT")  # RocksDB only calls fsync
         except Exception as error:  # noqa: BLE001 - as above
-            raise self._not_durable(error) from None
+            raise self._sync_error(error) from None
         self._durable, self._synced_counts = written, counts
 
     def begin_sync(self) -> bool:
@@ -192,7 +192,7 @@ class RaftDatabase:
         try:
             self._kernel.begin(self._current_log.file)
         except OSError:  # unsupported by the file system, or blocked by a sandbox
-            self._current_log.give_up()
+            self._current_log.disable()
             return False
         self._syncing = self._written, self.counts
         return True
@@ -208,7 +208,7 @@ class RaftDatabase:
         try:
             self._kernel.end()
         except OSError as error:
-            raise self._not_durable(error) from None
+            raise self._sync_error(error) from None
         self._durable, self._synced_counts = self._syncing
 
     def receipts_in(self, write_ahead_log: Path) -> Iterator[WriteCounts]:
@@ -217,7 +217,7 @@ class RaftDatabase:
             WriteCounts._make, find_receipts(write_ahead_log.read_bytes(), self._receipt_tag)
         )
 
-    def _not_durable(self, error: Exception) -> SyncError:
+    def _sync_error(self, error: Exception) -> SyncError:
         # Fatal even for a full disk: it is unknown what reached the disk, and a second fsync would
         # not reveal it.
         return SyncError(self.path, translate(error, self.path))
@@ -233,9 +233,9 @@ class RaftDatabase:
         """Return the disk space used by the tables of both families. Hub-safe."""
         return sum(rocks.measure(family, "live-sst-files-size") for family in self.families())
 
-    def unfinished_bytes(self) -> int:
+    def compaction_bytes(self) -> int:
         """Return the bytes that running compactions have written. Hub-safe."""
-        return rocks.unfinished_bytes(self.path, self.families())
+        return rocks.compaction_bytes(self.path, self.families())
 
     def families(self) -> list[Rdict]:
         """Return both families, for reading. They must not outlive the database."""
@@ -246,10 +246,10 @@ class RaftDatabase:
         self._current_log.close()
         if self._kernel is not None:
             self._kernel.close()
-        parts = [self._log, self._stable, self._rocks]
+        handles = [self._log, self._stable, self._rocks]
         # Any remaining reference would keep the database open and locked.
         del self.log_handle, self.stable_handle, self._log, self._stable, self._rocks
-        rocks.close(self.path, parts)
+        rocks.close(self.path, handles)
 
     def _read_at_open(self, family: Rdict, key: bytes) -> bytes | None:
         try:

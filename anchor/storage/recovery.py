@@ -55,7 +55,7 @@ from anchor.storage.directory import (
 )
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import ForeignDirectoryError, StorageError
-from anchor.storage.force_new_cluster import entries_to_go_on
+from anchor.storage.force_new_cluster import new_cluster_entries
 from anchor.storage.formats import unreadable_state
 from anchor.storage.ownership import check_owner
 from anchor.storage.raft_database import RaftDatabase
@@ -73,7 +73,7 @@ if TYPE_CHECKING:
 
 
 @frozen
-class Remains:
+class Survivor:
     """The contents of a stopped node's directory. At least ``applied_index`` is committed."""
 
     path: Path
@@ -87,7 +87,7 @@ class Remains:
     configuration_index: int
 
 
-def examine(path: Path) -> Remains:
+def examine(path: Path) -> Survivor:
     """Read a stopped node's directory without changing it. Blocking.
 
     Raises a StorageError if it is in use, damaged or not a data directory.
@@ -99,7 +99,7 @@ def examine(path: Path) -> Remains:
         raise StorageError(f"{error.filename or path}: {error.strerror}") from None
 
 
-def _examine(path: Path, resources: ExitStack) -> Remains:
+def _examine(path: Path, resources: ExitStack) -> Survivor:
     raft_path = path / RAFT_DATABASE
     if not (path / LOCK_FILE).exists() or not raft_path.exists():
         raise ForeignDirectoryError(f"{path}: holds no node's data; give the --dir of a node")
@@ -107,7 +107,7 @@ def _examine(path: Path, resources: ExitStack) -> Remains:
     resources.callback(DirectoryLock(path / LOCK_FILE).release)
     mark = resources.enter_context(closing(SyncMark(path / MARK_FILE)))
     intact = resources.enter_context(without_torn_tails(raft_path))
-    with inspection.naming_the_file(intact), closing(_read_only(intact)) as database:
+    with inspection.locating_corruption(intact), closing(_read_only(intact)) as database:
         node_id = inspection.read_identity(database).node_id
     identity = inspection.inspect_raft_database(intact, node_id, mark.counts, original=raft_path)
     if not identity.cluster_id:
@@ -116,8 +116,8 @@ def _examine(path: Path, resources: ExitStack) -> Remains:
         )
     database = resources.enter_context(closing(_read_only(intact)))
     log = RocksLog(database, mark)
-    configuration, configuration_index = configuration_in_force(log)
-    return Remains(
+    configuration, configuration_index = latest_configuration(log)
+    return Survivor(
         path,
         identity,
         log.hard_state().term,
@@ -136,7 +136,7 @@ def _read_only(raft_path: Path) -> RaftDatabase:
 
 def _applied_index(path: Path, configuration: Configuration) -> int:
     with without_torn_tails(path) as intact:
-        with inspection.naming_the_file(intact):
+        with inspection.locating_corruption(intact):
             state = RocksState(intact, read_only=True)
         with closing(state):
             try:
@@ -145,7 +145,7 @@ def _applied_index(path: Path, configuration: Configuration) -> int:
                 raise unreadable_state(path, str(error), configuration.protocol_version) from None
 
 
-def configuration_in_force(log: LogStorage) -> tuple[Configuration, int]:
+def latest_configuration(log: LogStorage) -> tuple[Configuration, int]:
     """Return the newest configuration in a log, and the index of its entry."""
     entries = log.configuration_entries()
     if entries:
@@ -156,80 +156,80 @@ def configuration_in_force(log: LogStorage) -> tuple[Configuration, int]:
     return Configuration(), 0
 
 
-def mistakes_in(remains: Remains, members: Mapping[str, str]) -> list[str]:
+def validate_members(survivor: Survivor, members: Mapping[str, str]) -> list[str]:
     """Validate the member list (id to address); return one message per error."""
-    node_id, wrong = remains.identity.node_id, []
+    node_id, errors = survivor.identity.node_id, []
     if node_id not in members:
-        wrong.append(f"{node_id} must be in the list: {remains.path} is its directory")
-    wrong += [
+        errors.append(f"{node_id} must be in the list: {survivor.path} is its directory")
+    errors += [
         f"{member_id} is not a member of this cluster: let it join when {node_id} runs again"
         for member_id in members
-        if member_id != node_id and member_id not in remains.configuration.members
+        if member_id != node_id and member_id not in survivor.configuration.members
     ]
-    protocol_version = remains.configuration.protocol_version
+    protocol_version = survivor.configuration.protocol_version
     if protocol_version > NEWEST_PROTOCOL:
-        wrong.append(
+        errors.append(
             f"the cluster uses protocol {protocol_version}, but this version of anchor supports "
             f"up to {NEWEST_PROTOCOL}: recover with the version that {node_id} ran"
         )
     by_address: dict[str, str] = {}
     for member_id, address in members.items():
         if by_address.setdefault(address, member_id) != member_id:
-            wrong.append(f"{by_address[address]} and {member_id} have the same address, {address}")
-    return wrong
+            errors.append(f"{by_address[address]} and {member_id} have the same address, {address}")
+    return errors
 
 
-def recover(remains: Remains, members: Mapping[str, str], new_cluster_id: str) -> Remains:
+def recover(survivor: Survivor, members: Mapping[str, str], new_cluster_id: str) -> Survivor:
     """Durably make ``members`` (id to address) the only voters; return the result. Blocking.
 
     ``new_cluster_id`` is used if the node is the only member; see the module docstring. Raises a
     StorageError, after which nothing has changed unless its message says so.
     """
-    node_id, cluster_id = remains.identity.node_id, remains.identity.cluster_id
-    if mistakes := mistakes_in(remains, members):
-        raise ValueError("; ".join(mistakes))
+    node_id, cluster_id = survivor.identity.node_id, survivor.identity.cluster_id
+    if errors := validate_members(survivor, members):
+        raise ValueError("; ".join(errors))
     if len(members) == 1:
         cluster_id = new_cluster_id
-    configuration = _configuration(remains, members)
-    with closing(DataDirectory.open(remains.path, node_id)) as directory:
+    configuration = _configuration(survivor, members)
+    with closing(DataDirectory.open(survivor.path, node_id)) as directory:
         log = directory.log
-        if (log.last_index(), log.hard_state().term) != (remains.last_index, remains.term):
-            raise StorageError(f"{remains.path}: has changed since it was examined; try again")
-        term = _next_term(remains)
-        entries = entries_to_go_on(remains.last_index, term, configuration)
-        directory.continue_as(cluster_id, entries, HardState(term, voted_for=node_id))
+        if (log.last_index(), log.hard_state().term) != (survivor.last_index, survivor.term):
+            raise StorageError(f"{survivor.path}: has changed since it was examined; try again")
+        term = _next_term(survivor)
+        entries = new_cluster_entries(survivor.last_index, term, configuration)
+        directory.force_cluster(cluster_id, entries, HardState(term, voted_for=node_id))
     try:
-        with closing(DataDirectory.open(remains.path, node_id)) as directory:
+        with closing(DataDirectory.open(survivor.path, node_id)) as directory:
             if directory.log.first_index() > 1:
                 # Joining nodes need a snapshot, and the old cluster's snapshots were deleted.
                 directory.log.record_snapshot(directory.create_snapshot().metadata)
                 directory.log.sync()
-        return examine(remains.path)
+        return examine(survivor.path)
     except StorageError as error:
         raise StorageError(
             f"{error}; the recovery itself is complete: fix this error, then start {node_id}"
         ) from None
 
 
-def _configuration(remains: Remains, members: Mapping[str, str]) -> Configuration:
-    known = {**remains.configuration.members}
-    itself = Member(remains.identity.node_id, incarnation=remains.identity.incarnation)
-    known[itself.id] = replace(
-        known.get(itself.id, itself), incarnation=itself.incarnation, promote=False
+def _configuration(survivor: Survivor, members: Mapping[str, str]) -> Configuration:
+    known = {**survivor.configuration.members}
+    local = Member(survivor.identity.node_id, incarnation=survivor.identity.incarnation)
+    known[local.id] = replace(
+        known.get(local.id, local), incarnation=local.incarnation, promote=False
     )
     new = {
-        member_id: _at(replace(known[member_id], promote=False), address)
+        member_id: _with_address(replace(known[member_id], promote=False), address)
         for member_id, address in members.items()
     }
     # The log may already hold data of this protocol, so it is never lowered.
     return Configuration(
         members=new,
         voters=frozenset(new),
-        protocol_version=remains.configuration.protocol_version,
+        protocol_version=survivor.configuration.protocol_version,
     )
 
 
-def _at(member: Member, address: str) -> Member:
+def _with_address(member: Member, address: str) -> Member:
     """Return the member at its new address, assuming that its client port is unchanged."""
     http_address = member.http_address
     if http_address and member.address != address:
@@ -237,8 +237,8 @@ def _at(member: Member, address: str) -> Member:
     return replace(member, address=address, http_address=http_address)
 
 
-def _next_term(remains: Remains) -> int:
+def _next_term(survivor: Survivor) -> int:
     """Return a term above all known ones that no other member would choose."""
-    ids = sorted({remains.identity.node_id, *remains.configuration.members})
-    term = max(remains.term, remains.last_term) + 1
-    return term + (ids.index(remains.identity.node_id) - term) % len(ids)
+    ids = sorted({survivor.identity.node_id, *survivor.configuration.members})
+    term = max(survivor.term, survivor.last_term) + 1
+    return term + (ids.index(survivor.identity.node_id) - term) % len(ids)

@@ -31,10 +31,10 @@ from anchor.storage.directory import (
 )
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import DiskFullError, ForeignDirectoryError, StorageError
-from anchor.storage.force_new_cluster import entries_to_go_on
+from anchor.storage.force_new_cluster import new_cluster_entries
 from anchor.storage.formats import with_format_for
-from anchor.storage.ownership import NOT_OURS, check_owner
-from anchor.storage.raft_database import Changes, RaftDatabase, pack_index
+from anchor.storage.ownership import FILE_SYSTEM_ENTRIES, check_owner
+from anchor.storage.raft_database import RaftBatch, RaftDatabase, pack_index
 from anchor.storage.state import RocksState
 from anchor.storage.torn_tails import without_torn_tails
 from anchor.system.fsync import sync_directory
@@ -49,7 +49,7 @@ _GENERATION = 2  # generation 1 is the new directory's empty state
 
 
 @frozen
-class Founder:
+class InitialMember:
     """The only member of the new cluster, and the cluster's id."""
 
     node_id: str
@@ -58,7 +58,7 @@ class Founder:
     cluster_id: str
 
 
-def restore(backup: BackupReader, path: Path, founder: Founder) -> None:
+def restore(backup: BackupReader, path: Path, initial: InitialMember) -> None:
     """Restore a backup to ``path``, which must be empty or missing. Blocking.
 
     Raises a StorageError, or a BackupError if the backup is at fault. The directory then belongs to
@@ -67,12 +67,12 @@ def restore(backup: BackupReader, path: Path, founder: Founder) -> None:
     _check_protocol(backup)
     try:
         check_empty(path)
-        with closing(DataDirectory.open(path, founder.node_id)) as directory:
+        with closing(DataDirectory.open(path, initial.node_id)) as directory:
             incarnation = directory.identity.incarnation
-        _restore(backup, path, founder, incarnation)
+        _restore(backup, path, initial, incarnation)
         # Joining nodes need a snapshot. This one is optional, as the node can take one on demand.
         with (
-            closing(DataDirectory.open(path, founder.node_id)) as directory,
+            closing(DataDirectory.open(path, initial.node_id)) as directory,
             suppress(DiskFullError),
         ):
             directory.create_snapshot()
@@ -94,7 +94,7 @@ def check_empty(path: Path) -> None:
     if not path.exists():
         return
     check_owner(path)
-    names = {found.name for found in path.iterdir()} - NOT_OURS
+    names = {entry.name for entry in path.iterdir()} - FILE_SYSTEM_ENTRIES
     if not names:
         return
     if not {MARK_FILE, RAFT_DATABASE} <= names:
@@ -102,7 +102,7 @@ def check_empty(path: Path) -> None:
             f"{path}: is not empty: it holds {min(names)!r}; restore to an empty directory"
         )
     with without_torn_tails(path / RAFT_DATABASE) as raft_path:
-        with inspection.naming_the_file(raft_path):
+        with inspection.locating_corruption(raft_path):
             database = RaftDatabase(raft_path, read_only=True)
         with closing(database):
             _check_new(path, database)
@@ -117,7 +117,7 @@ def _check_new(path: Path, database: RaftDatabase) -> None:
         )
 
 
-def _restore(backup: BackupReader, path: Path, founder: Founder, incarnation: int) -> None:
+def _restore(backup: BackupReader, path: Path, initial: InitialMember, incarnation: int) -> None:
     lock = DirectoryLock(path / LOCK_FILE)
     generation = generation_path(path, _GENERATION)
     try:
@@ -130,7 +130,7 @@ def _restore(backup: BackupReader, path: Path, founder: Founder, incarnation: in
             except BaseException:
                 shutil.rmtree(generation, ignore_errors=True)
                 raise
-            _begin(database, backup.header, founder, incarnation)
+            _start_log(database, backup.header, initial, incarnation)
     finally:
         lock.release()
 
@@ -150,29 +150,29 @@ def _write_state(backup: BackupReader, path: Path) -> None:
             raise BackupError(
                 f"{backup.name}: this version cannot read its state: {error}"
             ) from None
-        found = (machine.applied_index, machine.applied_term, machine.digest.hex())
-    if found != (header.last_included_index, header.last_included_term, header.digest):
+        actual = (machine.applied_index, machine.applied_term, machine.digest.hex())
+    if actual != (header.last_included_index, header.last_included_term, header.digest):
         raise BackupError(f"{backup.name}: its state does not match its header")
 
 
-def _begin(
-    database: RaftDatabase, header: BackupHeader, founder: Founder, incarnation: int
+def _start_log(
+    database: RaftDatabase, header: BackupHeader, initial: InitialMember, incarnation: int
 ) -> None:
     """Start the log after the state and make the state live, in one synced write."""
     index, term = header.last_included_index, header.last_included_term
     snapshot = SnapshotMetadata(index, term, header.configuration, header.configuration_index)
-    member = Member(founder.node_id, founder.address, founder.http_address, incarnation)
+    member = Member(initial.node_id, initial.address, initial.http_address, incarnation)
     configuration = Configuration(
         {member.id: member},
         frozenset({member.id}),
         protocol_version=header.configuration.protocol_version,
     )
-    entries = entries_to_go_on(index, term + 1, configuration)
+    entries = new_cluster_entries(index, term + 1, configuration)
     identity = stable.Identity(
-        founder.node_id, incarnation, founder.cluster_id, succeeds=header.cluster_id, restored=True
+        initial.node_id, incarnation, initial.cluster_id, succeeds=header.cluster_id, restored=True
     )
     identity = with_format_for(identity, configuration.protocol_version)
-    changes = Changes(database)
+    changes = RaftBatch(database)
     changes.put(stable.IDENTITY, stable.encode_identity(identity))
     changes.put(stable.GENERATION, stable.encode_generation(_GENERATION))
     changes.put(stable.COMPACTED, stable.encode_position(index, term))

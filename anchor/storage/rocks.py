@@ -55,10 +55,10 @@ class Sizes(NamedTuple):
     level_zero_tables: int  # this many level-0 tables trigger a compaction
     level_bytes: int  # target size of level 1
     table_bytes: int
-    most_compaction_bytes: int  # soft limit on the input of one state compaction
+    max_compaction_bytes: int  # soft limit on the input of one state compaction
     # The size range of one manual compaction that frees space; at least one table.
     slice_bytes: int
-    least_slice_bytes: int
+    min_slice_bytes: int
 
 
 ORDINARY = Sizes(
@@ -67,9 +67,9 @@ ORDINARY = Sizes(
     level_zero_tables=8,
     level_bytes=32 * _MEBIBYTE,
     table_bytes=16 * _MEBIBYTE,
-    most_compaction_bytes=64 * _MEBIBYTE,
+    max_compaction_bytes=64 * _MEBIBYTE,
     slice_bytes=32 * _MEBIBYTE,
-    least_slice_bytes=16 * _MEBIBYTE,
+    min_slice_bytes=16 * _MEBIBYTE,
 )
 SMALL = Sizes(
     state_buffer_bytes=2 * _MEBIBYTE,
@@ -77,9 +77,9 @@ SMALL = Sizes(
     level_zero_tables=2,
     level_bytes=4 * _MEBIBYTE,
     table_bytes=2 * _MEBIBYTE,
-    most_compaction_bytes=8 * _MEBIBYTE,
+    max_compaction_bytes=8 * _MEBIBYTE,
     slice_bytes=8 * _MEBIBYTE,
-    least_slice_bytes=4 * _MEBIBYTE,
+    min_slice_bytes=4 * _MEBIBYTE,
 )
 """For small disks.
 
@@ -87,11 +87,11 @@ Writing a 40 MiB state needs up to 20 MiB extra instead of 30, and freeing delet
 instead of a second copy.
 """
 # Measured: the peak temporary space of a slice compaction, as a multiple of the slice.
-SLICE_NEEDS = 1.5
+SLICE_SPACE_FACTOR = 1.5
 
 # The fraction of tombstones that triggers a table's compaction. Pure deletions give less than half,
 # as each also adds a history record; a queue of put and deleted jobs gives a quarter.
-MANY_DELETIONS = 0.2
+TOMBSTONE_RATIO = 0.2
 
 # A backlog of 1 is this many full memtables that wait for a flush, or this many level-0 tables.
 BACKLOG_MEMTABLES = 2
@@ -160,7 +160,7 @@ def _state_tables(cache: Cache) -> BlockBasedOptions:
     return tables
 
 
-def _buffers(options: Options, *, size_bytes: int) -> None:
+def _configure_memtables(options: Options, *, size_bytes: int) -> None:
     """Set the size of a memtable, and turn write stalls off."""
     options.set_write_buffer_size(size_bytes)
     options.set_max_write_buffer_number(_UNREACHABLE_COUNT)
@@ -170,7 +170,7 @@ def _buffers(options: Options, *, size_bytes: int) -> None:
     options.set_hard_pending_compaction_bytes_limit(0)
 
 
-def _levels(options: Options, sizes: Sizes) -> None:
+def _configure_levels(options: Options, sizes: Sizes) -> None:
     """Configure levels so that each compaction rewrites only a few tables.
 
     Ten million small records compress into one table of the default size. With the defaults, every
@@ -180,10 +180,10 @@ def _levels(options: Options, sizes: Sizes) -> None:
     options.set_max_bytes_for_level_base(sizes.level_bytes)
     options.set_target_file_size_base(sizes.table_bytes)
     # Otherwise a few scattered deletions rewrite most of the state in one compaction.
-    options.set_max_compaction_bytes(sizes.most_compaction_bytes)
+    options.set_max_compaction_bytes(sizes.max_compaction_bytes)
     # Compact tables with many tombstones promptly. A listing must skip them and blocks the node
     # meanwhile: 0.6 s after a million jobs have passed through a queue.
-    options.add_compact_on_deletion_collector_factory(0, 0, MANY_DELETIONS)
+    options.add_compact_on_deletion_collector_factory(0, 0, TOMBSTONE_RATIO)
 
 
 def open_raft(path: Path, *, create: bool = False, read_only: bool = False) -> Rdict:
@@ -196,7 +196,7 @@ def open_raft(path: Path, *, create: bool = False, read_only: bool = False) -> R
         (LOG_FAMILY, 64 * _MEBIBYTE),  # not reached: the size of the WAL starts the flush
     ):
         families[name] = family = Options(raw_mode=True)
-        _buffers(family, size_bytes=size_bytes)
+        _configure_memtables(family, size_bytes=size_bytes)
         family.set_block_based_table_factory(_log_tables(cache))
         family.set_compression_type(DBCompressionType.none())
         # Small, because every compaction rewrites the log's newest table: the write count
@@ -227,8 +227,8 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
     options.create_if_missing(create)
     # Each snapshot parses it in Python, in at most 30 ms (anchor.storage.checkpoint).
     options.set_max_manifest_file_size(_MEBIBYTE // 8)
-    _buffers(options, size_bytes=sizes.state_buffer_bytes)
-    _levels(options, sizes)
+    _configure_memtables(options, size_bytes=sizes.state_buffer_bytes)
+    _configure_levels(options, sizes)
     options.set_block_based_table_factory(_state_tables(cache))
     # Each write first looks up its key, which usually is not in the memtable. A 160 KiB filter
     # finds that out in a third of the time.
@@ -299,16 +299,18 @@ def check_writable(family: Rdict, path: Path) -> None:
             raise translate(error, path) from None
 
 
-def packing(family: Rdict) -> float:
+def compression_ratio(family: Rdict) -> float:
     """Return the tables' size per byte of raw keys and values; 1 if there are no tables."""
-    said = family.property_value("rocksdb.aggregated-table-properties") or ""
-    sizes = {name.strip(): size for name, _, size in (p.partition("=") for p in said.split(";"))}
+    properties = family.property_value("rocksdb.aggregated-table-properties") or ""
+    sizes = {
+        name.strip(): size for name, _, size in (p.partition("=") for p in properties.split(";"))
+    }
     raw_bytes = int(sizes.get("raw key size", 0)) + int(sizes.get("raw value size", 0))
     table_bytes = int(sizes.get("data block size", 0)) + int(sizes.get("filter block size", 0))
     return min(1.0, table_bytes / raw_bytes) if raw_bytes else 1.0
 
 
-def unfinished_bytes(path: Path, families: Iterable[Rdict]) -> int:
+def compaction_bytes(path: Path, families: Iterable[Rdict]) -> int:
     """Return the size of the table files that are not live. Hub-safe: a few µs per table.
 
     These are the output of running compactions, which will free at least as much, and obsolete
@@ -324,7 +326,7 @@ def unfinished_bytes(path: Path, families: Iterable[Rdict]) -> int:
 
 def is_within(family: Rdict, path: Path, size_bytes: int) -> bool:
     """Return whether all keys and values total at most ``size_bytes``. Scans until decided."""
-    iterator = family.iter(passing_by())
+    iterator = family.iter(scan_options())
     iterator.seek_to_first()
     while iterator.valid():
         size_bytes -= len(iterator.key()) + len(iterator.value())
@@ -351,24 +353,24 @@ def end_of_slice(family: Rdict, start: bytes | None, slice_bytes: int) -> bytes 
     return None
 
 
-def close(path: Path, parts: list[Rdict]) -> None:
+def close(path: Path, handles: list[Rdict]) -> None:
     """Close all handles of a database; the caller must hold no other references. Blocking.
 
     Closing flushes. If that fails, the data stays in the write-ahead log, if there is one. The
     database is closed anyway, and the last error is raised.
     """
-    complaint: Exception | None = None
-    while parts:
+    last_error: Exception | None = None
+    while handles:
         try:
-            parts[0].close()
+            handles[0].close()
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
-            complaint = error
-        del parts[0]
-    if complaint is not None:
-        raise translate(complaint, path) from None
+            last_error = error
+        del handles[0]
+    if last_error is not None:
+        raise translate(last_error, path) from None
 
 
-def read_on(
+def scan_for(
     family: Rdict,
     path: Path,
     start: bytes,
@@ -379,7 +381,7 @@ def read_on(
 
     Calls ``visit`` with each key and record. Raises CorruptionError.
     """
-    iterator = family.iter(passing_by())
+    iterator = family.iter(scan_options())
     iterator.seek(start)
     deadline = perf_counter() + seconds
     while iterator.valid():
@@ -409,7 +411,7 @@ def without_wal() -> WriteOptions:
     return options
 
 
-def passing_by() -> ReadOptions:
+def scan_options() -> ReadOptions:
     """Return read options for a scan that must not evict data from the block cache."""
     options = ReadOptions()
     options.set_verify_checksums(True)

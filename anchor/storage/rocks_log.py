@@ -11,7 +11,7 @@ from anchor.storage import rocks, stable
 from anchor.storage.errors import CorruptionError
 from anchor.storage.log_checks import check_append, check_drop, check_install, check_read
 from anchor.storage.log_sizes import LogSizes
-from anchor.storage.raft_database import Changes, RaftDatabase, pack_index
+from anchor.storage.raft_database import RaftBatch, RaftDatabase, pack_index
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _TERM = struct.Struct(">xQ")  # the second to ninth byte of an encoded entry
 _ENTRIES_CHECKED_AT_OPEN = 100_000
-_DELETED_ONE_BY_ONE = 1024
+_MAX_POINT_DELETES = 1024
 
 
 class RocksLog:
@@ -94,18 +94,18 @@ class RocksLog:
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
         """Return entries from ``low`` up to ``high`` within ``max_bytes``, but at least one."""
         check_read(self.first_index(), self._last_index, low, high)
-        found: list[Entry] = []
+        entries: list[Entry] = []
         for index, encoded in self._database.entries(low, high):
             max_bytes -= len(encoded)
-            if found and max_bytes < 0:
+            if entries and max_bytes < 0:
                 break
             try:
-                found.append(Entry.decode(index, encoded))
+                entries.append(Entry.decode(index, encoded))
             except ValueError as error:
                 raise CorruptionError(self._database.path, str(error)) from None
             if max_bytes <= 0:
                 break  # without reading the next entry, which may be large too
-        return found
+        return entries
 
     def configuration_entries(self) -> list[Entry]:
         """Return all configuration entries, oldest first."""
@@ -124,7 +124,7 @@ class RocksLog:
         ``records`` are other stable records to include. The write is durable once a ``sync`` that
         started after it has returned.
         """
-        changes = Changes(self._database)
+        changes = RaftBatch(self._database)
         last_index, configuration_indexes = self._last_index, self._configuration_indexes
         size_bytes = 0
         if entries:
@@ -160,7 +160,7 @@ class RocksLog:
         point("sync.before")
         self._database.sync()
         point("sync.after")
-        self._mark.note(counts)
+        self._mark.record(counts)
 
     def begin_sync(self) -> bool:
         """Start a sync in the kernel's background, if possible. Hub-safe.
@@ -187,7 +187,7 @@ class RocksLog:
         """
         self._database.end_sync()
         point("background.after")
-        self._mark.note(self._syncing)
+        self._mark.record(self._syncing)
 
     def backlog(self) -> float:
         """Return :func:`rocks.log_backlog`. Raises the error of a failed flush. Hub-safe."""
@@ -199,7 +199,7 @@ class RocksLog:
 
     def record_snapshot(self, snapshot: SnapshotMetadata) -> None:
         """Record the metadata of the newest snapshot."""
-        changes = Changes(self._database)
+        changes = RaftBatch(self._database)
         changes.put(stable.SNAPSHOT, stable.encode_snapshot(snapshot))
         point("record.before")
         self._write(changes)
@@ -209,7 +209,7 @@ class RocksLog:
     def drop_prefix(self, last_index: int) -> None:
         """Drop all entries up to ``last_index``, which a snapshot includes."""
         check_drop(self.first_index(), self._last_index, self._snapshot, last_index)
-        changes = Changes(self._database)
+        changes = RaftBatch(self._database)
         compacted = (last_index, self.term(last_index))
         changes.put(stable.COMPACTED, stable.encode_position(*compacted))
         kept = self._drop(changes, last_index)
@@ -237,7 +237,7 @@ class RocksLog:
         """
         compacted = (snapshot.last_included_index, snapshot.last_included_term)
         check_install(self._compacted[0], snapshot)
-        changes = Changes(self._database)
+        changes = RaftBatch(self._database)
         changes.put(stable.COMPACTED, stable.encode_position(*compacted))
         changes.put(stable.SNAPSHOT, stable.encode_snapshot(snapshot))
         changes.put(stable.GENERATION, stable.encode_generation(generation))
@@ -248,7 +248,7 @@ class RocksLog:
         self._compacted, self._snapshot = compacted, snapshot
         self._last_index, self._configuration_indexes = compacted[0], kept
         self._hard_state = hard_state or self._hard_state
-        self.sizes.restarted()
+        self.sizes.reset()
 
     # Internals.
 
@@ -260,7 +260,7 @@ class RocksLog:
         if last >= first:
             self.term(first)
             low = max(first, last - _ENTRIES_CHECKED_AT_OPEN)
-            for index, encoded in self._database.entries(low, last, passing_by=True):
+            for index, encoded in self._database.entries(low, last, bypass_cache=True):
                 self.sizes.appended(index, index, len(encoded))
         if self._configuration_indexes and self._configuration_indexes[-1] > last:
             raise ValueError(f"configuration entry {self._configuration_indexes[-1]} is missing")
@@ -272,16 +272,16 @@ class RocksLog:
         if first > 1 and (snapshot is None or snapshot.last_included_index < first - 1):
             raise ValueError(f"the log starts at {first}, with no snapshot before it")
 
-    def _write(self, changes: Changes) -> None:
+    def _write(self, changes: RaftBatch) -> None:
         self.before_write()
         point("append.before")
         self._database.write(changes)
         point("append.after")
 
-    def _truncate(self, changes: Changes, start: int) -> list[int]:
+    def _truncate(self, changes: RaftBatch, start: int) -> list[int]:
         """Delete all entries from ``start`` on; return the remaining configuration indexes."""
         last = self._last_index
-        if last - start < _DELETED_ONE_BY_ONE:
+        if last - start < _MAX_POINT_DELETES:
             for index in range(start, last + 1):
                 changes.delete_entry(index)
         else:
@@ -291,7 +291,7 @@ class RocksLog:
             changes.delete(_configuration_key(index))
         return self._configuration_indexes[:kept]
 
-    def _drop(self, changes: Changes, last: int) -> list[int]:
+    def _drop(self, changes: RaftBatch, last: int) -> list[int]:
         """Delete all entries up to ``last``; return the remaining configuration indexes."""
         changes.delete_entries(0, last)
         kept = bisect_right(self._configuration_indexes, last)

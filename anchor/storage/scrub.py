@@ -28,7 +28,7 @@ class Scrub:
     def __init__(self, database: RaftDatabase, state: RocksState) -> None:
         self._families = [*database.families(), state.family()]
         self._paths = [database.path] * (len(self._families) - 1) + [state.path]
-        self._visits = [None] * (len(self._families) - 1) + [state.large_records.note]
+        self._visitors = [None] * (len(self._families) - 1) + [state.large_records.add]
         self._current = 0
         self._next_key = b""
 
@@ -38,7 +38,9 @@ class Scrub:
         Raises CorruptionError, after which the node must stop.
         """
         family, path = self._families[self._current], self._paths[self._current]
-        next_key = rocks.read_on(family, path, self._next_key, seconds, self._visits[self._current])
+        next_key = rocks.scan_for(
+            family, path, self._next_key, seconds, self._visitors[self._current]
+        )
         self._next_key = next_key or b""
         if next_key is not None:
             return False

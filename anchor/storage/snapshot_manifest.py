@@ -63,10 +63,10 @@ def decode_manifest(path: Path, encoded: bytes) -> SnapshotManifest:
     """Parse the manifest read from ``path``. Raises CorruptionError or UnsupportedFormatError."""
     try:
         fields = json.loads(encoded)
-        found = int(fields["format"])
-        if found > SNAPSHOT_FORMAT:
+        format_version = int(fields["format"])
+        if format_version > SNAPSHOT_FORMAT:
             raise UnsupportedFormatError(
-                f"{path}: has format {found}, but this version of anchor supports {SNAPSHOT_FORMAT}"
+                f"{path}: has format {format_version}, but this version of anchor supports {SNAPSHOT_FORMAT}"
             )
         if fields.pop("checksum") != _checksum(fields):
             raise CorruptionError(path, "is damaged: checksum mismatch")

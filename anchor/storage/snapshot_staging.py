@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from anchor.storage.snapshots import Snapshot, SnapshotStore
 
 
-class Reception:
+class SnapshotStaging:
     """Receives the files of ``manifest`` sequentially.
 
     ``file`` and ``offset`` give the position of the next byte, where an interrupted transfer
@@ -39,7 +39,7 @@ class Reception:
         shutil.rmtree(self._path, ignore_errors=True)
         try:
             (self._path / STATE).mkdir(mode=0o700, parents=True)
-            self._finish_files()
+            self._create_empty_files()
         except OSError as error:
             raise translate_os(error, self._path) from None
 
@@ -58,16 +58,16 @@ class Reception:
         try:
             if self._handle is None:
                 flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
-                self._handle = os.open(self._file_path(self._present), flags, 0o600)
+                self._handle = os.open(self._file_path(self._current_file), flags, 0o600)
             view = memoryview(content)
             while view:
                 view = view[os.write(self._handle, view) :]
             self._digest.update(content)
             self.offset += len(content)
             point("receive.after")
-            if self.offset >= self._present.size_bytes:
+            if self.offset >= self._current_file.size_bytes:
                 self._finish_file()
-                self._finish_files()
+                self._create_empty_files()
         except OSError as error:
             raise translate_os(error, self._path) from None
 
@@ -91,26 +91,26 @@ class Reception:
         return self.file >= len(self.manifest.files)
 
     @property
-    def _present(self) -> SnapshotFile:
+    def _current_file(self) -> SnapshotFile:
         return self.manifest.files[self.file]
 
     def _file_path(self, file: SnapshotFile) -> str:
         return str(self._path / STATE / file.name)
 
-    def _finish_files(self) -> None:
+    def _create_empty_files(self) -> None:
         """Create the empty files that come next, because no data is sent for them."""
-        while not self.is_complete and not self._present.size_bytes:
+        while not self.is_complete and not self._current_file.size_bytes:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-            self._handle = os.open(self._file_path(self._present), flags, 0o600)
+            self._handle = os.open(self._file_path(self._current_file), flags, 0o600)
             self._finish_file()
 
     def _finish_file(self) -> None:
-        file, found = self._present, self._digest.hexdigest()
-        if self._handle is not None and found == file.sha256:
+        file, actual = self._current_file, self._digest.hexdigest()
+        if self._handle is not None and actual == file.sha256:
             sync(self._handle)
         self._close()
         self.offset = 0
-        if found != file.sha256:
+        if actual != file.sha256:
             raise CorruptionError(self._file_path(file), "was corrupted in transit")
         self.file += 1
 

@@ -50,12 +50,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from anchor.storage.hard_links import Sharing
+    from anchor.storage.hard_links import TableLinker
 
 SNAPSHOTS_KEPT = 2
 
 STATE = "state"  # a snapshot's subdirectory with the files of its manifest
-_MAKING = "making"
+_CREATING = "making"
 _REMOVING = "removing"
 _RECEIVING = "receiving"
 _NAME = re.compile(r"[0-9]{20}-[0-9]{20}")
@@ -78,17 +78,17 @@ class Snapshot:
         for file in self.manifest.files:
             path = self.file_path(file)
             try:
-                found = describe_file(path)
+                actual = describe_file(path)
             except FileNotFoundError:
                 raise CorruptionError(path, "is missing") from None
-            if found != file:
+            if actual != file:
                 raise CorruptionError(path, "does not match the snapshot's manifest")
 
     def file_path(self, file: SnapshotFile) -> Path:
         """Return the path of a file in the manifest."""
         return self.path / STATE / file.name
 
-    def place(self, target: Path, sharing: Sharing) -> None:
+    def materialize(self, target: Path, linker: TableLinker) -> None:
         """Create a durable, writable database at ``target`` with this snapshot's content.
 
         Tables are immutable and are linked. The files that RocksDB modifies are copied.
@@ -96,7 +96,7 @@ class Snapshot:
         shutil.rmtree(target, ignore_errors=True)
         target.mkdir(mode=0o700)
         paths = [self.file_path(file) for file in self.manifest.files]
-        sharing.share((path for path in paths if path.suffix == TABLE_SUFFIX), target)
+        linker.share((path for path in paths if path.suffix == TABLE_SUFFIX), target)
         for path in paths:
             if path.suffix != TABLE_SUFFIX:
                 shutil.copyfile(path, target / path.name)
@@ -108,9 +108,9 @@ class Snapshot:
 class SnapshotStore:
     """All snapshots of a node."""
 
-    def __init__(self, path: Path, sharing: Sharing) -> None:
+    def __init__(self, path: Path, linker: TableLinker) -> None:
         self.path = path
-        self._sharing = sharing
+        self._linker = linker
         self._holds: Counter[Path] = Counter()
         self._described: dict[tuple[str, int, int], SnapshotFile] = {}
 
@@ -123,7 +123,7 @@ class SnapshotStore:
         self._holds[snapshot.path] -= 1
 
     @contextmanager
-    def keeping(self, metadata: SnapshotMetadata) -> Iterator[None]:
+    def holding(self, metadata: SnapshotMetadata) -> Iterator[None]:
         """Hold the snapshot with this metadata within the block, even before it exists."""
         path = self.path / _name(metadata)
         self._holds[path] += 1
@@ -137,38 +137,38 @@ class SnapshotStore:
 
         It may include entries that were applied after the call began, so use its own metadata.
         """
-        making = self.path / _MAKING
-        shutil.rmtree(making, ignore_errors=True)
+        temporary = self.path / _CREATING
+        shutil.rmtree(temporary, ignore_errors=True)
         try:
-            making.mkdir(mode=0o700)
+            temporary.mkdir(mode=0o700)
             state.flush()
-            self.make_room()
+            self.prune_for_new()
             point("checkpoint.before")
-            state.checkpoint(making / STATE, self._sharing)
+            state.checkpoint(temporary / STATE, self._linker)
             point("checkpoint.after")
-            metadata = _read_metadata(making / STATE)
-            files = self._describe(making / STATE)
-            snapshot = self.publish(making, SnapshotManifest(cluster_id, metadata, files))
+            metadata = _read_metadata(temporary / STATE)
+            files = self._describe(temporary / STATE)
+            snapshot = self.publish(temporary, SnapshotManifest(cluster_id, metadata, files))
         except OSError as error:
-            raise translate_os(error, making) from None
+            raise translate_os(error, temporary) from None
         finally:
-            shutil.rmtree(making, ignore_errors=True)
+            shutil.rmtree(temporary, ignore_errors=True)
         self.remove_old()
         return snapshot
 
-    def publish(self, making: Path, manifest: SnapshotManifest) -> Snapshot:
+    def publish(self, temporary: Path, manifest: SnapshotManifest) -> Snapshot:
         """Write the manifest into a directory of synced files, and rename it into place."""
         point("manifest.before")
-        (making / MANIFEST_FILE).write_bytes(manifest.encode())
+        (temporary / MANIFEST_FILE).write_bytes(manifest.encode())
         point("manifest.after")
-        sync_file(making / MANIFEST_FILE)
-        for directory in (making / STATE, making):
+        sync_file(temporary / MANIFEST_FILE)
+        for directory in (temporary / STATE, temporary):
             sync_directory(directory)
         path = self.path / _name(manifest.metadata)
         if path.exists():  # the state at one entry is unique, so it is the same snapshot
             return self._load(path)
         point("rename.before")
-        making.rename(path)
+        temporary.rename(path)
         point("rename.after")
         sync_directory(self.path)
         return Snapshot(path, manifest)
@@ -179,20 +179,20 @@ class SnapshotStore:
         Reuse also keeps bit rot detectable, as a table keeps the hash from when it was new. Copies
         are hashed every time, so only the scrub finds rot in their originals.
         """
-        known = {} if self._sharing.is_copying else self._described or self._described_before()
+        known = {} if self._linker.is_copying else self._described or self._described_in_manifests()
         files, self._described = [], {}
         for path in sorted(state.iterdir()):
-            identity = _identity(path)
-            described = known.get(identity)
+            file_key = _file_key(path)
+            described = known.get(file_key)
             if described is None:
                 sync_file(path)
                 described = describe_file(path)
             if path.suffix == TABLE_SUFFIX:  # the others change
-                self._described[identity] = described
+                self._described[file_key] = described
             files.append(described)
         return tuple(files)
 
-    def _described_before(self) -> dict[tuple[str, int, int], SnapshotFile]:
+    def _described_in_manifests(self) -> dict[tuple[str, int, int], SnapshotFile]:
         """Return the table hashes from the manifests that an earlier process wrote."""
         known = {}
         for path in self._paths():
@@ -200,7 +200,7 @@ class SnapshotStore:
                 snapshot = self._load(path)
                 for file in snapshot.manifest.files:
                     if file.name.endswith(TABLE_SUFFIX):
-                        known[_identity(snapshot.file_path(file))] = file
+                        known[_file_key(snapshot.file_path(file))] = file
         return known
 
     def receiving_path(self) -> Path:
@@ -239,18 +239,18 @@ class SnapshotStore:
         path = self.path / _name(metadata)
         return self._load(path) if path.exists() else None
 
-    def placing_bytes(self, manifest: SnapshotManifest) -> int:
+    def install_bytes(self, manifest: SnapshotManifest) -> int:
         """Return the extra disk space needed to build a state from the snapshot. Hub-safe."""
-        return manifest.size_bytes if self._sharing.is_copying else 0
+        return manifest.size_bytes if self._linker.is_copying else 0
 
-    def make_room(self) -> None:
+    def prune_for_new(self) -> None:
         """Delete the snapshots that must go before another is added. Raises StorageError."""
-        self.remove_old(SNAPSHOTS_KEPT - self._sharing.is_copying)
+        self.remove_old(SNAPSHOTS_KEPT - self._linker.is_copying)
 
-    def remove_old(self, kept: int = SNAPSHOTS_KEPT) -> None:
+    def remove_old(self, keep: int = SNAPSHOTS_KEPT) -> None:
         """Delete all but the ``keep`` newest and the held snapshots. Raises StorageError."""
         try:
-            for path in self._paths()[kept:]:
+            for path in self._paths()[keep:]:
                 if not self._holds[path]:
                     self._remove(path)
         except OSError as error:
@@ -264,14 +264,14 @@ class SnapshotStore:
         """
         try:
             return [
-                self._take_name(path)
+                self._rename_for_removal(path)
                 for path in self._paths()
                 if path.name <= _name(newest) and not self._holds[path]
             ]
         except OSError as error:
             raise translate_os(error, self.path) from None
 
-    def own_bytes(self, state: Path) -> int:
+    def pinned_bytes(self, state: Path) -> int:
         """Return the size of the tables that only unheld snapshots link, and not ``state``.
 
         Hub-safe: a few µs per table.
@@ -284,7 +284,7 @@ class SnapshotStore:
         }
         return sum(sizes.values()) - sum(sizes.get(inode, 0) for inode, _ in _tables(state))
 
-    def is_any_here(self) -> bool:
+    def has_any(self) -> bool:
         """Return whether any snapshot exists. Hub-safe."""
         return bool(self._paths())
 
@@ -294,13 +294,17 @@ class SnapshotStore:
 
     def remove_interrupted(self) -> None:
         """Delete what a crash left while creating, deleting or receiving a snapshot."""
-        for path in (self.path / _MAKING, self.path / _RECEIVING, *self.path.glob(f"{_REMOVING}*")):
+        for path in (
+            self.path / _CREATING,
+            self.path / _RECEIVING,
+            *self.path.glob(f"{_REMOVING}*"),
+        ):
             shutil.rmtree(path, ignore_errors=True)
 
     def _remove(self, path: Path) -> None:
-        shutil.rmtree(self._take_name(path), ignore_errors=True)
+        shutil.rmtree(self._rename_for_removal(path), ignore_errors=True)
 
-    def _take_name(self, path: Path) -> Path:
+    def _rename_for_removal(self, path: Path) -> Path:
         # Use a distinct name, because two threads may be deleting snapshots at the same time.
         removing = self.path / f"{_REMOVING}-{path.name}"
         shutil.rmtree(removing, ignore_errors=True)
@@ -309,7 +313,7 @@ class SnapshotStore:
         return removing
 
     def _paths(self) -> list[Path]:
-        names = [found for found in self.path.iterdir() if _NAME.fullmatch(found.name)]
+        names = [path for path in self.path.iterdir() if _NAME.fullmatch(path.name)]
         return sorted(names, reverse=True)
 
     def _load(self, path: Path) -> Snapshot:
@@ -329,7 +333,7 @@ def _tables(path: Path) -> Iterator[tuple[int, int]]:
                     yield entry.inode(), entry.stat().st_size
 
 
-def _identity(path: Path) -> tuple[str, int, int]:
+def _file_key(path: Path) -> tuple[str, int, int]:
     """Return a key that distinguishes a file from earlier ones with its name or inode."""
     status = path.stat()
     return path.name, status.st_ino, status.st_mtime_ns
@@ -347,8 +351,8 @@ def _read_metadata(path: Path) -> SnapshotMetadata:
         metadata = metadata_of(state)
     finally:
         state.close()
-    for notes in path.glob("LOG*"):
-        notes.unlink()
+    for info_log in path.glob("LOG*"):
+        info_log.unlink()
     return metadata
 
 

@@ -57,7 +57,7 @@ class Identity:
     cluster_id: str
     format_version: int = FIRST_FORMAT
     needs: str = FORMAT_NEEDS
-    forgotten: str = ""
+    lost_state: str = ""
     succeeds: str = ""
     restored: bool = False
 
@@ -71,8 +71,8 @@ def encode_identity(identity: Identity) -> bytes:
         "incarnation": identity.incarnation,
         "cluster_id": identity.cluster_id,
     }
-    if identity.forgotten:  # older versions ignore this, but see the new incarnation
-        fields["forgotten"] = identity.forgotten
+    if identity.lost_state:  # older versions ignore this, but see the new incarnation
+        fields["forgotten"] = identity.lost_state
     if identity.succeeds:
         fields["succeeds"] = identity.succeeds
     if identity.restored:
@@ -161,7 +161,9 @@ def _unpack(layout: struct.Struct, record: bytes) -> tuple[int, ...]:
     """Unpack a record's fields after checking its format byte. Raises ValueError."""
     if len(record) != layout.size:
         raise ValueError(f"a record of {len(record)} bytes, not {layout.size}")
-    found, *fields = layout.unpack(record)
-    if found != RECORD_FORMAT:
-        raise ValueError(f"a record of format {found}; this version supports {RECORD_FORMAT}")
+    record_format, *fields = layout.unpack(record)
+    if record_format != RECORD_FORMAT:
+        raise ValueError(
+            f"a record of format {record_format}; this version supports {RECORD_FORMAT}"
+        )
     return tuple(fields)

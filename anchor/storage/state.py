@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from rocksdict import Rdict
 
-    from anchor.storage.hard_links import Sharing
+    from anchor.storage.hard_links import TableLinker
 
 
 class RocksState:
@@ -39,7 +39,7 @@ class RocksState:
         self.path = path
         self._cache = StateCache()
         self._rocks = rocks.open_state(path, self._cache.cache, create=create, read_only=read_only)
-        self._cache.fit(self.key_count())
+        self._cache.resize(self.key_count())
         self._write_options = rocks.without_wal()
         self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
         self.large_records = LargeRecords()
@@ -79,7 +79,7 @@ class RocksState:
         # The batch is one buffer that is copied whenever it grows, so the largest record goes last.
         for key, record in sorted(large_changes, key=lambda change: len(change[1])):
             put(key, record)
-            large.note(key, record)
+            large.add(key, record)
         point("apply.before")
         try:
             self._rocks.write(batch, self._write_options)
@@ -104,11 +104,11 @@ class RocksState:
         point("flush.before")
         rocks.flush(self._rocks, self.path)
         point("flush.after")
-        self._cache.fit(self.key_count())
+        self._cache.resize(self.key_count())
 
-    def checkpoint(self, path: Path, sharing: Sharing) -> None:
+    def checkpoint(self, path: Path, linker: TableLinker) -> None:
         """Create ``path`` as a hard-linked copy of all flushed data."""
-        make_checkpoint(self.path, path, sharing)
+        make_checkpoint(self.path, path, linker)
 
     def backlog(self) -> float:
         """Return :func:`rocks.state_backlog`. Raises the error of a failed flush. Hub-safe."""
@@ -121,9 +121,9 @@ class RocksState:
         """Return the disk space used by the tables. Hub-safe."""
         return rocks.measure(self._rocks, "live-sst-files-size")
 
-    def unfinished_bytes(self) -> int:
+    def compaction_bytes(self) -> int:
         """Return the bytes that running compactions have written. Hub-safe."""
-        return rocks.unfinished_bytes(self.path, [self._rocks])
+        return rocks.compaction_bytes(self.path, [self._rocks])
 
     def live_bytes(self) -> int:
         """Estimate the data size without overwritten and deleted values. Hub-safe.
@@ -132,9 +132,9 @@ class RocksState:
         """
         return rocks.measure(self._rocks, "estimate-live-data-size", "cur-size-all-mem-tables")
 
-    def packing(self) -> float:
+    def compression_ratio(self) -> float:
         """Return the tables' size as a fraction of their records' size. Takes a few µs."""
-        return rocks.packing(self._rocks)
+        return rocks.compression_ratio(self._rocks)
 
     def key_count(self) -> int:
         """Estimate the number of records, too high while keys are overwritten. Hub-safe."""
@@ -155,7 +155,7 @@ class RocksState:
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
 
-    def has_given_up(self) -> bool:
+    def has_stopped_compacting(self) -> bool:
         """Return whether RocksDB has silently stopped compacting. Hub-safe.
 
         That happens after a compaction runs out of space. RocksDB resumes once the free space
@@ -173,9 +173,9 @@ class RocksState:
         Blocks for a few ms, or for a second if compactions have just stopped.
         """
         self.flush()  # there is no WAL
-        parts = [self._rocks]
+        handles = [self._rocks]
         del self._rocks
-        rocks.close(self.path, parts)
+        rocks.close(self.path, handles)
         self._rocks = rocks.open_state(self.path, self._cache.cache)
 
     def family(self) -> Rdict:
@@ -184,6 +184,6 @@ class RocksState:
 
     def close(self) -> None:
         """Flush and close. No other call may follow."""
-        parts = [self._rocks]
+        handles = [self._rocks]
         del self._rocks
-        rocks.close(self.path, parts)
+        rocks.close(self.path, handles)

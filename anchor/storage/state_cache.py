@@ -7,8 +7,8 @@ from rocksdict import Cache
 from anchor.system.cgroup_limits import memory_bytes
 
 _MEBIBYTE = 1 << 20
-_LEAST_BYTES = 64 * _MEBIBYTE
-_MOST_BYTES = 1024 * _MEBIBYTE
+_MIN_BYTES = 64 * _MEBIBYTE
+_MAX_BYTES = 1024 * _MEBIBYTE
 _RECORD_BYTES = 128
 """Cache space per small record: about 60 bytes, plus the third that cannot always be filled."""
 
@@ -29,14 +29,14 @@ class StateCache:
         # largest cache. Real blocks are smaller, so only two thirds to nine tenths of the cache can
         # be filled. Using the rest would cost every node another 16 MiB.
         self.cache = Cache.new_hyper_clock_cache(self._limit_bytes, 8 << 10)
-        self.fit(0)
+        self.resize(0)
 
-    def fit(self, records: int) -> None:
+    def resize(self, records: int) -> None:
         """Resize the cache for this many records. Hub-safe; excess blocks are evicted gradually."""
-        wanted = max(records * _RECORD_BYTES, _LEAST_BYTES)
+        wanted = max(records * _RECORD_BYTES, _MIN_BYTES)
         self.cache.set_capacity(min(wanted, self._limit_bytes))
 
 
 def _limit_bytes() -> int:
     """Return a sixteenth of the available memory, but between 16 MiB and 1 GiB."""
-    return min(max(memory_bytes() // 16, 16 * _MEBIBYTE), _MOST_BYTES)
+    return min(max(memory_bytes() // 16, 16 * _MEBIBYTE), _MAX_BYTES)

@@ -68,7 +68,7 @@ class SyncMark:
         finally:
             os.close(handle)
 
-    def note(self, counts: WriteCounts) -> None:
+    def record(self, counts: WriteCounts) -> None:
         """Record that the writes up to these counts are durable. Hub-safe."""
         if counts == self.counts:
             return

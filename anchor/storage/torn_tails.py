@@ -62,7 +62,7 @@ def discard_torn_tails(
             live_state = state_path(inspection.read_generation(database))
             log = RocksLog(database, mark)
             with without_torn_tails(live_state) as state_trial:
-                with inspection.naming_the_file(state_trial):
+                with inspection.locating_corruption(state_trial):
                     state = RocksState(state_trial, read_only=True)
                 with closing(state):
                     inspection.check_state(raft_trial, log, state)

@@ -14,36 +14,36 @@ if TYPE_CHECKING:
     from gevent.socket import socket
 
 _log = logging.getLogger("anchor.connections")
-_QUIET_SECONDS = 10.0
-_USED_UP = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
+_WARNING_INTERVAL_SECONDS = 10.0
+_EXHAUSTED_ERRORS = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 
 
-class _UsedUpError(Exception):
+class _ExhaustedError(Exception):
     """Makes gevent back off before the next accept, as any exception does."""
 
 
 class Acceptor(StreamServer):
     """A ``StreamServer`` that logs a rate-limited warning, not a traceback, when accept fails."""
 
-    _said_at = -_QUIET_SECONDS
+    _warned_at = -_WARNING_INTERVAL_SECONDS
 
     def do_read(self) -> tuple[socket, Any]:
         """Accept one connection, if there is one."""
         try:
             return super().do_read()
         except OSError as error:
-            if error.errno not in _USED_UP:
+            if error.errno not in _EXHAUSTED_ERRORS:
                 raise
-            self._say(error)
+            self._warn(error)
             hub = get_hub()
-            if _UsedUpError not in hub.NOT_ERROR:  # gevent prints no traceback for these
-                hub.NOT_ERROR = (*hub.NOT_ERROR, _UsedUpError)
-            raise _UsedUpError from None
+            if _ExhaustedError not in hub.NOT_ERROR:  # gevent prints no traceback for these
+                hub.NOT_ERROR = (*hub.NOT_ERROR, _ExhaustedError)
+            raise _ExhaustedError from None
 
-    def _say(self, error: OSError) -> None:
+    def _warn(self, error: OSError) -> None:
         now = time.monotonic()
-        if now - self._said_at >= _QUIET_SECONDS:
-            self._said_at = now
+        if now - self._warned_at >= _WARNING_INTERVAL_SECONDS:
+            self._warned_at = now
             _log.warning(
                 "cannot accept connections: %s; raise the open file limit (ulimit -n, or "
                 "LimitNOFILE in systemd)",

@@ -11,15 +11,15 @@ import random
 import time
 
 # Random, so that nodes on one machine do not wake up, or campaign, at the same time.
-_FIRST = time.monotonic() - random.random()  # noqa: S311 - not a secret
+_EPOCH = time.monotonic() - random.random()  # noqa: S311 - not a secret
 
 
 def since(interval_seconds: float) -> float:
     """Return the seconds since this interval's last tick."""
-    return (time.monotonic() - _FIRST) % interval_seconds
+    return (time.monotonic() - _EPOCH) % interval_seconds
 
 
 def until(interval_seconds: float) -> float:
     """Return the seconds until the next tick, skipping one under 10% of an interval away."""
-    left = interval_seconds - since(interval_seconds)
-    return left if left > interval_seconds / 10 else left + interval_seconds
+    remaining = interval_seconds - since(interval_seconds)
+    return remaining if remaining > interval_seconds / 10 else remaining + interval_seconds

@@ -57,28 +57,30 @@ class Budget:
 
         Raises what ``holder.check_cancelled`` raises.
         """
-        deadline, turn = time.monotonic() + timeout_seconds, Event()
+        deadline, wakeup = time.monotonic() + timeout_seconds, Event()
         key = _PRIORITY if first else connection_id
         queue = self._queues.setdefault(key, deque())
-        queue.append(turn)
+        queue.append(wakeup)
         self.waiting += 1
         try:
             while True:
                 holder.check_cancelled()
                 # Only the head of the queue looks for holders that have stalled since.
-                is_head = self._head() is turn
+                is_head = self._head() is wakeup
                 if is_head and self._reclaim_until_fits(size):
                     self._grant(holder, size)
                     self._queues.move_to_end(key)
                     return True
-                left = deadline - time.monotonic()
-                if left <= 0:
+                remaining = deadline - time.monotonic()
+                if remaining <= 0:
                     return False
-                turn.wait(min(left, _POLL_SECONDS if is_head else _CANCELLATION_POLL_SECONDS))
-                turn.clear()
+                wakeup.wait(
+                    min(remaining, _POLL_SECONDS if is_head else _CANCELLATION_POLL_SECONDS)
+                )
+                wakeup.clear()
         finally:
             self.waiting -= 1
-            queue.remove(turn)
+            queue.remove(wakeup)
             if not queue:
                 del self._queues[key]
             self._wake()

@@ -13,9 +13,9 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 
-def spawn_on_behalf(do: Callable[..., _T], *arguments: object) -> gevent.Greenlet[..., _T]:
+def spawn_with_context(function: Callable[..., _T], *arguments: object) -> gevent.Greenlet[..., _T]:
     """Spawn a greenlet with a copy of the context variables, such as the authenticated user.
 
     ``gevent.spawn`` starts with an empty context.
     """
-    return gevent.spawn(copy_context().run, do, *arguments)
+    return gevent.spawn(copy_context().run, function, *arguments)

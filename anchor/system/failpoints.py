@@ -69,14 +69,14 @@ def is_available(package: Path = Path(__file__).parents[1]) -> bool:
     return (package.parent / "pyproject.toml").is_file()
 
 
-def complaint(environ: Mapping[str, str], *, available: bool | None = None) -> str | None:
+def ignored_warning(environ: Mapping[str, str], *, available: bool | None = None) -> str | None:
     """Return a warning if the variable is set but has no effect."""
-    wanted = environ.get(VARIABLE, "")
-    if not wanted:
+    value = environ.get(VARIABLE, "")
+    if not value:
         return None
     if not (is_available() if available is None else available):
         return f"{VARIABLE}: ignored: failpoints work only in a source checkout"
-    if _parse(wanted) is None:
+    if _parse(value) is None:
         return (
             f"{VARIABLE}: ignored: expected a failpoint's NAME or NAME:NTH "
             "(see anchor/system/failpoints.py)"
@@ -84,14 +84,14 @@ def complaint(environ: Mapping[str, str], *, available: bool | None = None) -> s
     return None
 
 
-def _parse(wanted: str) -> tuple[str, int] | None:
-    match = re.fullmatch(r"([a-z.]+)(?::([1-9][0-9]{0,8}))?", wanted)
+def _parse(value: str) -> tuple[str, int] | None:
+    match = re.fullmatch(r"([a-z.]+)(?::([1-9][0-9]{0,8}))?", value)
     if match is None or match[1] not in POINTS:
         return None
     return match[1], int(match[2] or 1)
 
 
-def _nothing(name: str) -> None:
+def _no_op(name: str) -> None:
     """The failpoint hook when none is armed."""
 
 
@@ -111,9 +111,9 @@ class _Armed:
 
 
 def _resolve(environ: Mapping[str, str]) -> Callable[[str], None]:
-    wanted = environ.get(VARIABLE, "")
-    parsed = _parse(wanted) if wanted and is_available() else None
-    return _nothing if parsed is None else _Armed(*parsed)
+    value = environ.get(VARIABLE, "")
+    parsed = _parse(value) if value and is_available() else None
+    return _no_op if parsed is None else _Armed(*parsed)
 
 
 point: Callable[[str], None] = _resolve(os.environ)

@@ -57,40 +57,40 @@ def sync_directory(path: Path) -> None:
         os.sync()  # a write-only directory cannot be opened, so sync everything
 
 
-def sync_place(directory: Path) -> None:
+def sync_ancestors(directory: Path) -> None:
     """Make a directory's path durable by syncing its ancestors.
 
     Any of them may have been created just now, or by an earlier start that was killed, and syncing
     an old one is cheap. Ancestors on another file system or without write permission are skipped,
     because this program cannot have created anything in them.
     """
-    here = directory.stat()
+    current = directory.stat()
     while True:
         directory = directory / ".."  # the physical parent, regardless of symbolic links
         try:
             parent = directory.stat()
         except PermissionError:
             return
-        if parent.st_dev != here.st_dev or parent.st_ino == here.st_ino:
+        if parent.st_dev != current.st_dev or parent.st_ino == current.st_ino:
             return
         if os.access(directory, os.W_OK):
             sync_directory(directory)
-        here = parent
+        current = parent
 
 
 @contextmanager
-def whole_file(path: Path) -> Iterator[BinaryIO]:
+def atomic_write(path: Path) -> Iterator[BinaryIO]:
     """Open a temporary file that replaces ``path`` once it is complete and durable."""
-    unfinished = path.with_name(f".{path.name}.{os.getpid()}.part")
+    temporary = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
-        with unfinished.open("xb") as file:
+        with temporary.open("xb") as file:
             yield file
             file.flush()
             sync(file.fileno())
-        unfinished.replace(path)
+        temporary.replace(path)
         sync_directory(path.parent)
     finally:
-        unfinished.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
 
 
 def _open_and_sync(path: Path, flags: int) -> None:

@@ -11,29 +11,29 @@ import gc
 
 # Python's default of 700 is reached by one batch of requests or one import. Collections would then
 # take an eighth of a node's start-up time.
-OBJECTS_A_COLLECTION = 10_000
+COLLECTION_THRESHOLD = 10_000
 YOUNG_COLLECTIONS_PER_MIDDLE = 2
 MIDDLE_COLLECTIONS_PER_FULL = 10
 
 
-def look_less_often() -> None:
+def raise_threshold() -> None:
     """Set the thresholds of the three generations."""
     gc.set_threshold(
-        OBJECTS_A_COLLECTION, YOUNG_COLLECTIONS_PER_MIDDLE, MIDDLE_COLLECTIONS_PER_FULL
+        COLLECTION_THRESHOLD, YOUNG_COLLECTIONS_PER_MIDDLE, MIDDLE_COLLECTIONS_PER_FULL
     )
 
 
-def do_not_look() -> None:
+def disable() -> None:
     """Disable collection while a node starts: most of its objects then are permanent."""
     gc.disable()
 
 
-def look_at_what_comes() -> None:
+def freeze_and_enable() -> None:
     """Enable collection, excluding all objects that exist now."""
     gc.freeze()
     gc.enable()
 
 
-def spare_what_is_inherited() -> None:
+def freeze_before_fork() -> None:
     """Exclude existing objects before a fork, so that collections do not copy shared pages."""
     gc.freeze()

@@ -5,7 +5,7 @@ A parsed ``{}`` takes 30 times the memory of its text, and the parser recurses f
 
 from __future__ import annotations
 
-from anchor.system.yielding import Turns
+from anchor.system.yielding import Yielder
 
 _WINDOW_BYTES = 16 << 10
 _NOT_STRUCTURAL = bytes(set(range(256)) - set(b"{}[],"))
@@ -26,7 +26,7 @@ def check_json_limits(text: bytes, max_depth: int, max_values: int) -> None:
         if containers <= max_depth and containers + text.count(b",") <= max_values:
             return
     depth = values = in_string = 0
-    carried, turns = b"", Turns()
+    carried, yielder = b"", Yielder()
     for start in range(0, len(text), _WINDOW_BYTES):
         window = carried + text[start : start + _WINDOW_BYTES]
         if b"\\" in window:  # Afterwards, every quote starts or ends a string.
@@ -46,4 +46,4 @@ def check_json_limits(text: bytes, max_depth: int, max_values: int) -> None:
             if values > max_values:
                 raise JsonLimitError(f"has too many JSON values: the limit is {max_values}")
         in_string = (in_string + len(parts) - 1) % 2
-        turns.take_turns()
+        yielder.maybe_yield()

@@ -17,10 +17,10 @@ def die_with_parent(parent_pid: int) -> None:
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent_pid:  # the parent died before prctl
-        end_process(1)
+        exit_immediately(1)
 
 
-def end_process(status: int) -> NoReturn:
+def exit_immediately(status: int) -> NoReturn:
     """Flush output and exit now, without unwinding the stack inherited from the parent."""
     logging.shutdown()
     for stream in (sys.stdout, sys.stderr):

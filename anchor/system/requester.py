@@ -16,7 +16,7 @@ class Requester(Protocol):
     def has_cancelled(self, *, others_wait: bool) -> bool:
         """Return whether the client has given up.
 
-        An uncertain sign counts only if ``others_wait``.
+        An uncertain sign counts only if ``leases_are_safe``.
         """
 
 

@@ -27,7 +27,7 @@ class ServiceManager:
         self._address = b"\0" + address[1:] if address.startswith(b"@") else address
 
     @property
-    def listens(self) -> bool:
+    def is_enabled(self) -> bool:
         """Whether a service manager expects notifications."""
         return bool(self._address)
 
@@ -37,12 +37,12 @@ class ServiceManager:
         interval = self._variables.get(_INTERVAL, "")
         return int(interval) / 1e6 if interval.isdecimal() else 0.0
 
-    def tell(self, *lines: str) -> None:
+    def notify(self, *lines: str) -> None:
         """Send state lines such as READY=1. Delivery errors are ignored."""
         if self._address:
-            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as way:
-                way.sendto("\n".join(lines).encode(), self._address)
+            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+                sock.sendto("\n".join(lines).encode(), self._address)
 
-    def give_back(self, environ: MutableMapping[str, str]) -> None:
+    def restore_environment(self, environ: MutableMapping[str, str]) -> None:
         """Put the variables back, for the program that replaces this one by exec."""
         environ.update(self._variables)

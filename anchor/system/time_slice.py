@@ -2,7 +2,7 @@
 
 A thousand greenlets that each send 64 KB block the loop as long as one that sends 64 MB. They share
 one :class:`TimeSlice`, which lets steps run for ``SLICE_SECONDS`` per iteration of the loop and
-queues the others in order. Unlike ``turns.line_up``, it runs as many steps as fit into that time.
+queues the others in order. Unlike ``turns.yield_fairly``, it runs as many steps as fit into that time.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from gevent import get_hub
 from gevent.hub import Waiter
 
-from anchor.system.yielding import SHORTEST_SECONDS
+from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -27,14 +27,14 @@ class TimeSlice:
     """Limits the time that its users together take between two polls of the sockets."""
 
     def __init__(self) -> None:
-        self._ends = 0.0
+        self._expires_at = 0.0
         self._queue: deque[Callable[[], None]] = deque()
         self._timer: Any = None
 
     @property
     def has_time(self) -> bool:
         """Whether another step may run now."""
-        return perf_counter() < self._ends
+        return perf_counter() < self._expires_at
 
     def call_later(self, step: Callable[[], None]) -> None:
         """Call ``step`` on the hub in a later slice. It must not block."""
@@ -50,11 +50,11 @@ class TimeSlice:
             waiter.get()
 
     def _schedule(self) -> None:
-        self._timer = get_hub().loop.timer(SHORTEST_SECONDS)
+        self._timer = get_hub().loop.timer(MIN_SLEEP_SECONDS)
         self._timer.start(self._run)
 
     def _run(self) -> None:
-        self._ends = perf_counter() + SLICE_SECONDS
+        self._expires_at = perf_counter() + SLICE_SECONDS
         try:
             self._queue.popleft()()
             while self._queue and self.has_time:

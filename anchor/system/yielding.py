@@ -13,39 +13,39 @@ import time
 import gevent
 from gevent.lock import BoundedSemaphore
 
-TURN_SECONDS = 0.001
-SHORTEST_SECONDS = 1e-6
+YIELD_INTERVAL_SECONDS = 0.001
+MIN_SLEEP_SECONDS = 1e-6
 
 
-def give_way() -> None:
+def yield_to_loop() -> None:
     """Yield to the event loop, and make it poll the sockets."""
-    gevent.sleep(SHORTEST_SECONDS)
+    gevent.sleep(MIN_SLEEP_SECONDS)
 
 
-_next_in_line = BoundedSemaphore()
+_yield_queue = BoundedSemaphore()
 
 
-def line_up() -> None:
+def yield_fairly() -> None:
     """Yield, and resume in FIFO order with other long tasks, one per loop iteration.
 
     Otherwise 100 long tasks would each run between two polls, and delay all other requests.
     """
-    with _next_in_line:
-        give_way()
+    with _yield_queue:
+        yield_to_loop()
 
 
-class Turns:
+class Yielder:
     """Makes one long task yield regularly. Call ``maybe_yield`` after each of its steps."""
 
     __slots__ = ("_yield_at",)
 
     def __init__(self) -> None:
-        self._yield_at = time.perf_counter() + TURN_SECONDS
+        self._yield_at = time.perf_counter() + YIELD_INTERVAL_SECONDS
 
-    def take_turns(self) -> bool:
+    def maybe_yield(self) -> bool:
         """Yield if the task has run for ``YIELD_INTERVAL_SECONDS``; return whether it did."""
         if time.perf_counter() < self._yield_at:
             return False
-        line_up()
-        self._yield_at = time.perf_counter() + TURN_SECONDS
+        yield_fairly()
+        self._yield_at = time.perf_counter() + YIELD_INTERVAL_SECONDS
         return True

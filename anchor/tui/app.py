@@ -13,55 +13,55 @@ if TYPE_CHECKING:
     from anchor.tui.live import LiveDashboard
     from anchor.tui.terminal import Terminal
 
-GATHER_SECONDS = 0.06
+COALESCE_SECONDS = 0.06
 """All members are polled together, so results that arrive within this time share one frame."""
 
 IDLE_SECONDS = 1.0
-SOON_SECONDS = 0.25
+STALE_REDRAW_SECONDS = 0.25
 """The redraw interval while something is known to have changed but is not shown yet."""
 
-_ENDS = (signal.SIGTERM, signal.SIGHUP)
+_EXIT_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
 def run(live: LiveDashboard, terminal: Terminal) -> None:
     """Show the dashboard until the user quits, and restore the terminal however it ends."""
-    previous = {number: signal.signal(number, _leave) for number in _ENDS}
-    live.inbox.listen_to_signals()
+    previous = {number: signal.signal(number, _exit_on_signal) for number in _EXIT_SIGNALS}
+    live.queue.listen_to_signals()
     try:
         with live, terminal:
             while not live.dashboard.has_ended:
-                _turn(live, terminal)
+                _run_once(live, terminal)
     finally:
         for number, handler in previous.items():
             signal.signal(number, handler)
 
 
-def _turn(live: LiveDashboard, terminal: Terminal) -> None:
+def _run_once(live: LiveDashboard, terminal: Terminal) -> None:
     """Draw a frame, wait for input or results, and process them."""
-    terminal.follow_size()
+    terminal.handle_resize()
     terminal.draw(live.dashboard.draw(*terminal.size))
-    seconds = SOON_SECONDS if live.dashboard.is_behind else IDLE_SECONDS
-    if live.inbox.wait(sys.stdin.fileno(), seconds):
+    seconds = STALE_REDRAW_SECONDS if live.dashboard.is_stale else IDLE_SECONDS
+    if live.queue.wait(sys.stdin.fileno(), seconds):
         raise SystemExit(1)  # the terminal is gone
-    if not _take_input(live, terminal):
-        select.select([sys.stdin], [], [], GATHER_SECONDS)
-        _take_input(live, terminal)
-    live.take_news()
+    if not _process_input(live, terminal):
+        select.select([sys.stdin], [], [], COALESCE_SECONDS)
+        _process_input(live, terminal)
+    live.process_messages()
 
 
-def _take_input(live: LiveDashboard, terminal: Terminal) -> bool:
-    found = False
+def _process_input(live: LiveDashboard, terminal: Terminal) -> bool:
+    has_input = False
     for event in terminal.input():
-        found = True
+        has_input = True
         if isinstance(event, Click):
             live.dashboard.click(event.x, event.y)
         else:
             live.dashboard.press(event)
-    return found
+    return has_input
 
 
-def _leave(number: int, _frame: object) -> NoReturn:
+def _exit_on_signal(number: int, _frame: object) -> NoReturn:
     """Exit by raising SystemExit, so that the terminal is restored."""
-    for each in _ENDS:
-        signal.signal(each, signal.SIG_IGN)
+    for exit_signal in _EXIT_SIGNALS:
+        signal.signal(exit_signal, signal.SIG_IGN)
     raise SystemExit(128 + number)

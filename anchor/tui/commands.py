@@ -7,18 +7,18 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client, CommitUnknown
 from anchor.frozen import frozen
-from anchor.tui.widgets.canvas import Ink
-from anchor.tui.widgets.confirm import Question
-from anchor.tui.widgets.text import count
+from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.confirm import ConfirmDialog
+from anchor.tui.widgets.text import format_count
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.tui.model.cluster import Cluster
-    from anchor.tui.views.context import Desk
+    from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets.table import Text
 
-CHANGE_SECONDS = 35.0
+MEMBERSHIP_TIMEOUT_SECONDS = 35.0
 """Longer than a node's 30 s timeout for a membership change, so that its response arrives."""
 
 
@@ -74,20 +74,20 @@ def parse(text: str) -> tuple[str, list[str]]:
     raise CommandError(f"{words[0]}: no such command; try help" if words else "try help")
 
 
-class Commands:
+class CommandRunner:
     """Runs commands. ``save_backup`` writes a backup to a file and returns a status message."""
 
     def __init__(
         self,
-        desk: Desk,
+        context: ViewContext,
         save_backup: Callable[[str, Sequence[str]], str],
         show_key: Callable[[bytes, bytes | None], None],
-        leave: Callable[[], None],
+        quit_dashboard: Callable[[], None],
     ) -> None:
-        self._desk = desk
+        self._context = context
         self._save_backup = save_backup
         self._show_key = show_key
-        self._leave = leave
+        self._quit_dashboard = quit_dashboard
 
     def run(self, text: str) -> None:
         """Run a command line, or show what is wrong with it."""
@@ -96,9 +96,9 @@ class Commands:
         try:
             name, operands = parse(text)
         except CommandError as error:
-            self._desk.say(str(error), Ink.WARN)
+            self._context.notify(str(error), Style.WARN)
             return
-        if not COMMANDS[name].writes or self._desk.may_write():
+        if not COMMANDS[name].writes or self._context.may_write():
             getattr(self, f"_{name.replace(' ', '_')}")(*operands)
 
     # ----------------------------------------------------------------- keys
@@ -111,86 +111,90 @@ class Commands:
         self._show_key(_bytes(prefix), None)
 
     def _put(self, key: str, value: str) -> None:
-        self._do(
+        self._submit(
             lambda client: client.put(_bytes(key), _bytes(value)),
-            lambda index: f"{key} is stored at index {count(index)}",
+            lambda index: f"{key} is stored at index {format_count(index)}",
         )
 
     def _del(self, key: str) -> None:
-        self._do(lambda client: client.delete(_bytes(key)), lambda _: f"{key} is deleted")
+        self._submit(lambda client: client.delete(_bytes(key)), lambda _: f"{key} is deleted")
 
     # ----------------------------------------------------------------- the cluster
 
     def _member_add(self, member_id: str, address: str) -> None:
-        self._desk.say(f"Adding {member_id}, which first receives all data…")
-        self._do(
-            lambda client: client.join(member_id, address, timeout=CHANGE_SECONDS),
+        self._context.notify(f"Adding {member_id}, which first receives all data…")
+        self._submit(
+            lambda client: client.join(member_id, address, timeout=MEMBERSHIP_TIMEOUT_SECONDS),
             lambda _: f"{member_id} is a member",
         )
 
     def _member_remove(self, member_id: str) -> None:
-        cluster = self._desk.report.cluster
+        cluster = self._context.model.cluster
         if cluster.member(member_id) is None:
-            self._desk.say(f"{member_id}: there is no such member", Ink.WARN)
+            self._context.notify(f"{member_id}: there is no such member", Style.WARN)
             return
 
         def remove() -> None:
-            self._do(
-                lambda client: client.remove(member_id, timeout=CHANGE_SECONDS),
+            self._submit(
+                lambda client: client.remove(member_id, timeout=MEMBERSHIP_TIMEOUT_SECONDS),
                 lambda _: f"{member_id} is removed; stop it and wipe its directory",
             )
 
-        consequences = without(cluster, member_id)
-        self._desk.ask(Question(f"Remove {member_id}?", consequences, member_id, remove))
+        consequences = removal_consequences(cluster, member_id)
+        self._context.confirm(
+            ConfirmDialog(f"Remove {member_id}?", consequences, member_id, remove)
+        )
 
     def _transfer(self, member_id: str = "") -> None:
-        self._do(
-            lambda client: client.transfer_leadership(member_id, timeout=CHANGE_SECONDS),
+        self._submit(
+            lambda client: client.transfer_leadership(
+                member_id, timeout=MEMBERSHIP_TIMEOUT_SECONDS
+            ),
             lambda leader: f"{leader.get('leader_id')} leads in term {leader.get('term')}",
         )
 
     def _snapshot(self, file: str) -> None:
-        self._desk.say("Saving…")
-        self._do(lambda client: self._save_backup(file, client.endpoints), str)
+        self._context.notify("Saving…")
+        self._submit(lambda client: self._save_backup(file, client.endpoints), str)
 
     # ----------------------------------------------------------------- the dashboard
 
     def _help(self) -> None:
-        self._desk.show("help")
+        self._context.show("help")
 
     def _quit(self) -> None:
-        self._leave()
+        self._quit_dashboard()
 
-    def _do(self, job: Callable[[Client], Any], wording: Callable[[Any], str]) -> None:
-        def tell(result: Any) -> None:  # noqa: ANN401 - its type depends on the command
+    def _submit(self, job: Callable[[Client], Any], describe: Callable[[Any], str]) -> None:
+        def on_done(result: Any) -> None:  # noqa: ANN401 - its type depends on the command
             if isinstance(result, CommitUnknown):
-                self._desk.say(f"The outcome is unknown: {result}", Ink.BAD)
+                self._context.notify(f"The outcome is unknown: {result}", Style.BAD)
             elif isinstance(result, Exception):
-                self._desk.say(f"Failed: {result}", Ink.BAD)
+                self._context.notify(f"Failed: {result}", Style.BAD)
             else:
-                self._desk.say(wording(result), Ink.GOOD)
+                self._context.notify(describe(result), Style.GOOD)
 
-        self._desk.errands.run("command", job, tell)
+        self._context.tasks.run("command", job, on_done)
 
 
-def without(cluster: Cluster, member_id: str) -> list[Text]:
+def removal_consequences(cluster: Cluster, member_id: str) -> list[Text]:
     """Describe the quorum before and after removing a member."""
     member = cluster.member(member_id)
     if member is None or not member.is_voter:
-        return [("It has no vote: the quorum stays as it is", Ink.PLAIN)]
+        return [("It has no vote: the quorum stays as it is", Style.PLAIN)]
     voters = cluster.voters - 1
     up = cluster.voters_up - member.is_up
     needed = voters // 2 + 1
-    now = f"Now:   {cluster.voters_up} of {cluster.voters} voters up, {cluster.needed} needed"
+    now = f"Now:   {cluster.voters_up} of {cluster.voters} voters up, {cluster.quorum} needed"
     if voters == 0:
-        return [(now, Ink.PLAIN), ("It is the last voter: no cluster is left", Ink.BAD)]
+        return [(now, Style.PLAIN), ("It is the last voter: no cluster is left", Style.BAD)]
     after = f"After: {up} of {voters} voters up, {needed} needed, "
     if up < needed:
-        return [(now, Ink.PLAIN), (f"{after}and no leader: nothing can be written", Ink.BAD)]
-    spare = up - needed
-    if spare == 0:
-        return [(now, Ink.PLAIN), (f"{after}so that no more node may fail", Ink.WARN)]
-    return [(now, Ink.PLAIN), (f"{after}so that {spare} more may fail", Ink.PLAIN)]
+        return [(now, Style.PLAIN), (f"{after}and no leader: nothing can be written", Style.BAD)]
+    fault_tolerance = up - needed
+    if fault_tolerance == 0:
+        return [(now, Style.PLAIN), (f"{after}so that no more node may fail", Style.WARN)]
+    return [(now, Style.PLAIN), (f"{after}so that {fault_tolerance} more may fail", Style.PLAIN)]
 
 
 def _bytes(text: str) -> bytes:

@@ -5,32 +5,32 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.tui.commands import Commands
+from anchor.tui.commands import CommandRunner
 from anchor.tui.views.events import EventsView
-from anchor.tui.views.health_banner import in_one_line, ink_of
+from anchor.tui.views.health_banner import health_style, summary_line
 from anchor.tui.views.help import HelpView
 from anchor.tui.views.key_list import parent_of
 from anchor.tui.views.keys import KeysView
 from anchor.tui.views.locks import LocksView
 from anchor.tui.views.nodes import ClusterView, NodeView
 from anchor.tui.views.prompt import Prompt
-from anchor.tui.widgets.canvas import Ink, Picture
-from anchor.tui.widgets.confirm import Question
+from anchor.tui.widgets.canvas import Canvas, Style
+from anchor.tui.widgets.confirm import ConfirmDialog
 from anchor.tui.widgets.text import clip, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.model.tasks import Errands
-    from anchor.tui.model.view_model import Report
-    from anchor.tui.model.watcher import Changed
+    from anchor.tui.model.tasks import TaskRunner
+    from anchor.tui.model.view_model import ViewModel
+    from anchor.tui.model.watcher import KeysChanged
     from anchor.tui.views.context import View
     from anchor.tui.widgets.table import Text
 
-WIDTH_MIN, HEIGHT_MIN = 40, 12
+MIN_WIDTH, MIN_HEIGHT = 40, 12
 """Below this size, only a one-line summary is shown."""
 
-ROOMY, AIRY = 60, 18
+MARGIN_MIN_WIDTH, MARGIN_MIN_HEIGHT = 60, 18
 """The width and height from which there are margins."""
 
 SCREENS = {
@@ -48,20 +48,20 @@ class Dashboard:
 
     def __init__(
         self,
-        errands: Errands,
-        report: Report,
+        tasks: TaskRunner,
+        model: ViewModel,
         *,
         save_backup: Callable[[str, Sequence[str]], str],
-        hurry: Callable[[], None],
+        poll_now: Callable[[], None],
         is_read_only: bool = False,
     ) -> None:
-        self.errands = errands
-        self.report = report
+        self.tasks = tasks
+        self.model = model
         self.is_read_only = is_read_only
         self.has_ended = False
-        self.stops = ""
+        self.hosted_node_id = ""
         """The id of the node that runs in this process and stops with the dashboard, or ""."""
-        self._hurry = hurry
+        self._poll_now = poll_now
         self._keys_view = KeysView(self)
         self._locks_view = LocksView(self, lambda key: self._show_key(parent_of(key), key))
         self._views: dict[str, View] = {
@@ -74,10 +74,10 @@ class Dashboard:
         }
         self._screen = "cluster"
         self._selected = ""
-        self._notice = ("", Ink.PLAIN)
-        self._question: Question | None = None
-        self._has_paused = False
-        commands = Commands(self, save_backup, self._show_key, self._leave)
+        self._notice = ("", Style.PLAIN)
+        self._dialog: ConfirmDialog | None = None
+        self._is_paused = False
+        commands = CommandRunner(self, save_backup, self._show_key, self._quit)
         self._prompt = Prompt(self, commands.run)
         self._margin = self._gap = 0  # blank columns on each side; blank rows above and below
         self._tabs: list[tuple[int, int, str]] = []
@@ -87,10 +87,10 @@ class Dashboard:
     @property
     def selected(self) -> str:
         """The id of the selected member, which is the leader until the user picks another."""
-        cluster = self.report.cluster
+        cluster = self.model.cluster
         if cluster.member(self._selected) is not None:
             return self._selected
-        return cluster.leader_id or next((each.id for each in cluster.members), "")
+        return cluster.leader_id or next((member.id for member in cluster.members), "")
 
     def select(self, member_id: str) -> None:
         """Select a member."""
@@ -101,75 +101,79 @@ class Dashboard:
         self._screen = name
         return self._views[name]
 
-    def say(self, text: str, ink: Ink = Ink.PLAIN) -> None:
+    def notify(self, text: str, style: Style = Style.PLAIN) -> None:
         """Show a message in the status line until the next key press."""
-        self._notice = (text, ink)
+        self._notice = (text, style)
 
-    def ask(self, question: Question) -> None:
+    def confirm(self, dialog: ConfirmDialog) -> None:
         """Open a confirmation dialog."""
-        self._question = question
+        self._dialog = dialog
 
     def may_write(self) -> bool:
         """Return whether changes are allowed; if not, show a message."""
         if self.is_read_only:
-            self.say("Changes are disabled: the dashboard was started with --read-only", Ink.WARN)
+            self.notify(
+                "Changes are disabled: the dashboard was started with --read-only", Style.WARN
+            )
         return not self.is_read_only
 
     def _show_key(self, prefix: bytes, key: bytes | None) -> None:
         self.show("keys")
         self._keys_view.open(prefix, key)
 
-    def _leave(self) -> None:
-        def leave() -> None:
+    def _quit(self) -> None:
+        def stop() -> None:
             self.has_ended = True
 
-        if self.stops:
-            cost = [(f"{self.stops} runs behind this dashboard, and stops with it", Ink.WARN)]
-            self.ask(Question(f"Stop {self.stops}?", cost, "stop", leave))
+        if self.hosted_node_id:
+            consequences = [
+                (f"{self.hosted_node_id} runs behind this dashboard, and stops with it", Style.WARN)
+            ]
+            self.confirm(ConfirmDialog(f"Stop {self.hosted_node_id}?", consequences, "stop", stop))
         else:
-            leave()
+            stop()
 
     # ----------------------------------------------------------------- input
 
     @property
-    def followed(self) -> bytes | None:
+    def watched_prefix(self) -> bytes | None:
         """The key prefix that should be watched now, or None."""
-        is_shown = self._screen == "keys" and not self._has_paused
+        is_shown = self._screen == "keys" and not self._is_paused
         return self._keys_view.prefix if is_shown else None
 
     @property
-    def is_behind(self) -> bool:
+    def is_stale(self) -> bool:
         """Whether something on the screen is known to be stale and will be reloaded soon."""
-        return self.followed is not None and self._keys_view.is_behind
+        return self.watched_prefix is not None and self._keys_view.is_stale
 
-    def note(self, changed: Changed) -> None:
+    def on_keys_changed(self, changed: KeysChanged) -> None:
         """Record that keys have changed."""
-        self._keys_view.note(changed)
+        self._keys_view.on_keys_changed(changed)
 
-    def update(self, report: Report) -> None:
+    def update(self, model: ViewModel) -> None:
         """Show a newer view model, unless the dashboard is paused."""
-        if not self._has_paused:
-            self.report = report
+        if not self._is_paused:
+            self.model = model
 
     def press(self, key: str) -> None:
         """Handle a key press. An open dialog or prompt takes priority over the view."""
-        if self._question is not None:
-            question = self._question
-            if question.press(key) and self._question is question:
-                self._question = None
+        if self._dialog is not None:
+            dialog = self._dialog
+            if dialog.press(key) and self._dialog is dialog:
+                self._dialog = None
             return
         if self._prompt.is_open:
             self._prompt.press(key)
             return
-        self._notice = ("", Ink.PLAIN)
+        self._notice = ("", Style.PLAIN)
         if not self._views[self._screen].press(key):
-            self._press_anywhere(key)
+            self._press_global(key)
 
-    def _press_anywhere(self, key: str) -> None:
-        members = self.report.cluster.members
+    def _press_global(self, key: str) -> None:
+        members = self.model.cluster.members
         match key:
             case "q":
-                self._leave()
+                self._quit()
             case ":":
                 self._prompt.open()
             case "?":
@@ -177,10 +181,10 @@ class Dashboard:
             case "esc":
                 self.show("cluster")
             case "p":
-                self._has_paused = not self._has_paused
-                self.report = replace(self.report, has_paused=self._has_paused)
+                self._is_paused = not self._is_paused
+                self.model = replace(self.model, is_paused=self._is_paused)
             case "r":
-                self._hurry()
+                self._poll_now()
                 self._keys_view.refresh()
                 self._locks_view.refresh()
             case "tab" | "backtab" if members:
@@ -194,7 +198,7 @@ class Dashboard:
 
     def click(self, x: int, y: int) -> None:
         """Handle a mouse click."""
-        if self._question is not None or self._prompt.is_open:
+        if self._dialog is not None or self._prompt.is_open:
             return
         if y == 0:
             for left, end, name in self._tabs:
@@ -205,69 +209,69 @@ class Dashboard:
 
     # ----------------------------------------------------------------- output
 
-    def draw(self, width: int, height: int) -> Picture:
+    def draw(self, width: int, height: int) -> Canvas:
         """Draw a frame for a terminal of this size."""
-        picture = Picture(width, height)
-        if width < WIDTH_MIN or height < HEIGHT_MIN:
-            line = in_one_line(self.report)
-            picture.put(0, 0, clip(line, width), ink_of(self.report.cluster.verdict))
-            return picture
-        self._margin = 1 if width >= ROOMY else 0
+        canvas = Canvas(width, height)
+        if width < MIN_WIDTH or height < MIN_HEIGHT:
+            line = summary_line(self.model)
+            canvas.put(0, 0, clip(line, width), health_style(self.model.cluster.health))
+            return canvas
+        self._margin = 1 if width >= MARGIN_MIN_WIDTH else 0
         inner = width - 2 * self._margin
-        self._draw_top(picture.part(self._margin, 0, inner, 1))
-        self._gap = int(height >= AIRY)
-        body = picture.part(self._margin, 1 + self._gap, inner, height - 2 - 2 * self._gap)
+        self._draw_top(canvas.part(self._margin, 0, inner, 1))
+        self._gap = int(height >= MARGIN_MIN_HEIGHT)
+        body = canvas.part(self._margin, 1 + self._gap, inner, height - 2 - 2 * self._gap)
         self._views[self._screen].draw(body)
-        if self._question is not None:
-            self._question.draw(body)
-        bottom = picture.part(self._margin, 0, inner, height)
+        if self._dialog is not None:
+            self._dialog.draw(body)
+        bottom = canvas.part(self._margin, 0, inner, height)
         if self._prompt.is_open:
             self._prompt.draw(bottom)
         else:
             self._draw_bottom(bottom)
-        return picture
+        return canvas
 
-    def _draw_top(self, picture: Picture) -> None:
+    def _draw_top(self, canvas: Canvas) -> None:
         """Draw the tabs and, on the right, the time of the data."""
         self._tabs = []
-        has_room = picture.width >= sum(len(title) + 6 for title in SCREENS.values())
+        is_wide = canvas.width >= sum(len(title) + 6 for title in SCREENS.values())
         x = 0
         for number, (name, title) in enumerate(SCREENS.items(), 1):
             is_open = name == self._screen
             left = x
-            x = picture.put(x, 0, f" F{number} ", Ink.FAINT)
-            if has_room or is_open:
-                x = picture.put(x, 0, f"{title} ", Ink.STRONG if is_open else Ink.PLAIN)
+            x = canvas.put(x, 0, f" F{number} ", Style.FAINT)
+            if is_wide or is_open:
+                x = canvas.put(x, 0, f"{title} ", Style.STRONG if is_open else Style.PLAIN)
             if is_open:
-                picture.mark(left, 0, x - left)
+                canvas.mark(left, 0, x - left)
             self._tabs.append((left + self._margin, x + self._margin, name))
-        for text, ink in self._freshness():
-            if x + width_of(text) + 1 <= picture.width:
-                picture.put_right(picture.width, 0, text, ink)
+        for text, style in self._freshness():
+            if x + width_of(text) + 1 <= canvas.width:
+                canvas.put_right(canvas.width, 0, text, style)
                 break
 
     def _freshness(self) -> list[Text]:
         """Return the text for the top right corner, then a shorter alternative."""
-        report = self.report
+        report = self.model
         clock = f"{report.clock:%H:%M:%S}"
-        if report.has_paused:
-            return [(f"paused at {clock}", Ink.WARN), ("paused", Ink.WARN)]
-        versions = {each.status.version for each in report.cluster.members if each.status}
+        if report.is_paused:
+            return [(f"paused at {clock}", Style.WARN), ("paused", Style.WARN)]
+        versions = {member.status.version for member in report.cluster.members if member.status}
         version = f"anchor {versions.pop()}  " if len(versions) == 1 else ""
-        return [(f"{version}{clock}", Ink.FAINT), (clock, Ink.FAINT)]
+        return [(f"{version}{clock}", Style.FAINT), (clock, Style.FAINT)]
 
-    def _draw_bottom(self, picture: Picture) -> None:
-        row = picture.height - 1
-        text, ink = self._notice
+    def _draw_bottom(self, canvas: Canvas) -> None:
+        row = canvas.height - 1
+        text, style = self._notice
         if text:
-            picture.put(0, row, clip(text, picture.width), ink)
+            canvas.put(0, row, clip(text, canvas.width), style)
             return
         hints = [*self._views[self._screen].hints(), (":", "command"), ("?", "help"), ("q", "quit")]
-        if self._question is not None:
+        if self._dialog is not None:
             hints = [("↵", "confirm"), ("Esc", "cancel")]
         x = 0
-        for key, meaning in hints:
-            if x + width_of(key) + 1 + width_of(meaning) > picture.width:
+        for key, label in hints:
+            if x + width_of(key) + 1 + width_of(label) > canvas.width:
                 break
-            x = picture.put(x, row, key, Ink.STRONG) + 1
-            x = picture.put(x, row, meaning, Ink.FAINT) + 2
+            x = canvas.put(x, row, key, Style.STRONG) + 1
+            x = canvas.put(x, row, label, Style.FAINT) + 2

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Self
 
 from anchor.frozen import frozen
 from anchor.tui.dashboard import Dashboard
-from anchor.tui.model.collector import Observatory
-from anchor.tui.model.poller import Finding, Fleet, Happened
-from anchor.tui.model.tasks import Done, ThreadedErrands
-from anchor.tui.model.ui_queue import Inbox
-from anchor.tui.model.watcher import Changed, Following
+from anchor.tui.model.collector import Collector
+from anchor.tui.model.poller import EventsReceived, PollerGroup, PollResult
+from anchor.tui.model.tasks import TaskDone, ThreadedTaskRunner
+from anchor.tui.model.ui_queue import UiQueue
+from anchor.tui.model.watcher import KeysChanged, KeyWatch
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 @frozen
-class Left:
+class Quit:
     """A message that tells the UI thread to exit."""
 
 
@@ -37,21 +37,21 @@ class LiveDashboard:
         *,
         is_read_only: bool = False,
     ) -> None:
-        self.inbox: Inbox[Finding | Changed | Done | Left] = Inbox()
-        self._observatory = Observatory(endpoints)
-        self._fleet = Fleet(self.inbox.put)
-        self._following = Following(self.inbox.put)
-        self._errands = ThreadedErrands(self.inbox.put, self._observatory.addresses)
+        self.queue: UiQueue[PollResult | KeysChanged | TaskDone | Quit] = UiQueue()
+        self._collector = Collector(endpoints)
+        self._pollers = PollerGroup(self.queue.put)
+        self._key_watch = KeyWatch(self.queue.put)
+        self._tasks = ThreadedTaskRunner(self.queue.put, self._collector.addresses)
         self.dashboard = Dashboard(
-            self._errands,
-            self._observatory.report(time.monotonic(), _clock()),
+            self._tasks,
+            self._collector.view_model(time.monotonic(), _clock()),
             save_backup=save_backup,
-            hurry=self._fleet.hurry,
+            poll_now=self._pollers.poll_now,
             is_read_only=is_read_only,
         )
 
     def __enter__(self) -> Self:
-        self._watch()
+        self._update_pollers()
         return self
 
     def __exit__(
@@ -60,45 +60,45 @@ class LiveDashboard:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self._fleet.stop()
-        self._following.stop()
-        self.inbox.close()
+        self._pollers.stop()
+        self._key_watch.stop()
+        self.queue.close()
 
-    def leave(self) -> None:
+    def stop(self) -> None:
         """Make the dashboard exit. May be called from any thread."""
-        self.inbox.put(Left())
+        self.queue.put(Quit())
 
-    def take_news(self) -> None:
+    def process_messages(self) -> None:
         """Process all queued messages and update the dashboard."""
-        for news in self.inbox.take():
-            if isinstance(news, Done):
-                self._errands.finish(news)
+        for message in self.queue.take():
+            if isinstance(message, TaskDone):
+                self._tasks.finish(message)
                 continue
-            if isinstance(news, Left):
+            if isinstance(message, Quit):
                 self.dashboard.has_ended = True
                 continue
-            if isinstance(news, Changed):
-                self.dashboard.note(news)
+            if isinstance(message, KeysChanged):
+                self.dashboard.on_keys_changed(message)
                 continue
-            self._observatory.take(news)
-            if isinstance(news, Happened):
-                self._fleet.hurry()  # an event usually means that the status has changed
-        self._watch()
-        self.dashboard.update(self._observatory.report(time.monotonic(), _clock()))
-        self._follow()
+            self._collector.record(message)
+            if isinstance(message, EventsReceived):
+                self._pollers.poll_now()  # an event usually means that the status has changed
+        self._update_pollers()
+        self.dashboard.update(self._collector.view_model(time.monotonic(), _clock()))
+        self._update_key_watch()
 
-    def _follow(self) -> None:
+    def _update_key_watch(self) -> None:
         """Watch the displayed key prefix on the selected node."""
-        prefix = self.dashboard.followed
+        prefix = self.dashboard.watched_prefix
         if prefix is None:
-            self._following.stop()
+            self._key_watch.stop()
         else:
-            endpoint = self._observatory.endpoint_of(self.dashboard.selected)
-            self._following.follow(endpoint, prefix)
+            endpoint = self._collector.endpoint_of(self.dashboard.selected)
+            self._key_watch.watch(endpoint, prefix)
 
-    def _watch(self) -> None:
-        hastily = not self._observatory.has_leader
-        self._fleet.watch(self._observatory.endpoints(), hastily=hastily)
+    def _update_pollers(self) -> None:
+        fast = not self._collector.has_leader
+        self._pollers.set_endpoints(self._collector.endpoints(), fast=fast)
 
 
 def _clock() -> dt.datetime:

@@ -20,19 +20,19 @@ from asciimatics.event import KeyboardEvent, MouseEvent
 from asciimatics.screen import Screen
 
 from anchor.frozen import frozen
-from anchor.tui.widgets.keyboard import name_of
-from anchor.tui.widgets.themes import in_ascii, theme_of
+from anchor.tui.widgets.keyboard import key_name
+from anchor.tui.widgets.themes import theme_of, to_ascii
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from types import TracebackType
 
-    from anchor.tui.widgets.canvas import Cell, Picture
+    from anchor.tui.widgets.canvas import Canvas, Cell
 
 ESCAPE_MS = 25
 """How long curses waits for the rest of an escape sequence; its default is one second."""
 
-_NEEDED = (
+_REQUIRED_CAPABILITIES = (
     *("cup", "clear", "el", "ri", "ind", "sgr0", "bold", "rev", "smul", "civis", "cnorm"),
     *("setaf", "setab", "op"),
 )
@@ -47,17 +47,17 @@ class Click:
     y: int
 
 
-def why_not(environ: Mapping[str, str]) -> str:
+def unsupported_reason(environ: Mapping[str, str]) -> str:
     """Return why this terminal cannot show the dashboard, or "" if it can."""
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         return "this is not a terminal"
     name = environ.get("TERM", "")
     try:
         curses.setupterm(name or "unknown")
-        able = all(curses.tigetstr(capability) for capability in _NEEDED)
+        is_capable = all(curses.tigetstr(capability) for capability in _REQUIRED_CAPABILITIES)
     except curses.error:
         return f"TERM={name} is unknown here; try TERM=xterm-256color"
-    return "" if able else f"the terminal TERM={name} lacks required capabilities"
+    return "" if is_capable else f"the terminal TERM={name} lacks required capabilities"
 
 
 class Terminal:
@@ -67,7 +67,7 @@ class Terminal:
         self._theme_name = theme
         self._ascii_only = ascii_only
         self._shown: list[list[Cell]] = []
-        self._look: tuple[int, ...] = ()
+        self._colours: tuple[int, ...] = ()
 
     def __enter__(self) -> Self:
         self._modes = termios.tcgetattr(sys.stdin)
@@ -93,7 +93,7 @@ class Terminal:
             curses.endwin()
             raise
         # asciimatics' handler leaves and re-enters the screen, twice per resize. This one only
-        # wakes the main loop, which then calls ``follow_size``.
+        # wakes the main loop, which then calls ``handle_resize``.
         signal.signal(signal.SIGWINCH, lambda *_: None)
         # Ctrl-S saves a value; by default it would suspend terminal output.
         modes = termios.tcgetattr(sys.stdin)
@@ -113,10 +113,10 @@ class Terminal:
         """Skip redundant colour changes, which asciimatics sends per cell for default colours."""
         change = self._screen._change_colours  # noqa: SLF001 - asciimatics has no public hook
 
-        def change_if_new(*look: int) -> None:
-            if look != self._look:
-                self._look = look
-                change(*look)
+        def change_if_new(*colours: int) -> None:
+            if colours != self._colours:
+                self._colours = colours
+                change(*colours)
 
         self._screen._change_colours = change_if_new  # noqa: SLF001 - the same
 
@@ -125,7 +125,7 @@ class Terminal:
         """Columns and rows."""
         return self._screen.width, self._screen.height
 
-    def follow_size(self) -> None:
+    def handle_resize(self) -> None:
         """Reopen the screen if the terminal has been resized."""
         size = _size_now(self._known_size)
         if size != self._known_size:
@@ -135,21 +135,21 @@ class Terminal:
                 curses.resizeterm(size.lines, size.columns)
             self._open()
 
-    def draw(self, picture: Picture) -> None:
+    def draw(self, canvas: Canvas) -> None:
         """Show a canvas that has the terminal's size."""
-        for y, row in enumerate(picture.rows):
+        for y, row in enumerate(canvas.rows):
             if y >= len(self._shown) or self._shown[y] != row:
                 self._draw_row(y, row)
-        self._shown = picture.rows
-        self._look = ()  # other output may have changed the colours
+        self._shown = canvas.rows
+        self._colours = ()  # other output may have changed the colours
         self._screen.refresh()
 
     def _draw_row(self, y: int, row: list[Cell]) -> None:
         x = 0
-        for (ink, marked), run in itertools.groupby(row, key=lambda cell: cell[1:]):
+        for (style, marked), run in itertools.groupby(row, key=lambda cell: cell[1:]):
             characters = [character for character, _, _ in run]
-            text = "".join(map(in_ascii, characters) if self._ascii_only else characters)
-            self._screen.print_at(text, x, y, *self._theme.look(ink, marked=marked))
+            text = "".join(map(to_ascii, characters) if self._ascii_only else characters)
+            self._screen.print_at(text, x, y, *self._theme.colours_for(style, marked=marked))
             x += len(characters)
 
     def input(self) -> Iterator[str | Click]:
@@ -161,7 +161,7 @@ class Terminal:
                 continue  # an invalid character or a partial mouse event
             if event is None:
                 return
-            if isinstance(event, KeyboardEvent) and (name := name_of(event.key_code)):
+            if isinstance(event, KeyboardEvent) and (name := key_name(event.key_code)):
                 yield name
             elif isinstance(event, MouseEvent) and event.buttons & MouseEvent.LEFT_CLICK:
                 yield Click(event.x, event.y)

@@ -8,12 +8,12 @@ if TYPE_CHECKING:
     from falcon.testing import Result
 
 
-def problem(answer: Result) -> tuple[int, str]:
+def problem(response: Result) -> tuple[int, str]:
     """Check that a response is a well-formed problem, and return its status and code."""
-    assert answer.headers["content-type"] == "application/problem+json"
-    assert set(answer.json) == {
+    assert response.headers["content-type"] == "application/problem+json"
+    assert set(response.json) == {
         "type", "title", "status", "detail", "code", "leader", "retryable",
     }  # fmt: skip
-    assert answer.json["status"] == answer.status_code
-    assert "\n" not in answer.json["detail"]
-    return answer.status_code, answer.json["code"]
+    assert response.json["status"] == response.status_code
+    assert "\n" not in response.json["detail"]
+    return response.status_code, response.json["code"]

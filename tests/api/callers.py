@@ -30,43 +30,48 @@ USERS = {
 }
 
 
-class Door:
+class SecuredApp:
     """An application with authorization and a test client. Each user's token is its name."""
 
     def __init__(self, policy: Policy | None = None) -> None:
         self.store = FakeStore()
         self.store.write(b"\x0a\x0a\x0a\x05app/k\x12\x01v", b"app/k", 1)
-        for name, rights in USERS.items():
-            self.let_in(name, rights)
-        self.judged = with_authorization(self.store, policy or Policy(), 1.0)
-        self.client = TestClient(create_app(self.judged, Limits(request_timeout=1.0)))
-        self.judge, self.registrar = self.judged.authorizer, self.judged.user_admin
+        for name, permissions in USERS.items():
+            self.add_user(name, permissions)
+        self.authorized_store = with_authorization(self.store, policy or Policy(), 1.0)
+        self.client = TestClient(create_app(self.authorized_store, Limits(request_timeout=1.0)))
+        self.authorizer, self.user_admin = (
+            self.authorized_store.authorizer,
+            self.authorized_store.user_admin,
+        )
 
     def set_access(self, name: bytes, record: bytes) -> None:
         """Write one access record."""
         command = SetAccess(self.store.machine.access_version, ((name, record),))
         self.store.write(encode_command(command), None, 1)
 
-    def let_in(self, name: str, rights: Permissions) -> None:
+    def add_user(self, name: str, permissions: Permissions) -> None:
         """Create a user with these permissions and a token."""
-        self.grant(name, rights)
+        self.grant(name, permissions)
         self.set_access(token_record_name(hash_token(name.encode())), Token(name).encode())
 
-    def grant(self, name: str, rights: Permissions) -> None:
+    def grant(self, name: str, permissions: Permissions) -> None:
         """Replace a user's permissions."""
-        self.set_access(USER + name.encode(), User(rights).encode())
+        self.set_access(USER + name.encode(), User(permissions).encode())
 
-    def ask(self, user: str | None, method: str, path: str, body: str = "", **more: str) -> Result:
+    def request(
+        self, user: str | None, method: str, path: str, body: str = "", **extra_headers: str
+    ) -> Result:
         """Send a request as a user, or without a token if ``user`` is None."""
         current_caller.set(NO_CALLER)
         headers = {"Authorization": f"Bearer {user}"} if user is not None else {}
-        headers |= {name.replace("_", "-"): value for name, value in more.items()}
+        headers |= {name.replace("_", "-"): value for name, value in extra_headers.items()}
         return self.client.simulate_request(
             method, path, body=body, headers=headers, extras={"RAW_URI": path}
         )
 
 
-LINES = {"Content_Type": "application/x-ndjson"}
+NDJSON_HEADERS = {"Content_Type": "application/x-ndjson"}
 PUT = [{"put": "app/k", "value": "w"}]
 TXN = json.dumps({"if": [{"key": "app/k", "version": 1}], "then": PUT})
 
@@ -96,7 +101,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("GET", "/kv?prefix=app/", "", {}, {*READERS}),
     ("GET", "/kv", "", {}, {*ADMINS}),
     ("GET", "/kv?prefix=app/", "", {"Accept": "application/x-ndjson"}, {*READERS}),
-    ("POST", "/kv", '{"key":"app/k","value":"x"}\n', LINES, {*SENDERS}),
+    ("POST", "/kv", '{"key":"app/k","value":"x"}\n', NDJSON_HEADERS, {*SENDERS}),
     ("DELETE", "/kv?prefix=app/none", "", {}, {*SENDERS}),
     ("GET", "/locks?prefix=app/", "", {}, {*READERS}),
     ("GET", "/locks", "", {}, {*ADMINS}),
@@ -136,7 +141,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
 """The method, target, body and headers of a request, and the users that may send it."""
 
 
-def refused(user: str | None, path: str) -> int:
+def denial_status(user: str | None, path: str) -> int:
     """Return the status with which this user is denied on this path."""
     if user in USERS:
         return 403

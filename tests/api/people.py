@@ -22,24 +22,24 @@ def set_access(store: FakeStore, *changes: tuple[bytes, bytes]) -> None:
     store.write(encode_command(command), None, 1)
 
 
-def meet(store: FakeStore, name: str, rights: Permissions) -> None:
+def add_user(store: FakeStore, name: str, permissions: Permissions) -> None:
     """Create a user with a token that equals its name."""
     token = token_record_name(hash_token(name.encode())), Token(name).encode()
-    set_access(store, (USER + name.encode(), User(rights).encode()), token)
+    set_access(store, (USER + name.encode(), User(permissions).encode()), token)
 
 
-def expel(store: FakeStore, key: bytes) -> None:
+def delete_user(store: FakeStore, key: bytes) -> None:
     """Delete the user that a key ``expel-NAME`` names."""
     set_access(store, (USER + key.removeprefix(b"expel-"), b""))
 
 
-def with_people(store: FakeStore) -> Store:
+def with_test_users(store: FakeStore) -> Store:
     """Wrap the store in authorization if ``TEST_USERS`` is set."""
     if "TEST_USERS" not in os.environ:
         return store
     for name in filter(None, os.environ["TEST_USERS"].split(",")):
         own = prefix_range(name.encode()), prefix_range(b"expel-")
-        meet(store, name, Permissions(own, own))
+        add_user(store, name, Permissions(own, own))
     if admin := os.environ.get("TEST_ADMIN"):
-        meet(store, admin, Permissions(administers=True))
+        add_user(store, admin, Permissions(administers=True))
     return with_authorization(store, Policy(), 1.0)

@@ -229,7 +229,7 @@ def _start_node() -> Store:
 
     from anchor.api.server import application as server  # noqa: PLC0415
     from tests.api.fakes import FakeStore  # noqa: PLC0415
-    from tests.api.people import expel, with_people  # noqa: PLC0415
+    from tests.api.people import delete_user, with_test_users  # noqa: PLC0415
 
     refusal = os.environ.get("TEST_START_ERROR")
     if refusal:
@@ -241,7 +241,7 @@ def _start_node() -> Store:
             server.fatal("the disk failed")
         if key.startswith(b"expel-"):
             store.before = lambda _: None
-            expel(store, key)
+            delete_user(store, key)
             store.before = before
         if key == b"bug":
             raise ZeroDivisionError("a secret")
@@ -259,7 +259,7 @@ def _start_node() -> Store:
         from tests.api.at_a_time import FakeTogether  # noqa: PLC0415
 
         store.together = FakeTogether(store)  # type: ignore[attr-defined]
-    return with_people(store)
+    return with_test_users(store)
 
 
 def main() -> int:

@@ -36,7 +36,7 @@ from anchor.security.access_policy import (
 )
 from anchor.security.permissions import ALL_KEYS, Permissions, prefix_range
 from anchor.security.users import OPEN, hash_token, token_record_name
-from tests.api.callers import EVERYBODY, LINES, TABLE, USERS, Door, refused
+from tests.api.callers import EVERYBODY, NDJSON_HEADERS, TABLE, USERS, SecuredApp, denial_status
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -45,18 +45,18 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture
-def door() -> Iterator[Door]:
+def door() -> Iterator[SecuredApp]:
     """Give one that lets in nobody without a token."""
-    yield Door()
+    yield SecuredApp()
     current_caller.set(NO_CALLER)
 
 
-def router_of(door: Door) -> RawRouter:
+def router_of(door: SecuredApp) -> RawRouter:
     """Give what finds routes."""
     return cast("RawRouter", door.client.app._router)
 
 
-def routes(door: Door) -> dict[str, list[str]]:
+def routes(door: SecuredApp) -> dict[str, list[str]]:
     """Give all routes of the application with their methods."""
     router = router_of(door)
     found = {route: list(methods) for _, methods, route in router._routes.values()}
@@ -64,14 +64,14 @@ def routes(door: Door) -> dict[str, list[str]]:
     return found | {"/kv/{key}": METHODS.split(", ")}
 
 
-def test_each_route_says_what_it_needs(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_route_says_what_it_needs(door: SecuredApp, monkeypatch: pytest.MonkeyPatch) -> None:
     """One that does not is refused, to the administrator too. None is said that is not there."""
     there = {(route, method) for route, methods in routes(door).items() for method in methods}
     assert not [each for each in there if route_requirement(*each) is None]
     said = {(route, method) for route, methods in ROUTE_REQUIREMENTS.items() for method in methods}
     assert not said - there
     monkeypatch.delitem(cast("dict[str, Requirement]", ROUTE_REQUIREMENTS["/status"]), "GET")
-    assert door.ask("admin", "GET", "/status").status_code == 403
+    assert door.request("admin", "GET", "/status").status_code == 403
 
 
 def test_what_is_served_on_the_short_path_needs_a_name_and_no_more() -> None:
@@ -86,7 +86,7 @@ def test_what_is_served_on_the_short_path_needs_a_name_and_no_more() -> None:
     assert {CALL_REQUIREMENTS[name] for name in short} == {Requirement.AUTHENTICATED}
 
 
-def test_a_command_that_nobody_has_thought_of_is_for_administrators(door: Door) -> None:
+def test_a_command_that_nobody_has_thought_of_is_for_administrators(door: SecuredApp) -> None:
     """Who may do everything with all keys may not have it done."""
     thought_of = {Write, Transaction, OpenSession, KeepAlive, CloseSession}
     others = (Compact(1), BumpRevision(1), SetAccess(0, ()))
@@ -94,13 +94,13 @@ def test_a_command_that_nobody_has_thought_of_is_for_administrators(door: Door) 
     door.grant("writer", Permissions((ALL_KEYS,), (ALL_KEYS,), sees_state=True))
     before = door.store.content()
     for command in others:
-        door.judge.authorize(b"writer", "")
+        door.authorizer.authorize(b"writer", "")
         with pytest.raises(Forbidden):
-            door.judged.write(encode_command(command), None, 1.0)
+            door.authorized_store.write(encode_command(command), None, 1.0)
     assert door.store.content() == before
 
 
-def test_each_route_is_in_the_table_of_callers(door: Door) -> None:
+def test_each_route_is_in_the_table_of_callers(door: SecuredApp) -> None:
     """With each method; or nobody knows who may use a new one."""
     router = router_of(door)
     asked = set()
@@ -134,22 +134,22 @@ def test_each_caller_may_do_what_it_may_and_nothing_else(
     method: str, path: str, body: str, headers: dict[str, str], allowed: set[str | None]
 ) -> None:
     """Who is not known is told so, and who is known that it may not; then nothing has happened."""
-    door = Door()
+    door = SecuredApp()
     before = door.store.content()
     for user in sorted(EVERYBODY - allowed, key=str):
-        answer = door.ask(user, method, path, body, **headers)
-        assert (user, answer.status_code) == (user, refused(user, path))
+        answer = door.request(user, method, path, body, **headers)
+        assert (user, answer.status_code) == (user, denial_status(user, path))
         assert door.store.content() == before
     for user in sorted(allowed, key=str):
-        answer = door.ask(user, method, path, body, **headers)
+        answer = door.request(user, method, path, body, **headers)
         is_served = answer.status_code not in {401, 403} and answer.status_code < 500
         assert (user, is_served) == (user, True), answer.text
 
 
-def test_nobody_learns_anything_from_not_being_known(door: Door) -> None:
+def test_nobody_learns_anything_from_not_being_known(door: SecuredApp) -> None:
     """No token, a wrong one, one that was taken back: the same answer, without names."""
     door.set_access(token_record_name(hash_token(b"reader")), b"")
-    answers = [door.ask(user, "GET", "/kv/app/k") for user in (None, "wrong", "reader", "")]
+    answers = [door.request(user, "GET", "/kv/app/k") for user in (None, "wrong", "reader", "")]
     assert len({(each.status_code, each.text, str(each.headers)) for each in answers}) == 1
     assert answers[0].status_code == 401
     assert answers[0].json["code"] == "unauthenticated"
@@ -157,24 +157,24 @@ def test_nobody_learns_anything_from_not_being_known(door: Door) -> None:
     assert "node1" not in answers[0].text + str(answers[0].headers)
 
 
-def test_who_is_not_known_is_not_told_why_a_node_does_not_serve(door: Door) -> None:
+def test_who_is_not_known_is_not_told_why_a_node_does_not_serve(door: SecuredApp) -> None:
     """Reasons name members. The status and the code are what probes go by."""
     door.store.checks = [Check("leader", False, "node7 comes and goes"), Check("disk", True, "!")]
     for user, told in (("reader", "node7 comes and goes"), (None, "leader is not ok")):
-        ready = door.ask(user, "GET", "/readyz")
+        ready = door.request(user, "GET", "/readyz")
         assert (ready.status_code, ready.json["code"]) == (503, "not_ready")
-        assert ready.json["detail"] == door.ask(user, "GET", "/health").json["reason"] == told
-        assert told in door.ask(user, "GET", "/readyz?verbose").text
+        assert ready.json["detail"] == door.request(user, "GET", "/health").json["reason"] == told
+        assert told in door.request(user, "GET", "/readyz?verbose").text
     door.store.error = WrongCluster("node7 expects node1 elsewhere")
-    assert "node7" in door.ask("reader", "GET", "/kv/app/k").text
+    assert "node7" in door.request("reader", "GET", "/kv/app/k").text
     for path in ("/kv/app/k", "/status", "/nothing"):
-        answer = door.ask(None, "GET", path)
+        answer = door.request(None, "GET", path)
         assert "node" not in answer.text.replace("this node", "") + str(answer.headers)
 
 
-def test_what_is_forbidden_is_named_and_not_what_lies_in_it(door: Door) -> None:
+def test_what_is_forbidden_is_named_and_not_what_lies_in_it(door: SecuredApp) -> None:
     """The prefix that was asked for."""
-    answer = door.ask("stranger", "GET", "/kv?prefix=app/")
+    answer = door.request("stranger", "GET", "/kv?prefix=app/")
     assert (answer.status_code, answer.json["code"]) == (403, "forbidden")
     assert "what begins with app/" in answer.json["detail"]
     assert "app/k" not in answer.text
@@ -189,33 +189,33 @@ CONDITIONAL = [
 
 @pytest.mark.parametrize(("method", "query", "fields"), CONDITIONAL)
 def test_who_may_not_read_a_key_writes_it_on_no_condition(
-    door: Door, method: str, query: str, fields: dict[str, str]
+    door: SecuredApp, method: str, query: str, fields: dict[str, str]
 ) -> None:
     """The answer would tell how it is. It tells why instead, whether the key is there or not."""
     before = door.store.content()
     for key in ("app/k", "app/none"):
-        answer = door.ask("sender", method, f"/kv/{key}{query}", "x", **fields)
+        answer = door.request("sender", method, f"/kv/{key}{query}", "x", **fields)
         assert (answer.status_code, "etag" in answer.headers) == (403, False)
         why = f"the user sender has no right to read the key {key}, as its condition does"
         assert answer.json["detail"] == f"{why}; nothing was done"
     assert door.store.content() == before
 
 
-def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(door: Door) -> None:
+def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(door: SecuredApp) -> None:
     """Whoever writes it. Who deletes is told whether there are more, and no names."""
     told = []
     for key in ("k", "new"):
         body = json.dumps({"then": [{"put": f"app/{key}", "value": "w"}]})
-        (result,) = door.ask("sender", "POST", "/txn", body).json["results"]
+        (result,) = door.request("sender", "POST", "/txn", body).json["results"]
         assert result.pop("put") == f"app/{key}"
         told.append(result)
-        answer = door.ask("sender", "PUT", f"/kv/app/{key}", "w")
+        answer = door.request("sender", "PUT", f"/kv/app/{key}", "w")
         told.append({"status": answer.status_code, "fields": sorted(answer.headers)})
     assert told[:2] == told[2:]
     for user, more in (("sender", b"app/"), ("writer", b"app/k")):
-        door.judge.authorize(user.encode(), "")
-        assert door.judged.get_first(b"app/") == more
-        assert door.judged.get_first(b"app/none") is None
+        door.authorizer.authorize(user.encode(), "")
+        assert door.authorized_store.get_first(b"app/") == more
+        assert door.authorized_store.get_first(b"app/none") is None
 
 
 @pytest.mark.parametrize(
@@ -228,42 +228,42 @@ def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(door: Door) -> 
         {"if": [{"key": "ap", "prefix": True, "version": 0}], "then": []},
     ],
 )
-def test_each_operation_of_a_transaction_is_judged(door: Door, transaction: object) -> None:
+def test_each_operation_of_a_transaction_is_judged(door: SecuredApp, transaction: object) -> None:
     """Whichever way it would go, and what is compared too: a value can be guessed."""
     before = door.store.content()
-    assert door.ask("writer", "POST", "/txn", json.dumps(transaction)).status_code == 403
+    assert door.request("writer", "POST", "/txn", json.dumps(transaction)).status_code == 403
     assert door.store.content() == before
 
 
-def test_each_line_of_a_load_is_judged(door: Door) -> None:
+def test_each_line_of_a_load_is_judged(door: SecuredApp) -> None:
     """What came before it in other entries is done, as with any bad line."""
     lines = '{"key":"app/a","value":"x"}\n{"delete":"other/k"}\n'
-    answer = door.ask("writer", "POST", "/kv", lines, **LINES)
+    answer = door.request("writer", "POST", "/kv", lines, **NDJSON_HEADERS)
     assert (answer.status_code, answer.json["lines_done"]) == (403, 0)
     assert b"app/a" not in door.store.values
 
 
-def test_nobody_ends_a_session_with_keys_that_it_may_not_delete(door: Door) -> None:
+def test_nobody_ends_a_session_with_keys_that_it_may_not_delete(door: SecuredApp) -> None:
     """They would end with it."""
-    session = door.ask("writer", "POST", "/sessions").json["session"]
-    assert door.ask("writer", "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
-    assert door.ask("stranger", "DELETE", f"/sessions/{session}").status_code == 403
+    session = door.request("writer", "POST", "/sessions").json["session"]
+    assert door.request("writer", "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
+    assert door.request("stranger", "DELETE", f"/sessions/{session}").status_code == 403
     assert b"app/lock" in door.store.values
-    assert door.ask("writer", "DELETE", f"/sessions/{session}").status_code == 200
+    assert door.request("writer", "DELETE", f"/sessions/{session}").status_code == 200
 
 
-def test_a_right_that_is_taken_back_is_gone_with_the_next_request(door: Door) -> None:
+def test_a_right_that_is_taken_back_is_gone_with_the_next_request(door: SecuredApp) -> None:
     """And one that is given is there, also while a request waits for the newest state."""
-    assert door.ask("reader", "GET", "/kv/app/k").status_code == 200
+    assert door.request("reader", "GET", "/kv/app/k").status_code == 200
     door.grant("reader", Permissions())
-    assert door.ask("reader", "GET", "/kv/app/k").status_code == 403
+    assert door.request("reader", "GET", "/kv/app/k").status_code == 403
 
     def grant(_key: bytes) -> None:
         door.store.before = lambda _: None
         door.grant("reader", USERS["reader"])
 
     door.store.before = grant  # with the look at the leader
-    assert door.ask("reader", "GET", "/kv/app/k").status_code == 200
+    assert door.request("reader", "GET", "/kv/app/k").status_code == 200
 
     def take_back(key: bytes) -> None:
         if key == b"app/k":
@@ -271,22 +271,24 @@ def test_a_right_that_is_taken_back_is_gone_with_the_next_request(door: Door) ->
             door.grant("reader", Permissions())
 
     door.store.before = take_back
-    assert door.ask("reader", "GET", "/kv/app/k").status_code == 403
+    assert door.request("reader", "GET", "/kv/app/k").status_code == 403
 
 
-def test_a_read_is_judged_anew_though_somebody_else_has_looked_up_the_caller(door: Door) -> None:
+def test_a_read_is_judged_anew_though_somebody_else_has_looked_up_the_caller(
+    door: SecuredApp,
+) -> None:
     """Requests with one token share what is known of it: one must not spare the others."""
 
     def take_back(_key: bytes) -> None:
         door.store.before = lambda _: None
         door.grant("reader", Permissions())
-        door.judge.access.refresh(current_caller.get())
+        door.authorizer.access.refresh(current_caller.get())
 
     door.store.before = take_back
-    assert door.ask("reader", "GET", "/kv/app/k").status_code == 403
+    assert door.request("reader", "GET", "/kv/app/k").status_code == 403
 
 
-def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(door: Door) -> None:
+def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(door: SecuredApp) -> None:
     """One right is taken back, and another one given, while the leader is asked."""
     door.grant("writer", Permissions((), (prefix_range(b"app/"),)))
 
@@ -296,14 +298,14 @@ def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(door: Door) ->
 
     door.store.before = change
     puts = [{"put": "app/k", "value": "w"}, {"put": "other/k", "value": "w"}]
-    assert door.ask("writer", "POST", "/txn", json.dumps({"then": puts})).status_code == 403
+    assert door.request("writer", "POST", "/txn", json.dumps({"then": puts})).status_code == 403
     assert b"other/k" not in door.store.values
 
 
-def test_who_follows_events_is_told_none_without_the_right_to(door: Door) -> None:
+def test_who_follows_events_is_told_none_without_the_right_to(door: SecuredApp) -> None:
     """The answer ends; whoever asks again is told why."""
-    door.judge.authorize(b"monitor", "")
-    told = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), door.judge, Requirement.STATE))
+    door.authorizer.authorize(b"monitor", "")
+    told = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), door.authorizer, Requirement.STATE))
     assert next(told) == b"1"
     door.grant("monitor", Permissions())
     assert list(told) == []
@@ -311,22 +313,22 @@ def test_who_follows_events_is_told_none_without_the_right_to(door: Door) -> Non
 
 def test_while_a_node_is_permissive_who_brings_nothing_may_do_what_he_could() -> None:
     """But for making users; and a token that is brought is judged."""
-    door = Door(Policy(is_permissive=True))
-    assert door.ask(None, "PUT", "/kv/app/k", "x").status_code == 200
-    assert door.ask(None, "GET", "/status").status_code == 200
-    assert door.ask(None, "POST", "/users/me/tokens", '{"admin":true}').status_code == 403
-    assert door.ask("wrong", "GET", "/kv/app/k").status_code == 401
-    assert door.ask("reader", "PUT", "/kv/app/k", "x").status_code == 403
+    door = SecuredApp(Policy(is_permissive=True))
+    assert door.request(None, "PUT", "/kv/app/k", "x").status_code == 200
+    assert door.request(None, "GET", "/status").status_code == 200
+    assert door.request(None, "POST", "/users/me/tokens", '{"admin":true}').status_code == 403
+    assert door.request("wrong", "GET", "/kv/app/k").status_code == 401
+    assert door.request("reader", "PUT", "/kv/app/k", "x").status_code == 403
 
 
 def test_while_any_member_is_permissive_all_are() -> None:
     """Rights bind from the moment when none is: the log says so."""
-    door = Door()
+    door = SecuredApp()
     door.store.members = lambda: {"members": [{"id": "node1"}, {"id": "node2"}]}  # type: ignore[method-assign]
     for closed in ("node1", "gone"):  # of this one's past, and of one that others were lost with
         door.set_access(OPEN + closed.encode(), b"{}")
-        assert door.ask(None, "GET", "/kv/app/k").status_code == 401
+        assert door.request(None, "GET", "/kv/app/k").status_code == 401
     door.set_access(OPEN + b"node2", b"{}")
-    assert door.ask(None, "GET", "/kv/app/k").status_code == 200
+    assert door.request(None, "GET", "/kv/app/k").status_code == 200
     door.set_access(OPEN + b"node2", b"")
-    assert door.ask(None, "GET", "/kv/app/k").status_code == 401
+    assert door.request(None, "GET", "/kv/app/k").status_code == 401

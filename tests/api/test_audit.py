@@ -20,9 +20,9 @@ from anchor.node.events import Events
 from anchor.replica.errors import Unauthenticated
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.credentials import DAY_SECONDS, Credentials
-from tests.api.callers import Door
+from tests.api.callers import SecuredApp
 from tests.api.fakes import FakeStore
-from tests.security.folders import files_in, made_in
+from tests.security.folders import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -32,29 +32,29 @@ TOKEN = "anchor_" + "s3cr3t-" * 6 + "x"
 
 
 @pytest.fixture
-def door() -> Iterator[Door]:
+def app() -> Iterator[SecuredApp]:
     """Yield an application whose clients all come from one address."""
     client_address.set("10.0.0.9")
-    yield Door()
+    yield SecuredApp()
     client_address.set("")
     current_caller.set(NO_CALLER)
 
 
-def said(events: Events, kind: str) -> list[str]:
+def messages(events: Events, kind: str) -> list[str]:
     """Return the messages of the events of one kind."""
     return [event.message for event in events.after(0) if event.kind == kind]
 
 
-def test_each_act_of_an_administrator_is_said(door: Door) -> None:
+def test_administrative_actions_are_logged_with_user_address_and_outcome(app: SecuredApp) -> None:
     """Reading users or status and writing keys are not logged."""
-    door.ask("admin", "POST", "/users/new/tokens", '{"read": [{"prefix": "app/"}]}')
-    door.ask("admin", "GET", "/users")
-    door.ask("admin", "GET", "/status")
-    door.ask("admin", "PUT", "/kv/app/k", "x")
-    door.ask("admin", "DELETE", "/users/none")
-    door.ask("admin", "GET", "/snapshot")
-    door.ask("admin", "POST", "/v3/kv/compaction", '{"revision": "1"}')
-    assert said(door.store.events, "audit") == [
+    app.request("admin", "POST", "/users/new/tokens", '{"read": [{"prefix": "app/"}]}')
+    app.request("admin", "GET", "/users")
+    app.request("admin", "GET", "/status")
+    app.request("admin", "PUT", "/kv/app/k", "x")
+    app.request("admin", "DELETE", "/users/none")
+    app.request("admin", "GET", "/snapshot")
+    app.request("admin", "POST", "/v3/kv/compaction", '{"revision": "1"}')
+    assert messages(app.store.events, "audit") == [
         'admin at 10.0.0.9: POST /users/new/tokens {"read": [{"prefix": "app/"}]}: 201',
         "admin at 10.0.0.9: DELETE /users/none: 404",
         "admin at 10.0.0.9: GET /snapshot: 200",
@@ -62,10 +62,10 @@ def test_each_act_of_an_administrator_is_said(door: Door) -> None:
     ]
 
 
-def test_what_etcds_calls_do_with_users_is_said_without_passwords(door: Door) -> None:
+def test_etcd_user_calls_are_logged_without_passwords(app: SecuredApp) -> None:
     """A wrong password is logged as a denial."""
-    service: Any = etcd_service(door.judged, Limits(request_timeout=1.0))
-    door.judge.authorize(b"admin", "")
+    service: Any = etcd_service(app.authorized_store, Limits(request_timeout=1.0))
+    app.authorizer.authorize(b"admin", "")
     service.user_add(pb.AuthUserAddRequest(name="bob", password="s3cr3t"))  # noqa: S106 - made up
     service.user_grant_role(pb.AuthUserGrantRoleRequest(user="bob", role="root"))
     service.user_delete(pb.AuthUserDeleteRequest(name="bob"))
@@ -73,74 +73,74 @@ def test_what_etcds_calls_do_with_users_is_said_without_passwords(door: Door) ->
     with pytest.raises(EtcdError):
         service.authenticate(pb.AuthenticateRequest(name="bob", password="s3cr3t?"))  # noqa: S106
     promoted = 'changed the user bob {"roles": ["root"]}; created the role root {"admin": true}'
-    assert said(door.store.events, "audit") == [
+    assert messages(app.store.events, "audit") == [
         'admin at 10.0.0.9: created the user bob {"password": "new"}',
         f"admin at 10.0.0.9: {promoted}",
         "admin at 10.0.0.9: removed the user bob",
     ]
-    (refusal,) = said(door.store.events, "refusal")
-    assert refusal.endswith("at 10.0.0.9: wrong_password: for the user bob")
+    (denial,) = messages(app.store.events, "refusal")
+    assert denial.endswith("at 10.0.0.9: wrong_password: for the user bob")
 
 
-def test_nobody_writes_a_line_of_his_own(door: Door) -> None:
-    door.ask("reader", "GET", "/kv/x%0Aadmin%20at%2010.0.0.1:%20POST%20/remove%1B[2K")
-    (refusal,) = said(door.store.events, "refusal")
-    assert refusal.endswith(r"to read the key x\x0aadmin at 10.0.0.1: POST /remove\x1b[2K")
+def test_a_key_name_cannot_forge_a_log_line(app: SecuredApp) -> None:
+    app.request("reader", "GET", "/kv/x%0Aadmin%20at%2010.0.0.1:%20POST%20/remove%1B[2K")
+    (denial,) = messages(app.store.events, "refusal")
+    assert denial.endswith(r"to read the key x\x0aadmin at 10.0.0.1: POST /remove\x1b[2K")
 
 
-def test_each_kind_of_refusal_is_said_and_counted(door: Door) -> None:
+def test_repeated_denials_are_logged_once_and_all_counted(app: SecuredApp) -> None:
     for _ in range(5):
-        door.ask("reader", "GET", "/kv/other")
-        door.ask("reader", "POST", "/remove", '{"id": "a"}')
-        door.ask(TOKEN, "GET", "/kv/app/k")
-        door.ask(None, "GET", "/kv/app/k")
-        door.ask(None, "GET", "/status", Host="localhost", Origin="https://evil.example")
+        app.request("reader", "GET", "/kv/other")
+        app.request("reader", "POST", "/remove", '{"id": "a"}')
+        app.request(TOKEN, "GET", "/kv/app/k")
+        app.request(None, "GET", "/kv/app/k")
+        app.request(None, "GET", "/status", Host="localhost", Origin="https://evil.example")
     hint = "--allow-origin https://evil.example would allow it"
     page = f"this request came from another web page; {hint}"
-    assert said(door.store.events, "refusal") == [
+    assert messages(app.store.events, "refusal") == [
         "denied reader at 10.0.0.9: forbidden: to read the key other",
         "denied an unknown token at 10.0.0.9: unauthenticated: GET /kv/app/k",
         "denied a client without a token at 10.0.0.9: unauthenticated: GET /kv/app/k",
         f"denied a browser at 10.0.0.9: foreign_page: {page}",
     ]
-    metrics = door.ask("admin", "GET", "/metrics").text
+    metrics = app.request("admin", "GET", "/metrics").text
     for reason, count in {"forbidden": 10, "unauthenticated": 10, "foreign_page": 5}.items():
         assert f'anchor_http_refusals_total{{reason="{reason}"}} {count}.0' in metrics
 
 
-def test_no_token_is_ever_said(door: Door) -> None:
+def test_tokens_are_redacted(app: SecuredApp) -> None:
     """Also where a client sends one as a name or a key."""
-    door.ask("admin", "DELETE", f"/tokens/{TOKEN}")
-    door.ask("admin", "POST", f"/users/{TOKEN}", "{}")
-    door.ask("reader", "GET", f"/kv/{TOKEN}")
-    told = "\n".join(event.message for event in door.store.events.after(0))
-    assert told.count("anchor_…") == 3
-    assert "s3cr3t" not in told
+    app.request("admin", "DELETE", f"/tokens/{TOKEN}")
+    app.request("admin", "POST", f"/users/{TOKEN}", "{}")
+    app.request("reader", "GET", f"/kv/{TOKEN}")
+    logged = "\n".join(event.message for event in app.store.events.after(0))
+    assert logged.count("anchor_…") == 3
+    assert "s3cr3t" not in logged
 
 
-def test_nobody_fills_a_disk_with_refusals() -> None:
-    events, alarms = Events(), list[tuple[float, "Callable[[], None]"]]()
-    audit = AuditLog(events, lambda *alarm: alarms.append(alarm))
+def test_denials_are_summarized_each_minute_in_a_bounded_number_of_groups() -> None:
+    events, timers = Events(), list[tuple[float, "Callable[[], None]"]]()
+    audit = AuditLog(events, lambda *timer: timers.append(timer))
     for _ in range(1000):
         audit.record_denial("forbidden", "it", "ann")
-    assert len(said(events, "refusal")) == 1
+    assert len(messages(events, "refusal")) == 1
     for minute in range(2, 4):
-        seconds, sum_up = alarms.pop()
-        assert (seconds, alarms) == (SUMMARY_INTERVAL_SECONDS, [])
-        sum_up()
-        assert len(said(events, "refusal")) == minute
+        seconds, log_summary = timers.pop()
+        assert (seconds, timers) == (SUMMARY_INTERVAL_SECONDS, [])
+        log_summary()
+        assert len(messages(events, "refusal")) == minute
         audit.record_denial("forbidden", "it", "ann")
-    assert "999 more in the last minute" in said(events, "refusal")[1]
+    assert "999 more in the last minute" in messages(events, "refusal")[1]
     for number in range(1000):
         audit.record_denial("forbidden", "it", f"user{number}")
-    assert len(said(events, "refusal")) == 3 + MAX_DENIAL_GROUPS
-    alarms.pop()[1]()
-    assert "denied others at others: forbidden: 968 more" in said(events, "refusal")[-1]
-    alarms.pop()[1]()
-    assert not alarms  # no denials, so no more summaries
+    assert len(messages(events, "refusal")) == 3 + MAX_DENIAL_GROUPS
+    timers.pop()[1]()
+    assert "denied others at others: forbidden: 968 more" in messages(events, "refusal")[-1]
+    timers.pop()[1]()
+    assert not timers  # no denials, so no more summaries
 
 
-class Ending:
+class FakeCredentials:
     """Credentials with a settable expiry."""
 
     def __init__(self, days_left: float) -> None:
@@ -148,20 +148,20 @@ class Ending:
         self.current = SimpleNamespace(first_to_expire=SimpleNamespace(is_ca=False))
 
 
-def test_a_certificate_that_ends_is_warned_of_a_month_before() -> None:
-    credentials, events = Ending(31.0), Events()
+def test_certificate_expiry_is_warned_of_daily_from_30_days_before() -> None:
+    credentials, events = FakeCredentials(31.0), Events()
     certificate = CertificateMonitor(cast("Credentials", credentials), events)
     certificate.poll()
-    assert not said(events, "node")
+    assert not messages(events, "node")
     credentials.days_left = 29.6
     certificate.poll()
     certificate.poll()
-    (warning,) = said(events, "node")
+    (warning,) = messages(events, "node")
     assert "expires in 30 days; renew it (anchor.pyz secure renew DIR)" in warning
 
 
-def test_status_and_metrics_say_when_the_certificate_ends(tmp_path: Path) -> None:
-    credentials = Credentials(files_in(made_in(tmp_path / "s", "node1") / "node1"), "node1")
+def test_status_and_metrics_report_certificate_expiry_and_failed_handshakes(tmp_path: Path) -> None:
+    credentials = Credentials(files_in(create_pki(tmp_path / "s", "node1") / "node1"), "node1")
     store = FakeStore()
     certificate = CertificateMonitor(credentials, store.events)
     client = TestClient(
@@ -177,11 +177,9 @@ def test_status_and_metrics_say_when_the_certificate_ends(tmp_path: Path) -> Non
     assert 'anchor_tls_handshake_failures_total{with="client"} 0.0' in metrics
 
 
-def test_a_user_whom_nobody_has_let_in_is_told_what_helps(door: Door) -> None:
+def test_a_certificate_of_an_unknown_user_gets_a_hint(app: SecuredApp) -> None:
     """The certificate is valid, so the hint reveals nothing."""
     with pytest.raises(Unauthenticated, match=r"anchor\.pyz user grant reports"):
-        door.judge.authorize(None, "reports", action="GET /kv/k")
-    place_and_what = "at 10.0.0.9: unauthenticated: GET /kv/k"
-    assert said(door.store.events, "refusal") == [
-        f"denied the unknown user reports {place_and_what}"
-    ]
+        app.authorizer.authorize(None, "reports", action="GET /kv/k")
+    details = "at 10.0.0.9: unauthenticated: GET /kv/k"
+    assert messages(app.store.events, "refusal") == [f"denied the unknown user reports {details}"]

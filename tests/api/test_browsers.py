@@ -49,10 +49,10 @@ NEIGHBOUR = SCRIPT | {"Origin": "http://localhost:3000", "Sec-Fetch-Site": "same
 OWN = SCRIPT | {"Origin": "http://localhost:8001", "Sec-Fetch-Site": "same-origin"}
 SANDBOX = SCRIPT | {"Origin": "null"}
 # ... and over plain HTTP to another host, as all browsers did before 2020.
-SHORT = {"Accept": "*/*", "Accept-Language": "en"}
-SHORT_SCRIPT = SHORT | {"Origin": EVIL}
-SHORT_OWN = SHORT | {"Origin": "http://10.0.0.1:8001"}
-SOCKET = SHORT | {
+PLAIN_HTTP = {"Accept": "*/*", "Accept-Language": "en"}
+PLAIN_SCRIPT = PLAIN_HTTP | {"Origin": EVIL}
+PLAIN_OWN = PLAIN_HTTP | {"Origin": "http://10.0.0.1:8001"}
+SOCKET = PLAIN_HTTP | {
     "Origin": EVIL,
     "Connection": "Upgrade",
     "Upgrade": "websocket",
@@ -74,15 +74,17 @@ def store() -> FakeStore:
 
 def node(store: FakeStore) -> TestClient:
     """Return a client of a node with one configured host name and one allowed origin."""
-    browsers = OriginPolicy(["Node1.lan", "0.0.0.0"], [TOOLS], lambda: {"a.example", "*.svc.local"})  # noqa: S104
-    return TestClient(create_app(store, origin_policy=browsers))
+    origin_policy = OriginPolicy(
+        ["Node1.lan", "0.0.0.0"], [TOOLS], lambda: {"a.example", "*.svc.local"}
+    )  # noqa: S104
+    return TestClient(create_app(store, origin_policy=origin_policy))
 
 
 @pytest.mark.parametrize(
     ("method", "path", "host", "headers", "status"),
     [
         ("GET", "/kv/k", LOCAL, TYPED, 200),
-        ("GET", "/kv/k", ADDRESS, SHORT, 200),
+        ("GET", "/kv/k", ADDRESS, PLAIN_HTTP, 200),
         ("GET", "/status", LOCAL, LINK, 200),
         ("GET", "/kv/k", LOCAL, LINK, 403),  # a value would download, an error would render
         ("GET", "/status", LOCAL, FRAME, 403),
@@ -96,29 +98,29 @@ def node(store: FakeStore) -> TestClient:
         ("PUT", "/kv/k", LOCAL, NEIGHBOUR, 403),
         ("PUT", "/kv/k", LOCAL, SANDBOX, 403),
         ("PUT", "/kv/k", LOCAL, OWN, 200),
-        ("PUT", "/kv/k", ADDRESS, SHORT_SCRIPT, 403),
-        ("PUT", "/kv/k", ADDRESS, SHORT | {"Origin": "null"}, 403),
-        ("PUT", "/kv/k", ADDRESS, SHORT_OWN, 200),
+        ("PUT", "/kv/k", ADDRESS, PLAIN_SCRIPT, 403),
+        ("PUT", "/kv/k", ADDRESS, PLAIN_HTTP | {"Origin": "null"}, 403),
+        ("PUT", "/kv/k", ADDRESS, PLAIN_OWN, 200),
         ("GET", "/watch", ADDRESS, SOCKET, 403),
         ("OPTIONS", "/kv/k", LOCAL, SCRIPT | {"Access-Control-Request-Method": "PUT"}, 403),
-        ("PUT", "/kv/k", ADDRESS, SHORT | {"Origin": TOOLS}, 200),
+        ("PUT", "/kv/k", ADDRESS, PLAIN_HTTP | {"Origin": TOOLS}, 200),
         ("PUT", "/kv/k", LOCAL, SCRIPT | {"Origin": TOOLS}, 200),
         ("PUT", "/kv/k", LOCAL, SCRIPT | {"Origin": f"{TOOLS}.evil.example"}, 403),
         ("PUT", "/kv/k", LOCAL, SCRIPT | {"Origin": f"{TOOLS}:444"}, 403),
     ],
 )
-def test_a_page_may_ask_only_for_itself(
+def test_cross_site_requests_are_rejected_without_effect(
     store: FakeStore, method: str, path: str, host: str, headers: dict[str, str], status: int
 ) -> None:
     before = store.values[b"k"]
-    answer = node(store).simulate_request(
+    response = node(store).simulate_request(
         method, path, headers=headers | {"Host": host}, body=b"2" if method == "PUT" else b""
     )
-    assert answer.status_code == status
+    assert response.status_code == status
     if status == 403:
-        assert problem(answer) == (403, "foreign_page")
+        assert problem(response) == (403, "foreign_page")
         assert store.values[b"k"] == before
-        assert "access-control-allow-origin" not in answer.headers
+        assert "access-control-allow-origin" not in response.headers
 
 
 @pytest.mark.parametrize(
@@ -141,41 +143,47 @@ def test_a_page_may_ask_only_for_itself(
         ("1", 403),
     ],
 )
-def test_browsers_have_to_know_the_node_by_a_name_of_its_own(
-    store: FakeStore, host: str, status: int
-) -> None:
+def test_browsers_must_use_a_known_host_name(store: FakeStore, host: str, status: int) -> None:
     """This prevents DNS rebinding. Programs may use any name."""
-    for fields in (SHORT, SHORT | {"Accept-Language": "*"}, SHORT | {"Accept-Language": ""}, TYPED):
-        answer = node(store).simulate_get("/kv/k", headers=fields | {"Host": host})
-        assert answer.status_code == status
+    for fields in (
+        PLAIN_HTTP,
+        PLAIN_HTTP | {"Accept-Language": "*"},
+        PLAIN_HTTP | {"Accept-Language": ""},
+        TYPED,
+    ):
+        response = node(store).simulate_get("/kv/k", headers=fields | {"Host": host})
+        assert response.status_code == status
     program = node(store).simulate_put("/kv/k", headers={"Host": host}, body=b"2")
     assert program.status_code == 200
     assert node(store).simulate_get("/kv/k", headers=NODE_JS | {"Host": host}).text == "2"
 
 
-def test_what_may_ask_may_see_the_answer(store: FakeStore) -> None:
+def test_only_allowed_origins_get_cors_headers(store: FakeStore) -> None:
     """They get them on errors too."""
     client = node(store)
-    asked = SCRIPT | {"Origin": TOOLS, "Host": LOCAL}
-    question = asked | {
+    headers = SCRIPT | {"Origin": TOOLS, "Host": LOCAL}
+    preflight = headers | {
         "Access-Control-Request-Method": "PUT",
         "Access-Control-Request-Headers": "authorization,if-match",
     }
-    allowed = client.simulate_options("/kv/k", headers=question)
+    allowed = client.simulate_options("/kv/k", headers=preflight)
     assert (allowed.status_code, allowed.content) == (204, b"")
     assert "PUT" in allowed.headers["access-control-allow-methods"].split(", ")
     for name in ("Authorization", "If-Match", "X-Session", "Content-Type"):
         assert name in allowed.headers["access-control-allow-headers"].split(", ")
-    answers = [allowed, *(client.simulate_get(f"/kv/{key}", headers=asked) for key in ("k", "no"))]
-    for answer in answers:
-        assert answer.headers["access-control-allow-origin"] == TOOLS
-        assert "Origin" in answer.headers["vary"].split(", ")
-        assert "ETag" in answer.headers["access-control-expose-headers"].split(", ")
-    hidden = client.simulate_get("/kv/k", headers=SHORT | {"Host": ADDRESS})
+    responses = [
+        allowed,
+        *(client.simulate_get(f"/kv/{key}", headers=headers) for key in ("k", "no")),
+    ]
+    for response in responses:
+        assert response.headers["access-control-allow-origin"] == TOOLS
+        assert "Origin" in response.headers["vary"].split(", ")
+        assert "ETag" in response.headers["access-control-expose-headers"].split(", ")
+    hidden = client.simulate_get("/kv/k", headers=PLAIN_HTTP | {"Host": ADDRESS})
     assert hidden.headers["cross-origin-resource-policy"] == "same-origin"
 
 
-def test_programs_notice_nothing(store: FakeStore) -> None:
+def test_programs_get_no_cors_headers(store: FakeStore) -> None:
     names = {name.lower() for name in node(store).simulate_get("/kv/k").headers}
     assert not {name for name in names if name.startswith(("access-control", "cross-origin"))}
 
@@ -205,20 +213,24 @@ def test_programs_notice_nothing(store: FakeStore) -> None:
         b"Content-Type: text/plain\r\nOrigin: https://evil.example\r\nTE: trailers",
     ],
 )
-def test_no_door_is_left_open(client: Client, server: Server, line: bytes, fields: bytes) -> None:
+def test_no_request_path_bypasses_the_origin_check(
+    client: Client, server: Server, line: bytes, fields: bytes
+) -> None:
     """Not even after a program has sent the same request."""
     host = b"" if b"Host" in fields else b"Host: localhost\r\n"
     request = b"%b\r\n%b%bContent-Length: 2\r\n\r\n{}"
     if b"PUT /kv/page HTTP/1.1" in line:
         assert client.ask(request % (line, host or b"Host: h\r\n", b"")).status == 200
-    answer = server.ask(request % (line, host, fields + b"\r\n"))
-    assert answer.status == 403
-    assert answer.problem["code"] == "foreign_page"
+    response = server.ask(request % (line, host, fields + b"\r\n"))
+    assert response.status == 403
+    assert response.problem["code"] == "foreign_page"
 
 
-def test_node_js_is_answered_as_any_program(client: Client) -> None:
+def test_node_js_is_treated_as_a_program(client: Client) -> None:
     """Its ``fetch`` sends some browser headers, but still takes the fast path."""
     fields = "".join(f"{name}: {value}\r\n" for name, value in NODE_JS.items()).encode()
-    answer = client.ask(b"PUT /kv/k HTTP/1.1\r\nHost: a.b\r\n%bContent-Length: 0\r\n\r\n" % fields)
-    assert answer.status == 200
-    assert "cross-origin-resource-policy" not in answer.headers
+    response = client.ask(
+        b"PUT /kv/k HTTP/1.1\r\nHost: a.b\r\n%bContent-Length: 0\r\n\r\n" % fields
+    )
+    assert response.status == 200
+    assert "cross-origin-resource-policy" not in response.headers

@@ -8,7 +8,7 @@ import pytest
 
 from tests.api.serving import SLEEPS, serving
 from tests.api.test_callers import *  # noqa: F403 - all its tests, with servers as below
-from tests.api.test_callers import ask
+from tests.api.test_callers import status_as
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,5 +39,5 @@ def test_what_was_taken_back_binds_while_a_request_waits() -> None:
         assert watcher.sock.recv(1 << 16).startswith(b"HTTP/1.1 200")
         reader.send(f"GET /kv/{user} {fields}".encode())
         assert server.says(SLEEPS)
-        assert ask(writer, "bob", f"PUT /kv/expel-{user}", "x") == 200
+        assert status_as(writer, "bob", f"PUT /kv/expel-{user}", "x") == 200
         assert reader.read().status == 401

@@ -18,51 +18,51 @@ class Clock:
         return self.now
 
 
-def take(capacity: BodyBudget, size: int, log: list[int]) -> None:
+def acquire(budget: BodyBudget, size: int, log: list[int]) -> None:
     """Wait for the budget and log the size that was admitted."""
-    capacity.acquire(size, 5)
+    budget.acquire(size, 5)
     log.append(size)
 
 
-def test_who_finds_no_room_waits_in_line() -> None:
+def test_waiters_are_admitted_in_order() -> None:
     """No request overtakes another, even if it would fit."""
-    capacity, log = BodyBudget(100, Clock()), list[int]()
-    capacity.acquire(60)
-    waiting = [gevent.spawn(take, capacity, size, log) for size in (50, 10, 41)]
+    budget, log = BodyBudget(100, Clock()), list[int]()
+    budget.acquire(60)
+    waiting = [gevent.spawn(acquire, budget, size, log) for size in (50, 10, 41)]
     gevent.sleep(0)
     assert log == []
-    capacity.release(60)
+    budget.release(60)
     gevent.joinall(waiting[:2])
     assert log == [50, 10]
-    capacity.release(10)
+    budget.release(10)
     gevent.joinall(waiting)
     assert log == [50, 10, 41]
 
 
-def test_who_waits_too_long_is_refused() -> None:
+def test_a_waiter_is_rejected_after_its_timeout() -> None:
     """The waiters behind it are then admitted. A timeout of zero rejects at once."""
     clock = Clock()
-    capacity = BodyBudget(100, clock)
-    capacity.acquire(60)
+    budget = BodyBudget(100, clock)
+    budget.acquire(60)
     with pytest.raises(Problem, match="too many large values"):
-        capacity.acquire(50)
-    waiting = gevent.spawn(capacity.acquire, 50, 5)
+        budget.acquire(50)
+    waiting = gevent.spawn(budget.acquire, 50, 5)
     gevent.sleep(0)
     clock.now = 3
-    behind = gevent.spawn(capacity.acquire, 40, 5)
+    second = gevent.spawn(budget.acquire, 40, 5)
     gevent.sleep(0)
     clock.now = 5
-    capacity.expire()
-    behind.get()
-    with pytest.raises(Problem) as refused:
+    budget.expire()
+    second.get()
+    with pytest.raises(Problem) as raised:
         waiting.get()
-    assert (refused.value.status, refused.value.retryable) == (503, True)
+    assert (raised.value.status, raised.value.retryable) == (503, True)
 
 
-def test_what_is_larger_than_all_room_gets_it_alone() -> None:
-    capacity = BodyBudget(100, Clock())
-    capacity.acquire(300)
+def test_a_size_above_the_limit_is_admitted_alone() -> None:
+    budget = BodyBudget(100, Clock())
+    budget.acquire(300)
     with pytest.raises(Problem):
-        capacity.acquire(1)
-    capacity.release(300)
-    capacity.acquire(100)
+        budget.acquire(1)
+    budget.release(300)
+    budget.acquire(100)

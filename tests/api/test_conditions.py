@@ -40,15 +40,15 @@ def session(client: TestClient) -> str:
 
 def write(client: TestClient, method: str, body: bytes = b"v", /, **headers: str | int) -> Result:
     """Write the key ``k``. An ``_`` in a header name stands for ``-``."""
-    named = {name.replace("_", "-"): str(value) for name, value in headers.items()}
+    request_headers = {name.replace("_", "-"): str(value) for name, value in headers.items()}
     return client.simulate_request(
-        method, "/kv/k", headers=named, body=None if method == "DELETE" else body
+        method, "/kv/k", headers=request_headers, body=None if method == "DELETE" else body
     )
 
 
-def etag_of(answer: Result) -> str | None:
+def etag_of(response: Result) -> str | None:
     """Return a response's ETag header, with its quotes."""
-    etag: str | None = answer.headers.get("etag")
+    etag: str | None = response.headers.get("etag")
     return etag
 
 
@@ -56,7 +56,7 @@ def etag_of(answer: Result) -> str | None:
 
 
 @pytest.mark.parametrize("method", WRITES)
-def test_a_write_sent_again_gets_its_first_answer(
+def test_a_retried_write_gets_its_first_response_and_changes_nothing(
     client: TestClient, store: FakeStore, session: str, method: str
 ) -> None:
     client.simulate_put("/kv/k", body=b"before")
@@ -66,46 +66,48 @@ def test_a_write_sent_again_gets_its_first_answer(
     client.simulate_put("/kv/k", body=b"by another client")
     before = store.content()
     for _ in range(3):
-        again = write(client, method, X_Session=session, X_Sequence=1)
-        assert (again.status_code, again.content) == (200, b"OK")
-        assert again.headers["x-replayed"] == "true"
-        assert etag_of(again) == etag_of(first)
+        retry = write(client, method, X_Session=session, X_Sequence=1)
+        assert (retry.status_code, retry.content) == (200, b"OK")
+        assert retry.headers["x-replayed"] == "true"
+        assert etag_of(retry) == etag_of(first)
         assert (etag_of(first) is None) == (method == "DELETE")
     assert store.content() == before
 
 
-def test_put_and_post_are_one_request(client: TestClient, session: str) -> None:
+def test_a_put_may_be_retried_as_a_post(client: TestClient, session: str) -> None:
     assert write(client, "PUT", X_Session=session, X_Sequence=1).status_code == 200
     assert write(client, "POST", X_Session=session, X_Sequence=1).headers["x-replayed"] == "true"
 
 
-def test_sequences_follow_each_other_from_1(client: TestClient, store: FakeStore) -> None:
+def test_each_session_counts_its_sequence_from_1(client: TestClient, store: FakeStore) -> None:
     for _ in range(2):
         session = client.simulate_post("/sessions").json["session"]
         for sequence in (1, 2, 3):
-            answer = write(client, "PUT", b"%d" % sequence, X_Session=session, X_Sequence=sequence)
-            assert answer.status_code == 200
-            assert "x-replayed" not in answer.headers
+            response = write(
+                client, "PUT", b"%d" % sequence, X_Session=session, X_Sequence=sequence
+            )
+            assert response.status_code == 200
+            assert "x-replayed" not in response.headers
     assert store.values[b"k"].version == 6
 
 
 @pytest.mark.parametrize("method", WRITES)
-def test_a_gap_in_the_sequence_is_refused(
+def test_a_gap_in_the_sequence_is_rejected(
     client: TestClient, store: FakeStore, session: str, method: str
 ) -> None:
     """Nothing changes, and the missing write succeeds afterwards."""
     for first, gap in ((1, 3), (2, 2**63 - 1)):
         before = store.content()
         if first == 1:
-            answer = write(client, method, X_Session=session, X_Sequence=2)
-            assert problem(answer) == (409, "sequence_gap")
-        answer = write(client, method, X_Session=session, X_Sequence=gap)
-        assert problem(answer) == (409, "sequence_gap")
+            response = write(client, method, X_Session=session, X_Sequence=2)
+            assert problem(response) == (409, "sequence_gap")
+        response = write(client, method, X_Session=session, X_Sequence=gap)
+        assert problem(response) == (409, "sequence_gap")
         assert store.content() == before
         assert write(client, method, X_Session=session, X_Sequence=first).status_code == 200
 
 
-def test_what_was_acknowledged_is_forgotten(
+def test_acknowledged_results_are_evicted(
     client: TestClient, store: FakeStore, session: str
 ) -> None:
     """Retrying such a write gives 409. Unacknowledged results are still replayed."""
@@ -114,28 +116,28 @@ def test_what_was_acknowledged_is_forgotten(
     write(client, "PUT", b"6", X_Session=session, X_Sequence=6, X_Acked=4)
     before = store.content()
     for sequence in (1, 3, 4):
-        answer = write(client, "PUT", b"%d" % sequence, X_Session=session, X_Sequence=sequence)
-        assert problem(answer) == (409, "sequence_forgotten")
+        response = write(client, "PUT", b"%d" % sequence, X_Session=session, X_Sequence=sequence)
+        assert problem(response) == (409, "sequence_forgotten")
     for sequence in (5, 6):
-        answer = write(client, "PUT", b"%d" % sequence, X_Session=session, X_Sequence=sequence)
-        assert answer.headers["x-replayed"] == "true"
+        response = write(client, "PUT", b"%d" % sequence, X_Session=session, X_Sequence=sequence)
+        assert response.headers["x-replayed"] == "true"
     assert store.content() == before
 
 
-def test_a_session_remembers_its_last_answers(
+def test_a_session_retains_only_its_last_32_results(
     client: TestClient, store: FakeStore, session: str
 ) -> None:
     for sequence in range(1, MAX_CACHED_RESULTS + 2):
         write(client, "PUT", X_Session=session, X_Sequence=sequence)
     before = store.content()
-    answer = write(client, "PUT", X_Session=session, X_Sequence=1)
-    assert problem(answer) == (409, "sequence_forgotten")
+    response = write(client, "PUT", X_Session=session, X_Sequence=1)
+    assert problem(response) == (409, "sequence_forgotten")
     assert write(client, "PUT", X_Session=session, X_Sequence=2).headers["x-replayed"] == "true"
     assert store.content() == before
 
 
 @pytest.mark.parametrize("once", ["session", "key"])
-def test_another_request_does_not_get_that_answer(
+def test_reusing_a_sequence_or_key_for_another_request_is_rejected(
     client: TestClient, store: FakeStore, session: str, once: str
 ) -> None:
     """The value, key, method or condition may differ."""
@@ -146,7 +148,7 @@ def test_another_request_does_not_get_that_answer(
     assert write(client, "PUT", b"v", **conditions).status_code == 200
     before = store.content()
     headers = {name.replace("_", "-"): str(value) for name, value in conditions.items()}
-    for answer in (
+    for response in (
         write(client, "PUT", b"w", **conditions),
         write(client, "PUT", b"", **conditions),
         write(client, "DELETE", **conditions),
@@ -155,15 +157,15 @@ def test_another_request_does_not_get_that_answer(
         write(client, "PUT", b"v", If_Match='"2"', **conditions),
         client.simulate_put("/kv/other", body=b"v", headers=headers),
     ):
-        assert problem(answer) == (422, code)
-        assert not answer.json["retryable"]
+        assert problem(response) == (422, code)
+        assert not response.json["retryable"]
     assert store.content() == before
     assert write(client, "PUT", b"v", **conditions).headers["x-replayed"] == "true"
 
 
 @pytest.mark.parametrize("method", WRITES)
 @pytest.mark.parametrize("how", ["time", "closed"])
-def test_a_write_of_an_ended_session_is_never_done(
+def test_a_write_in_an_expired_session_is_rejected(
     client: TestClient, store: FakeStore, session: str, method: str, how: str
 ) -> None:
     """Even if it is a retry of an applied write."""
@@ -175,21 +177,21 @@ def test_a_write_of_an_ended_session_is_never_done(
         client.simulate_delete(f"/sessions/{session}")
     before = store.content()
     for sequence in (1, 2, 3):
-        answer = write(client, method, X_Session=session, X_Sequence=sequence)
-        assert problem(answer) == (410, "session_expired")
+        response = write(client, method, X_Session=session, X_Sequence=sequence)
+        assert problem(response) == (410, "session_expired")
     assert store.content() == before
 
 
-NO_SEQUENCES = [
+BAD_SEQUENCES = [
     "", "0", "-1", "+1", "01", "1.0", "1e3", "0x1", "one", "1 1", "1,1", "²", "1_0", f"{2**63}",
     "9" * 5000,
 ]  # fmt: skip
-NO_ACKED = ["", "1", "2", "-1", "+0", "00", "0.0", "none", "²", f"{2**63}", "9" * 5000]
-NO_KEYS = ["", "two,keys", " ", "a b", "a\tb", "é", "\x7f", "k" * 256, "k" * 10_000,
+BAD_ACKED = ["", "1", "2", "-1", "+0", "00", "0.0", "none", "²", f"{2**63}", "9" * 5000]
+BAD_KEYS = ["", "two,keys", " ", "a b", "a\tb", "é", "\x7f", "k" * 256, "k" * 10_000,
            '"a b', 'a b"', '"a" b"', '"a", "b"', '"a \\b"', '"\t"', f'"{"k" * 254}"']  # fmt: skip
 BAD_CONDITIONS: list[tuple[dict[str, str], str]] = [
     ({"X_Session": "SID"}, "bad_sequence"),
-    *[({"X_Session": "SID", "X_Sequence": value}, "bad_sequence") for value in NO_SEQUENCES],
+    *[({"X_Session": "SID", "X_Sequence": value}, "bad_sequence") for value in BAD_SEQUENCES],
     ({"X_Sequence": "1"}, "bad_sequence"),
     ({"X_Acked": "0"}, "bad_sequence"),
     ({"X_Sequence": "1", "X_Acked": "0"}, "bad_sequence"),
@@ -197,12 +199,12 @@ BAD_CONDITIONS: list[tuple[dict[str, str], str]] = [
     ({"X_Session": "SID", "X_Acked": "0"}, "bad_sequence"),
     *[
         ({"X_Session": "SID", "X_Sequence": "1", "X_Acked": value}, "bad_acked")
-        for value in NO_ACKED
+        for value in BAD_ACKED
     ],
     ({"X_Session": "", "X_Sequence": "1"}, "bad_session"),
     ({"X_Session": "x" * 10_000, "X_Sequence": "1"}, "bad_session"),
     ({"X_Session": "SID,SID", "X_Sequence": "1"}, "bad_session"),
-    *[({"Idempotency_Key": value}, "bad_idempotency_key") for value in NO_KEYS],
+    *[({"Idempotency_Key": value}, "bad_idempotency_key") for value in BAD_KEYS],
     ({"Idempotency_Key": "a", "X_Session": "SID"}, "session_and_key"),
     ({"Idempotency_Key": "a", "X_Session": "SID", "X_Sequence": "1"}, "session_and_key"),
     ({"Idempotency_Key": "", "X_Session": "SID", "X_Sequence": "1"}, "session_and_key"),
@@ -221,7 +223,7 @@ BAD_CONDITIONS: list[tuple[dict[str, str], str]] = [
 
 @pytest.mark.parametrize("method", WRITES)
 @pytest.mark.parametrize(("conditions", "code"), BAD_CONDITIONS)
-def test_conditions_that_make_no_sense_are_refused(
+def test_malformed_conditions_are_rejected_before_the_store_is_called(
     client: TestClient,
     store: FakeStore,
     session: str,
@@ -230,25 +232,25 @@ def test_conditions_that_make_no_sense_are_refused(
     code: str,
 ) -> None:
     store.asked.clear()
-    named = {name: value.replace("SID", session) for name, value in conditions.items()}
-    answer = write(client, method, **named)
-    assert problem(answer) == (400, code)
-    assert not answer.json["retryable"]
+    request_headers = {name: value.replace("SID", session) for name, value in conditions.items()}
+    response = write(client, method, **request_headers)
+    assert problem(response) == (400, code)
+    assert not response.json["retryable"]
     assert not store.asked
 
 
-def test_the_highest_sequence_is_one(client: TestClient, session: str) -> None:
+def test_the_highest_sequence_number_is_valid(client: TestClient, session: str) -> None:
     """2^63-1 is rejected only because of the gap."""
     top = 2**63 - 1
-    answer = write(client, "PUT", X_Session=session, X_Sequence=top, X_Acked=top - 1)
-    assert problem(answer) == (409, "sequence_gap")
+    response = write(client, "PUT", X_Session=session, X_Sequence=top, X_Acked=top - 1)
+    assert problem(response) == (409, "sequence_gap")
 
 
-def test_a_refused_sequence_is_not_consumed(client: TestClient, session: str) -> None:
+def test_a_rejected_request_does_not_consume_its_sequence(client: TestClient, session: str) -> None:
     client.simulate_put("/kv/" + "k" * 5000, headers={"X-Session": session, "X-Sequence": "1"})
     write(client, "PUT", X_Session=session, X_Sequence=1, If_Match="x")
-    answer = write(client, "PUT", X_Session=session, X_Sequence=1)
-    assert (answer.status_code, "x-replayed" in answer.headers) == (200, False)
+    response = write(client, "PUT", X_Session=session, X_Sequence=1)
+    assert (response.status_code, "x-replayed" in response.headers) == (200, False)
 
 
 # --------------------------------------------------------------------------- idempotency keys
@@ -256,7 +258,7 @@ def test_a_refused_sequence_is_not_consumed(client: TestClient, session: str) ->
 
 @pytest.mark.parametrize("method", WRITES)
 @pytest.mark.parametrize("key", ["a", "!~", "k" * 255, '"8e03978e-40d5"', "a;b"])
-def test_a_key_does_the_same_for_one_request(
+def test_a_retry_with_an_idempotency_key_gets_the_first_response(
     client: TestClient, store: FakeStore, method: str, key: str
 ) -> None:
     client.simulate_put("/kv/k", body=b"before")
@@ -265,14 +267,14 @@ def test_a_key_does_the_same_for_one_request(
     client.simulate_put("/kv/k", body=b"by another client")
     before = store.content()
     for _ in range(3):
-        again = write(client, method, Idempotency_Key=key)
-        assert (again.status_code, again.content) == (200, b"OK")
-        assert again.headers["x-replayed"] == "true"
-        assert etag_of(again) == etag_of(first)
+        retry = write(client, method, Idempotency_Key=key)
+        assert (retry.status_code, retry.content) == (200, b"OK")
+        assert retry.headers["x-replayed"] == "true"
+        assert etag_of(retry) == etag_of(first)
     assert store.content() == before
 
 
-def test_a_key_is_remembered_for_ten_minutes(client: TestClient, store: FakeStore) -> None:
+def test_an_idempotency_key_expires_after_ten_minutes(client: TestClient, store: FakeStore) -> None:
     """The time is the replicated clock."""
     write(client, "PUT", Idempotency_Key="a")
     store.clock_ms += IDEMPOTENCY_TTL_MS - 1
@@ -282,16 +284,16 @@ def test_a_key_is_remembered_for_ten_minutes(client: TestClient, store: FakeStor
     assert IDEMPOTENCY_TTL_MS == 10 * 60 * 1000
 
 
-def test_too_many_keys_are_not_remembered(
+def test_a_write_is_rejected_when_the_idempotency_table_is_full(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(idempotency, "MAX_IDEMPOTENCY_KEYS", 1)
     write(client, "PUT", Idempotency_Key="a")
     before = store.content()
-    answer = write(client, "PUT", b"w", Idempotency_Key="b")
-    assert problem(answer) == (503, "overloaded")
-    assert answer.json["retryable"]
-    assert answer.headers["retry-after"] == "1"
+    response = write(client, "PUT", b"w", Idempotency_Key="b")
+    assert problem(response) == (503, "overloaded")
+    assert response.json["retryable"]
+    assert response.headers["retry-after"] == "1"
     assert store.content() == before
     assert write(client, "PUT", Idempotency_Key="a").headers["x-replayed"] == "true"
 
@@ -300,7 +302,7 @@ def test_too_many_keys_are_not_remembered(
 
 
 @pytest.mark.parametrize("method", WRITES)
-def test_a_write_happens_only_if_nothing_changed(
+def test_if_match_writes_only_an_unchanged_key(
     client: TestClient, store: FakeStore, method: str
 ) -> None:
     """The 412 carries the current ETag, with which the write succeeds."""
@@ -310,39 +312,41 @@ def test_a_write_happens_only_if_nothing_changed(
     assert current is not None
     before = store.content()
     for unmet in (stale, '"7", "8"', f"W/{stale}", '"x"', f'"0{current.strip(chr(34))}"'):
-        answer = write(client, method, If_Match=unmet)
-        assert problem(answer) == (412, "precondition_failed")
-        assert etag_of(answer) == current
-        assert not answer.json["retryable"]
-        assert "x-replayed" not in answer.headers
+        response = write(client, method, If_Match=unmet)
+        assert problem(response) == (412, "precondition_failed")
+        assert etag_of(response) == current
+        assert not response.json["retryable"]
+        assert "x-replayed" not in response.headers
     assert problem(write(client, method, If_None_Match="*")) == (412, "precondition_failed")
     assert store.content() == before
-    answer = write(client, method, If_Match=f'"1" ,{current}')
-    assert answer.status_code == 200
+    response = write(client, method, If_Match=f'"1" ,{current}')
+    assert response.status_code == 200
     assert store.content() != before
 
 
 @pytest.mark.parametrize("method", WRITES)
-def test_a_key_that_is_not_there_has_no_etag(
+def test_if_match_fails_without_an_etag_for_a_missing_key(
     client: TestClient, store: FakeStore, method: str
 ) -> None:
     client.simulate_put("/kv/other", body=b"1")  # a store's first command begins its history
     before = store.content()
     for unmet in ("*", '"1"', '"0"', '""'):
-        answer = write(client, method, If_Match=unmet)
-        assert problem(answer) == (412, "precondition_failed")
-        assert etag_of(answer) is None
+        response = write(client, method, If_Match=unmet)
+        assert problem(response) == (412, "precondition_failed")
+        assert etag_of(response) is None
     assert store.content() == before
     assert write(client, method, If_None_Match="*").status_code == 200
 
 
 @pytest.mark.parametrize("method", WRITES)
-def test_a_key_that_is_there_is_any_key(client: TestClient, method: str) -> None:
+def test_if_match_star_matches_any_existing_key(client: TestClient, method: str) -> None:
     client.simulate_put("/kv/k", body=b"1")
     assert write(client, method, If_Match="*").status_code == 200
 
 
-def test_only_one_creates(client: TestClient, store: FakeStore) -> None:
+def test_if_none_match_star_lets_only_one_client_create_a_key(
+    client: TestClient, store: FakeStore
+) -> None:
     first = write(client, "PUT", b"mine", If_None_Match="*")
     assert first.status_code == 200
     second = write(client, "PUT", b"mine too", If_None_Match="*")
@@ -353,7 +357,7 @@ def test_only_one_creates(client: TestClient, store: FakeStore) -> None:
 
 @pytest.mark.parametrize("there", [True, False])
 @pytest.mark.parametrize("once", ["session", "key"])
-def test_a_412_is_an_answer_like_any_other(
+def test_a_412_is_replayed_like_any_other_result(
     client: TestClient,
     store: FakeStore,
     session: str,
@@ -375,12 +379,12 @@ def test_a_412_is_an_answer_like_any_other(
     else:
         client.simulate_put("/kv/k", body=b"1")
     before = store.content()
-    again = write(client, "PUT", **conditions, **unmet)
-    assert problem(again) == (412, "precondition_failed")
-    assert etag_of(again) == etag_of(first)
-    assert again.headers["x-replayed"] == "true"
-    assert again.headers["x-revision"] == first.headers["x-revision"]  # the revision of the failure
-    assert again.json == first.json
+    retry = write(client, "PUT", **conditions, **unmet)
+    assert problem(retry) == (412, "precondition_failed")
+    assert etag_of(retry) == etag_of(first)
+    assert retry.headers["x-replayed"] == "true"
+    assert retry.headers["x-revision"] == first.headers["x-revision"]  # the revision of the failure
+    assert retry.json == first.json
     assert store.content() == before
     if once == "session":
         assert write(client, "PUT", X_Session=session, X_Sequence=2).status_code == 200
@@ -396,7 +400,7 @@ def test_a_412_is_an_answer_like_any_other(
     ],
 )
 @pytest.mark.parametrize("method", WRITES)
-def test_conditions_wait_for_the_last_member_of_an_upgrade(
+def test_conditions_are_rejected_until_all_members_are_upgraded(
     client: TestClient,
     store: FakeStore,
     session: str,
@@ -406,10 +410,10 @@ def test_conditions_wait_for_the_last_member_of_an_upgrade(
     """The error is retryable, and plain writes and conditional reads still work."""
     store.speaks_sessions = False
     store.asked.clear()
-    named = {name: value.replace("SID", session) for name, value in conditions.items()}
-    answer = write(client, method, **named)
-    assert problem(answer) == (503, "upgrade_in_progress")
-    assert answer.json["retryable"]
+    request_headers = {name: value.replace("SID", session) for name, value in conditions.items()}
+    response = write(client, method, **request_headers)
+    assert problem(response) == (503, "upgrade_in_progress")
+    assert response.json["retryable"]
     assert {asked[0] for asked in store.asked} == {"read"}
     assert write(client, "PUT").status_code == 200
     read = client.simulate_get(
@@ -419,7 +423,7 @@ def test_conditions_wait_for_the_last_member_of_an_upgrade(
     assert write(client, "DELETE").status_code == 200
 
 
-def test_what_the_node_says_of_a_write_is_passed_on(
+def test_node_errors_of_conditional_writes_are_passed_on(
     client: TestClient, store: FakeStore, session: str
 ) -> None:
     store.error = errors.CommitUnknown("x")
@@ -431,13 +435,13 @@ def test_what_the_node_says_of_a_write_is_passed_on(
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
-def test_a_value_that_is_known_is_not_sent_again(client: TestClient, method: str) -> None:
+def test_if_none_match_gives_304_for_a_cached_value(client: TestClient, method: str) -> None:
     """It has the usual headers but no body, Content-Type or Content-Length."""
     etag = etag_of(client.simulate_put("/kv/k", body=b"value"))
     for known in (f"{etag}", f"W/{etag}", f'"x", {etag}', "*"):
-        answer = client.simulate_request(method, "/kv/k", headers={"If-None-Match": known})
-        assert (answer.status_code, answer.content) == (304, b"")
-        assert answer.headers == {
+        response = client.simulate_request(method, "/kv/k", headers={"If-None-Match": known})
+        assert (response.status_code, response.content) == (304, b"")
+        assert response.headers == {
             "cache-control": "no-store",
             "vary": "Accept",
             "etag": etag,
@@ -447,66 +451,68 @@ def test_a_value_that_is_known_is_not_sent_again(client: TestClient, method: str
             "x-raft-leader": "node1",
             "x-raft-term": "3",
         }
-    answer = client.simulate_request(method, "/kv/k", headers={"If-None-Match": '"9", W/"1"'})
-    assert (answer.status_code, answer.headers["content-length"]) == (200, "5")
+    response = client.simulate_request(method, "/kv/k", headers={"If-None-Match": '"9", W/"1"'})
+    assert (response.status_code, response.headers["content-length"]) == (200, "5")
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
-def test_a_read_may_expect_a_value(client: TestClient, method: str) -> None:
+def test_if_match_on_a_read_gives_412_for_another_version(client: TestClient, method: str) -> None:
     etag = etag_of(client.simulate_put("/kv/k", body=b"value"))
     for met in (f"{etag}", f"W/{etag}", "*", f'"x",{etag}'):
-        answer = client.simulate_request(method, "/kv/k", headers={"If-Match": met})
-        assert answer.status_code == 200
+        response = client.simulate_request(method, "/kv/k", headers={"If-Match": met})
+        assert response.status_code == 200
     for unmet in ('"9"', 'W/"9"'):
-        answer = client.simulate_request(
+        response = client.simulate_request(
             method, "/kv/k", headers={"If-Match": unmet, "X-Consistency": "stale"}
         )
-        assert answer.status_code == 412
-        assert etag_of(answer) == etag
-        assert answer.headers["x-consistency"] == "stale"
+        assert response.status_code == 412
+        assert etag_of(response) == etag
+        assert response.headers["x-consistency"] == "stale"
         if method == "GET":
-            assert problem(answer) == (412, "precondition_failed")
+            assert problem(response) == (412, "precondition_failed")
 
 
 @pytest.mark.parametrize("name", ["If-Match", "If-None-Match"])
 @pytest.mark.parametrize("value", ["*", '"5"'])
-def test_what_is_not_there_is_not_there(client: TestClient, name: str, value: str) -> None:
+def test_a_missing_key_gives_404_whatever_the_condition(
+    client: TestClient, name: str, value: str
+) -> None:
     """RFC 9110 §13.2.1."""
-    answer = client.simulate_get("/kv/k", headers={name: value})
-    assert problem(answer) == (404, "not_found")
+    response = client.simulate_get("/kv/k", headers={name: value})
+    assert problem(response) == (404, "not_found")
 
 
 @pytest.mark.parametrize("name", ["If-Match", "If-None-Match"])
 @pytest.mark.parametrize("value", ["", "5", '"5', "*, *"])
-def test_a_malformed_condition_of_a_read_is_refused(
+def test_a_malformed_read_condition_is_rejected_before_the_read(
     client: TestClient, store: FakeStore, name: str, value: str
 ) -> None:
-    answer = client.simulate_get("/kv/k", headers={name: value})
-    assert problem(answer) == (400, "bad_etag")
+    response = client.simulate_get("/kv/k", headers={name: value})
+    assert problem(response) == (400, "bad_etag")
     assert not store.asked
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
-def test_a_key_is_given_as_json_to_those_who_ask(client: TestClient, method: str) -> None:
+def test_a_key_is_returned_as_json_on_request(client: TestClient, method: str) -> None:
     """The ETag and conditions are the same as for the raw value."""
     client.simulate_put("/kv/k%2F", body="é".encode())
     etag = etag_of(client.simulate_put("/kv/k%2F", body="ü".encode()))
     asked = {"Accept": "application/json"}
-    answer = client.simulate_request(method, "/kv/k%2F", headers=asked)
-    assert answer.status_code == 200
-    assert answer.headers["content-type"] == "application/json"
-    assert answer.headers["cache-control"] == "no-store"
-    assert etag_of(answer) == etag
+    response = client.simulate_request(method, "/kv/k%2F", headers=asked)
+    assert response.status_code == 200
+    assert response.headers["content-type"] == "application/json"
+    assert response.headers["cache-control"] == "no-store"
+    assert etag_of(response) == etag
     if method == "GET":
-        assert int(answer.headers["content-length"]) == len(answer.content)
-        assert answer.json == {
+        assert int(response.headers["content-length"]) == len(response.content)
+        assert response.json == {
             "key": "k/", "key_encoding": "utf-8", "value": "ü", "encoding": "utf-8",
             "create_index": 2, "mod_index": 3, "version": 2,
             "create_revision": 2, "mod_revision": 3,
         }  # fmt: skip
     else:
-        whole = client.simulate_get("/kv/k%2F", headers=asked)
-        assert answer.headers == whole.headers
+        get_response = client.simulate_get("/kv/k%2F", headers=asked)
+        assert response.headers == get_response.headers
     known = client.simulate_request(
         method, "/kv/k%2F", headers=asked | {"If-None-Match": f"{etag}"}
     )
@@ -517,15 +523,15 @@ def test_a_key_is_given_as_json_to_those_who_ask(client: TestClient, method: str
 
 
 @pytest.mark.parametrize("accept", ["*/*", "application/json;q=0", "application/json;q=0.1, */*"])
-def test_a_value_is_given_as_it_is_to_all_others(client: TestClient, accept: str) -> None:
+def test_other_accept_headers_get_the_raw_value(client: TestClient, accept: str) -> None:
     client.simulate_put("/kv/k", body=b"\xff")
-    answer = client.simulate_get("/kv/k", headers={"Accept": accept})
-    assert answer.content == b"\xff"
-    assert answer.headers["content-type"] == "application/octet-stream"
+    response = client.simulate_get("/kv/k", headers={"Accept": accept})
+    assert response.content == b"\xff"
+    assert response.headers["content-type"] == "application/octet-stream"
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
-def test_fields_that_mean_nothing_to_a_read_are_passed_over(
+def test_a_read_ignores_malformed_write_headers(
     client: TestClient, store: FakeStore, method: str
 ) -> None:
     client.simulate_put("/kv/k", body=b"v")
@@ -535,21 +541,21 @@ def test_fields_that_mean_nothing_to_a_read_are_passed_over(
     assert store.content() == before
 
 
-def test_a_write_is_not_answered_as_json(client: TestClient) -> None:
-    answer = client.simulate_put("/kv/k", body=b"v", headers={"Accept": "application/json"})
-    assert (answer.status_code, answer.content) == (200, b"OK")
+def test_a_write_ignores_the_accept_header(client: TestClient) -> None:
+    response = client.simulate_put("/kv/k", body=b"v", headers={"Accept": "application/json"})
+    assert (response.status_code, response.content) == (200, b"OK")
 
 
 @pytest.mark.parametrize(
     "key", ['"8e03978e 40d5"', '"a, b"', '"a \\"b\\" \\\\"', '"' + "k" * 253 + '"']
 )
-def test_a_key_in_quotes_may_have_blanks_and_commas(client: TestClient, key: str) -> None:
+def test_a_quoted_idempotency_key_may_have_spaces_and_commas(client: TestClient, key: str) -> None:
     """Some libraries send it as an RFC 9651 string."""
     assert "x-replayed" not in write(client, "PUT", Idempotency_Key=key).headers
     assert write(client, "PUT", Idempotency_Key=key).headers["x-replayed"] == "true"
 
 
-def test_a_key_with_quotes_is_another_than_without(client: TestClient) -> None:
+def test_quoted_and_unquoted_idempotency_keys_differ(client: TestClient) -> None:
     """The key is used as sent, as in the versions that accepted only unquoted keys."""
     write(client, "PUT", Idempotency_Key="a")
     assert "x-replayed" not in write(client, "PUT", Idempotency_Key='"a"').headers

@@ -41,22 +41,22 @@ def connect(connections: Connections) -> tuple[Connection, socket.socket]:
     return connection, theirs
 
 
-def let_pass(connections: Connections, seconds: float) -> None:
+def advance(connections: Connections, seconds: float) -> None:
     """Advance the clock by sweeping."""
     for _ in range(round(seconds / SWEEP_SECONDS)):
         connections.sweep(SWEEP_SECONDS)
     connections.sweep(1e-6)  # makes up for rounding errors
 
 
-def test_a_wait_ends_when_its_time_is_up(connections: Connections) -> None:
+def test_a_read_times_out_at_its_deadline(connections: Connections) -> None:
     """The error names what was awaited, and one last response can be sent."""
     connection, client = connect(connections)
     connection.awaited = "the body"
     connection.set_timeout(1)
-    let_pass(connections, 0.75)
+    advance(connections, 0.75)
     client.sendall(b"in time")
     assert connection.recv(100) == b"in time"
-    let_pass(connections, 0.25)
+    advance(connections, 0.25)
     with pytest.raises(RequestTimeout, match="the body did not arrive in time") as raised:
         connection.recv(100)
     assert raised.value.status == 408
@@ -66,11 +66,11 @@ def test_a_wait_ends_when_its_time_is_up(connections: Connections) -> None:
     connection.sock.close()
 
 
-def test_what_arrives_after_the_deadline_does_not_count(connections: Connections) -> None:
+def test_input_after_the_deadline_is_ignored(connections: Connections) -> None:
     """Otherwise the result would depend on the timing of the sweep."""
     connection, client = connect(connections)
     connection.set_timeout(1)
-    let_pass(connections, 1)
+    advance(connections, 1)
     client.sendall(b"late")
     with pytest.raises(RequestTimeout):
         connection.recv(100)
@@ -78,20 +78,20 @@ def test_what_arrives_after_the_deadline_does_not_count(connections: Connections
     connection.sock.close()
 
 
-def test_no_deadline_no_end(connections: Connections) -> None:
+def test_a_connection_without_a_deadline_never_expires(connections: Connections) -> None:
     """That is its state while the store handles the request."""
     connection, client = connect(connections)
-    let_pass(connections, 100)
+    advance(connections, 100)
     client.sendall(b"there")
     assert connection.recv(100) == b"there"
     client.close()
     connection.sock.close()
 
 
-def test_a_send_that_nobody_reads_ends(connections: Connections) -> None:
+def test_a_send_timeout_closes_both_directions(connections: Connections) -> None:
     connection, client = connect(connections)
     connection.set_send_deadline(100)
-    let_pass(connections, 2)
+    advance(connections, 2)
     with pytest.raises(BrokenPipeError):
         connection.sock.sendall(b"x")
     assert client.recv(1) == b""
@@ -99,47 +99,49 @@ def test_a_send_that_nobody_reads_ends(connections: Connections) -> None:
     connection.sock.close()
 
 
-def test_a_large_answer_may_take_longer(connections: Connections) -> None:
+def test_a_large_response_gets_extra_time_for_its_size(connections: Connections) -> None:
     connection, client = connect(connections)
     connection.set_send_deadline(100_000)
     expired = []
     for seconds in (101, 1):
-        let_pass(connections, seconds)
+        advance(connections, seconds)
         expired.append(connection.expired)
     assert expired == [False, True]
     client.close()
     connection.sock.close()
 
 
-class Chatterbox:
+class FloodingSocket:
     """A socket whose client never stops sending."""
 
     def __init__(self) -> None:
-        self.pieces = 0
+        self.reads = 0
 
     def shutdown(self, how: int) -> None:
         """Ignore the call."""
 
     def recv(self, size: int) -> bytes:
-        self.pieces += 1
-        assert self.pieces < 1000, "no other greenlet ran"
+        self.reads += 1
+        assert self.reads < 1000, "no other greenlet ran"
         return bytes(size)
 
 
-def test_who_sends_on_after_an_answer_holds_nobody_up(connections: Connections) -> None:
+def test_lingering_on_a_client_that_keeps_sending_yields_and_ends(connections: Connections) -> None:
     connection, client = connect(connections)
-    ours, chatterbox = connection.sock, Chatterbox()
-    connection.sock = cast("socket.socket", chatterbox)
-    clock = gevent.spawn(let_pass, connections, LINGER_SECONDS)
+    ours, flooding = connection.sock, FloodingSocket()
+    connection.sock = cast("socket.socket", flooding)
+    clock = gevent.spawn(advance, connections, LINGER_SECONDS)
     connection.linger()
     assert clock.ready()
     client.close()
     ours.close()
 
 
-def test_answers_are_sent_together(connections: Connections) -> None:
-    together = [connect(connections) for _ in range(16)]
-    few = together[:2]
+def test_responses_are_flushed_after_the_loop_iteration_or_in_a_full_batch(
+    connections: Connections,
+) -> None:
+    pairs = [connect(connections) for _ in range(16)]
+    few = pairs[:2]
     for connection, client in few:
         client.setblocking(False)
         connection.send_soon(b"soon")
@@ -148,15 +150,15 @@ def test_answers_are_sent_together(connections: Connections) -> None:
             client.recv(100)
     gevent.sleep(0)
     assert [client.recv(100) for _, client in few] == [b"soon"] * 2
-    for connection, _ in together:
+    for connection, _ in pairs:
         connection.send_soon(b"at once")
-    assert [client.recv(100) for _, client in together] == [b"at once"] * 16
-    for connection, client in together:
+    assert [client.recv(100) for _, client in pairs] == [b"at once"] * 16
+    for connection, client in pairs:
         client.close()
         connection.close()
 
 
-def test_closing_leaves_nothing_unsent(connections: Connections) -> None:
+def test_close_flushes_the_pending_response(connections: Connections) -> None:
     """It may acknowledge an applied write."""
     connection, client = connect(connections)
     connection.send_soon(b"done")
@@ -167,31 +169,31 @@ def test_closing_leaves_nothing_unsent(connections: Connections) -> None:
     gevent.sleep(0)
 
 
-def test_an_answer_that_does_not_fit_is_finished_before_the_next(connections: Connections) -> None:
+def test_a_partly_sent_response_is_finished_before_the_next(connections: Connections) -> None:
     ours, theirs = green.socketpair()
     connection = Connection(ours, None, connections)
     connections.add(connection)
-    answer = bytes(range(256)) * 40_000
+    response = bytes(range(256)) * 40_000
 
-    def converse() -> None:
-        connection.send_soon(answer)
+    def serve() -> None:
+        connection.send_soon(response)
         assert connection.recv_next() == b"next"
         connection.send(b"end")
 
-    conversation = gevent.spawn(converse)
+    handler = gevent.spawn(serve)
     gevent.sleep(0)
     theirs.sendall(b"next")  # pipelined before the response is read
     received = b""
     with gevent.Timeout(5):
-        while len(received) < len(answer) + 3:
+        while len(received) < len(response) + 3:
             received += theirs.recv(1 << 20)
-        conversation.join()
-    assert received == answer + b"end"
+        handler.join()
+    assert received == response + b"end"
     theirs.close()
     connection.close()
 
 
-def test_who_has_read_a_late_answer_may_be_idle_for_as_long_as_others(
+def test_the_idle_timeout_starts_after_a_background_send(
     connections: Connections,
 ) -> None:
     ours, theirs = green.socketpair()
@@ -210,14 +212,14 @@ def test_who_has_read_a_late_answer_may_be_idle_for_as_long_as_others(
     connection.close()
 
 
-def test_an_answer_that_nobody_takes_ends(connections: Connections) -> None:
+def test_a_background_send_times_out_if_the_client_does_not_read(connections: Connections) -> None:
     ours, theirs = green.socketpair()
     connection = Connection(ours, None, connections)
     connections.add(connection)
     connection.send_soon(bytes(1 << 20))
     gevent.sleep(0)
     gevent.sleep(0)
-    let_pass(connections, 2000)  # a megabyte at the lowest rate
+    advance(connections, 2000)  # a megabyte at the lowest rate
     assert connection.expired
     with pytest.raises(ConnectionAbortedError):
         connection.recv_next()
@@ -225,21 +227,23 @@ def test_an_answer_that_nobody_takes_ends(connections: Connections) -> None:
     connection.close()
 
 
-def test_others_have_their_turns_while_many_end(connections: Connections) -> None:
+def test_mass_expiry_yields_and_spares_connections_that_make_progress(
+    connections: Connections,
+) -> None:
     pairs = [connect(connections) for _ in range(3 * EXPIRY_BATCH_SIZE)]
     for connection, _ in pairs:
         connection.set_timeout(1)
     seen = []
 
-    def have_a_turn() -> None:
+    def make_progress() -> None:
         waiting = [connection for connection, _ in pairs if not connection.expired]
         seen.extend(waiting)
         for connection in waiting:
             connection.set_timeout(1)
 
     gevent.idle()  # lets the hub finish closing earlier tests' sockets
-    gevent.spawn(have_a_turn)
-    let_pass(connections, 1)
+    gevent.spawn(make_progress)
+    advance(connections, 1)
     assert len(seen) == 2 * EXPIRY_BATCH_SIZE
     assert not any(connection.expired for connection in seen)
     for connection, client in pairs:
@@ -247,7 +251,7 @@ def test_others_have_their_turns_while_many_end(connections: Connections) -> Non
         connection.sock.close()
 
 
-def test_time_goes_on_while_many_are_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_clock_advances_during_mass_expiry(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the remaining deadlines would be extended."""
     clock = count(step=SWEEP_SECONDS / 4)
     monkeypatch.setattr(
@@ -257,7 +261,7 @@ def test_time_goes_on_while_many_are_ended(monkeypatch: pytest.MonkeyPatch) -> N
     pairs = [connect(connections) for _ in range(4 * EXPIRY_BATCH_SIZE)]
     for connection, _ in pairs:
         connection.set_timeout(1)
-    let_pass(connections, 0.8)
+    advance(connections, 0.8)
     before = connections.now
     connections.sweep(SWEEP_SECONDS + 1e-6)
     assert connections.now >= before + SWEEP_SECONDS + 3 * SWEEP_SECONDS / 4
@@ -266,7 +270,7 @@ def test_time_goes_on_while_many_are_ended(monkeypatch: pytest.MonkeyPatch) -> N
         connection.sock.close()
 
 
-def test_a_pause_of_this_process_ages_nobody(connections: Connections) -> None:
+def test_a_pause_of_the_process_does_not_count_against_clients(connections: Connections) -> None:
     connection, client = connect(connections)
     connection.set_timeout(1)
     connections.sweep(3600)
@@ -275,7 +279,7 @@ def test_a_pause_of_this_process_ages_nobody(connections: Connections) -> None:
     connection.sock.close()
 
 
-def test_large_answers_that_nobody_takes_have_a_limit(connections: Connections) -> None:
+def test_unread_large_responses_are_limited(connections: Connections) -> None:
     """The next large one is rejected before any byte is sent. Small ones are unaffected."""
     connection, client = connect(connections)
     connections.response_budget.acquire(60)
@@ -290,7 +294,7 @@ def test_large_answers_that_nobody_takes_have_a_limit(connections: Connections) 
     connection.sock.close()
 
 
-def test_those_that_are_served_are_known(connections: Connections) -> None:
+def test_any_serving_reports_requests_in_progress(connections: Connections) -> None:
     connection, client = connect(connections)
     seen = [connections.any_serving()]
     connection.serving = True

@@ -15,11 +15,11 @@ from tests.api.fakes import FakeStore
 GOOD = '{"key": "a", "value": "ä"}\n'
 
 
-def answered(body: bytes) -> tuple[int, str]:
+def import_body(body: bytes) -> tuple[int, str]:
     """Import a body and return the status and the error detail."""
     headers = {"Content-Type": "application/x-ndjson"}
-    answer = TestClient(create_app(FakeStore())).simulate_post("/kv", body=body, headers=headers)
-    return answer.status_code, answer.json.get("detail", "")
+    response = TestClient(create_app(FakeStore())).simulate_post("/kv", body=body, headers=headers)
+    return response.status_code, response.json.get("detail", "")
 
 
 @pytest.mark.parametrize(
@@ -31,9 +31,9 @@ def answered(body: bytes) -> tuple[int, str]:
         2 * GOOD.replace("\n", "\r\n").encode("utf-8-sig"),
     ],
 )
-def test_what_editors_add_does_not_matter(body: bytes) -> None:
+def test_boms_and_windows_line_endings_are_accepted(body: bytes) -> None:
     """Also a BOM in the middle of concatenated files, and a missing final newline."""
-    assert answered(body)[0] == 200
+    assert import_body(body)[0] == 200
 
 
 @pytest.mark.parametrize(
@@ -81,8 +81,8 @@ def test_what_editors_add_does_not_matter(body: bytes) -> None:
         (b"app/a\n1\n", 'a line is written {"key": "a", "value": "1"}'),
     ],
 )
-def test_what_cannot_be_taken_says_what_it_is_and_what_helps(body: bytes, said: str) -> None:
-    status, detail = answered(body)
+def test_invalid_input_gets_a_hint(body: bytes, said: str) -> None:
+    status, detail = import_body(body)
     assert status == 400
     assert detail.startswith("line 1: it is not ")
     assert f"; {said}" in detail
@@ -98,9 +98,9 @@ def test_what_cannot_be_taken_says_what_it_is_and_what_helps(body: bytes, said: 
         b'{"a": "1"}',
     ],
 )
-def test_the_cure_makes_it_right(body: bytes) -> None:
-    _, detail = answered(body)
+def test_the_suggested_jq_command_produces_valid_input(body: bytes) -> None:
+    _, detail = import_body(body)
     command = "jq" + detail.partition(": jq")[2].partition(" (")[0]
-    made = subprocess.run(["sh", "-c", command], input=body, capture_output=True, check=True)
-    assert json.loads(made.stdout) == {"key": "a", "value": "1"}
-    assert answered(made.stdout)[0] == 200
+    converted = subprocess.run(["sh", "-c", command], input=body, capture_output=True, check=True)
+    assert json.loads(converted.stdout) == {"key": "a", "value": "1"}
+    assert import_body(converted.stdout)[0] == 200

@@ -26,7 +26,7 @@ from anchor.fsm import KeyValue
         "application/json;q=0.5, application/octet-stream;q=9", "application/json;q=0.3, x, ,;",
     ],
 )  # fmt: skip
-def test_json_is_given_to_those_who_name_it(accept: str) -> None:
+def test_json_is_chosen_if_named_with_at_least_the_weight_of_the_raw_value(accept: str) -> None:
     assert wants_json(accept.encode())
 
 
@@ -42,18 +42,18 @@ def test_json_is_given_to_those_who_name_it(accept: str) -> None:
         "application / json", "application/json q=1", "x,application",
     ],
 )  # fmt: skip
-def test_others_get_the_value_as_it_is(accept: str) -> None:
+def test_wildcards_zero_weights_and_malformed_headers_choose_the_raw_value(accept: str) -> None:
     assert not wants_json(accept.encode())
 
 
 @given(st.binary(max_size=80) | st.text("aplicton/js;q=0.1,* \t", max_size=60).map(str.encode))
-def test_no_wish_is_an_error(accept: bytes) -> None:
+def test_no_accept_header_is_an_error(accept: bytes) -> None:
     """RFC 9110 §12.5.1 allows a server to disregard it."""
     assert wants_json(accept) in {True, False}
 
 
 @given(st.binary(max_size=40) | st.text(max_size=20).map(lambda text: text.encode(errors="ignore")))
-def test_bytes_come_back_out_of_a_document(content: bytes) -> None:
+def test_any_bytes_round_trip_as_utf_8_or_base64(content: bytes) -> None:
     parsed = json.loads(encode_key_json(content, KeyValue(content, 3, 7, 4, 3, 7)))
     assert set(parsed) == {
         "key", "key_encoding", "value", "encoding", "create_index", "mod_index", "version",
@@ -70,7 +70,7 @@ def test_bytes_come_back_out_of_a_document(content: bytes) -> None:
                 content.decode()
 
 
-def test_key_and_value_are_encoded_each_for_itself() -> None:
+def test_key_and_value_are_encoded_independently() -> None:
     """An encoded surrogate is not valid UTF-8."""
     parsed = json.loads(encode_key_json("é\0".encode(), KeyValue(b"\xed\xa0\x80", 1, 1, 1, 1, 1)))
     assert (parsed["key"], parsed["key_encoding"]) == ("é\0", "utf-8")

@@ -23,19 +23,19 @@ blanks = st.sampled_from([b"", b" ", b"\t ", b"  "])
 
 def code_of(if_match: bytes | None, if_none_match: bytes | None) -> str:
     """Return the error code for a write with these headers."""
-    with pytest.raises(Problem) as refused:
+    with pytest.raises(Problem) as rejected:
         parse_write_condition(if_match, if_none_match)
-    assert refused.value.status == 400
-    return refused.value.code
+    assert rejected.value.status == 400
+    return rejected.value.code
 
 
 @given(st.binary(max_size=60) | st.text('"W/,* \t5a\x80\\', max_size=40).map(str.encode))
 @example(b'"' * 4000)
 @example(b"," * 4000)
 @example(b'"a"' + b" " * 4000 + b"x")
-def test_whatever_is_sent_is_tags_or_a_problem(value: bytes) -> None:
+def test_any_header_parses_or_raises_a_problem(value: bytes) -> None:
     """There is no other exception, and no quadratic running time."""
-    refused: list[tuple[int, str]] = []
+    rejected: list[tuple[int, str]] = []
     for parsed in (
         lambda: parse_etags(value, "If-Match"),
         lambda: parse_write_condition(value, None),
@@ -45,12 +45,12 @@ def test_whatever_is_sent_is_tags_or_a_problem(value: bytes) -> None:
         try:
             parsed()
         except Problem as problem:
-            refused.append((problem.status, problem.code))
-    assert set(refused) <= {(400, "bad_etag")}
+            rejected.append((problem.status, problem.code))
+    assert set(rejected) <= {(400, "bad_etag")}
 
 
 @given(st.lists(st.tuples(st.booleans(), tags), min_size=1, max_size=MAX_TAGS), st.data())
-def test_a_list_gives_back_its_tags_weak_or_not(
+def test_a_list_yields_its_tags_whatever_the_separators_and_weakness(
     listed: list[tuple[bool, bytes]], data: st.DataObject
 ) -> None:
     value = data.draw(st.sampled_from([b"", b",", b" ,\t,"]))
@@ -62,7 +62,7 @@ def test_a_list_gives_back_its_tags_weak_or_not(
 
 
 @given(st.lists(st.integers(1, 2**63 - 1), min_size=1, max_size=MAX_TAGS))
-def test_a_condition_is_made_of_the_indexes_in_a_list(indexes: list[int]) -> None:
+def test_a_condition_contains_all_listed_indexes_in_order(indexes: list[int]) -> None:
     condition = parse_write_condition(b", ".join(b'"%d"' % index for index in indexes), None)
     assert condition is not None
     assert condition.mod_indexes == tuple(indexes)
@@ -78,14 +78,14 @@ def test_a_condition_is_made_of_the_indexes_in_a_list(indexes: list[int]) -> Non
         b'"5\t"', b'"\x7f"', b'"5",x', b'x,"5"', b'"5"\\', b'"a\\"b"',
     ],
 )  # fmt: skip
-def test_what_is_no_list_of_tags_is_refused(value: bytes) -> None:
+def test_a_malformed_list_is_rejected_for_reads_and_writes(value: bytes) -> None:
     assert code_of(value, None) == "bad_etag"
-    with pytest.raises(Problem) as refused:
+    with pytest.raises(Problem) as rejected:
         parse_read_conditions(ConditionHeaders(if_none_match=value))
-    assert refused.value.code == "bad_etag"
+    assert rejected.value.code == "bad_etag"
 
 
-def test_a_list_may_be_long_but_not_endless() -> None:
+def test_the_number_of_tags_is_limited() -> None:
     """Each tag is replicated to all members."""
     assert parse_write_condition(b",".join([b'"5"'] * MAX_TAGS), None) is not None
     assert code_of(b",".join([b'"5"'] * (MAX_TAGS + 1)), None) == "bad_etag"
@@ -96,7 +96,7 @@ def test_a_list_may_be_long_but_not_endless() -> None:
     [b'""', b'"abc"', b'"0"', b'"05"', b'"+5"', b'"%d"' % 10**19,
      b'"\xb2"', b'"-5"', b'"5_0"', b'W/"x", "y"'],
 )  # fmt: skip
-def test_a_tag_that_no_key_can_have_matches_none(value: bytes) -> None:
+def test_an_impossible_tag_matches_no_key(value: bytes) -> None:
     """Not even a missing key."""
     condition = parse_write_condition(value, None)
     assert condition is not None
@@ -104,7 +104,7 @@ def test_a_tag_that_no_key_can_have_matches_none(value: bytes) -> None:
 
 
 @pytest.mark.parametrize("value", [b'W/"5"', b'"4", W/"5"', b'W/"5","6"'])
-def test_a_tag_that_a_proxy_has_weakened_is_the_same(value: bytes) -> None:
+def test_a_weak_tag_matches_like_a_strong_one(value: bytes) -> None:
     """Otherwise writes through a compressing proxy would always fail."""
     condition = parse_write_condition(value, None)
     assert condition is not None
@@ -112,16 +112,16 @@ def test_a_tag_that_a_proxy_has_weakened_is_the_same(value: bytes) -> None:
     assert not condition.holds(7)
 
 
-def test_a_star_means_any_and_none() -> None:
-    there, absent = parse_write_condition(b"*", None), parse_write_condition(None, b"*")
-    assert there is not None
+def test_a_star_requires_presence_or_absence() -> None:
+    present, absent = parse_write_condition(b"*", None), parse_write_condition(None, b"*")
+    assert present is not None
     assert absent is not None
-    assert [there.holds(0), there.holds(5)] == [False, True]
+    assert [present.holds(0), present.holds(5)] == [False, True]
     assert [absent.holds(0), absent.holds(5)] == [True, False]
     assert parse_write_condition(None, None) is None
 
 
-def test_a_write_has_one_condition() -> None:
+def test_a_write_takes_one_condition_and_if_none_match_must_be_a_star() -> None:
     assert code_of(b"*", b"*") == "conflicting_conditions"
     assert code_of(b'"5"', b"x") == "conflicting_conditions"
     for value in (b'"5"', b'W/"5"', b"", b"*,*", b'*, "5"'):
@@ -149,7 +149,7 @@ def test_a_write_has_one_condition() -> None:
         (b'"4"', b'"4"', None),
     ],
 )
-def test_a_read_is_wanted_or_not_or_refused(
+def test_read_conditions_give_200_304_or_412(
     if_match: bytes | None,
     if_none_match: bytes | None,
     wanted: bool | None,  # noqa: FBT001
@@ -158,8 +158,8 @@ def test_a_read_is_wanted_or_not_or_refused(
     conditions = parse_read_conditions(ConditionHeaders(if_match, if_none_match))
     assert conditions is not None
     if wanted is None:
-        with pytest.raises(Problem) as refused:
+        with pytest.raises(Problem) as rejected:
             conditions.should_send(5)
-        assert (refused.value.status, refused.value.headers) == (412, b'ETag: "5"\r\n')
+        assert (rejected.value.status, rejected.value.headers) == (412, b'ETag: "5"\r\n')
     else:
         assert conditions.should_send(5) is wanted

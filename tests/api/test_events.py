@@ -35,44 +35,52 @@ def client(store: FakeStore) -> TestClient:
     return TestClient(create_app(store))
 
 
-def ask(client: TestClient, **query: object) -> dict[str, Any]:
+def get_events(client: TestClient, **query: object) -> dict[str, Any]:
     """Request ``/events`` and return the JSON response."""
-    answer: Result = client.simulate_get("/events", params=query, headers={"Host": "h"})
-    assert answer.status_code == 200
-    found: dict[str, Any] = answer.json
-    return found
+    response: Result = client.simulate_get("/events", params=query, headers={"Host": "h"})
+    assert response.status_code == 200
+    document: dict[str, Any] = response.json
+    return document
 
 
-def test_events_are_told_from_a_number_on(client: TestClient, store: FakeStore) -> None:
-    found = ask(client)
-    assert [event["message"] for event in found["events"]] == ["started", "became leader of term 3"]
-    assert found["events"][1]["term"] == 3
-    assert ask(client, since=found["events"][0]["number"])["events"] == found["events"][1:]
-    assert ask(client, since=found["next"]) == {"events": [], "next": found["next"]}
-    store.events.emit("disk", "full")
-    assert len(ask(client, since=found["next"], wait=10)["events"]) == 1
-
-
-def test_a_wait_is_answered_as_soon_as_something_happens(
+def test_since_returns_later_events_and_next_continues_from_them(
     client: TestClient, store: FakeStore
 ) -> None:
-    asking = gevent.spawn(ask, client, since=store.events.last_number, wait=60)
+    document = get_events(client)
+    assert [event["message"] for event in document["events"]] == [
+        "started",
+        "became leader of term 3",
+    ]
+    assert document["events"][1]["term"] == 3
+    assert (
+        get_events(client, since=document["events"][0]["number"])["events"]
+        == document["events"][1:]
+    )
+    assert get_events(client, since=document["next"]) == {"events": [], "next": document["next"]}
+    store.events.emit("disk", "full")
+    assert len(get_events(client, since=document["next"], wait=10)["events"]) == 1
+
+
+def test_a_long_poll_returns_as_soon_as_there_is_an_event(
+    client: TestClient, store: FakeStore
+) -> None:
+    long_poll = gevent.spawn(get_events, client, since=store.events.last_number, wait=60)
     gevent.idle()
-    assert not asking.ready()
+    assert not long_poll.ready()
     store.events.emit("disk", "full")
     with gevent.Timeout(5):
-        assert [event["message"] for event in asking.get()["events"]] == ["full"]
+        assert [event["message"] for event in long_poll.get()["events"]] == ["full"]
 
 
 @pytest.mark.parametrize(
     "query", ["since=x", "since=-1", "wait=soon", "wait=", "since=", "since=" + "9" * 30]
 )
-def test_what_is_no_number_is_refused(client: TestClient, query: str) -> None:
-    answer = client.simulate_get("/events", query_string=query, headers={"Host": "h"})
-    assert (answer.status_code, answer.json["code"]) == (400, "bad_request")
+def test_a_malformed_number_is_rejected(client: TestClient, query: str) -> None:
+    response = client.simulate_get("/events", query_string=query, headers={"Host": "h"})
+    assert (response.status_code, response.json["code"]) == (400, "bad_request")
 
 
-def test_a_stream_goes_on_until_the_node_stops(
+def test_a_stream_sends_backlog_keepalives_and_new_events_until_the_node_stops(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(events_of_the_api, "KEEP_ALIVE_SECONDS", 0.001)
@@ -90,44 +98,44 @@ def test_a_stream_goes_on_until_the_node_stops(
     assert list(stream) == []
 
 
-def test_a_client_that_is_back_goes_on_where_it_was(client: TestClient, store: FakeStore) -> None:
+def test_a_stream_resumes_from_last_event_id(client: TestClient, store: FakeStore) -> None:
     store.events.end()
     headers = {"Host": "h", "Accept": "text/event-stream"}
     assert client.simulate_get("/events", headers=headers).text.count("data: ") == 2
     headers["Last-Event-ID"] = str(store.events.last_number - 1)
-    answer = client.simulate_get("/events", headers=headers)
-    assert answer.headers["content-type"] == "text/event-stream"
-    assert answer.text.count("data: ") == 1
+    response = client.simulate_get("/events", headers=headers)
+    assert response.headers["content-type"] == "text/event-stream"
+    assert response.text.count("data: ") == 1
 
 
-def test_only_so_many_may_wait(
+def test_the_number_of_waiting_clients_is_limited(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Requests that do not wait are still served, and a finished wait frees its slot."""
     monkeypatch.setattr(subscribers, "MAX_SUBSCRIBERS", 1)
     last = store.events.last_number
-    waiting = gevent.spawn(ask, client, since=last, wait=60)
+    waiting = gevent.spawn(get_events, client, since=last, wait=60)
     gevent.idle()
     for headers, wait in (({"Accept": "text/event-stream"}, 0), ({}, 9)):
-        answer = client.simulate_get(
+        response = client.simulate_get(
             "/events", params={"since": last, "wait": wait}, headers={"Host": "h", **headers}
         )
-        assert (answer.status_code, answer.json["code"]) == (503, "overloaded")
-    assert ask(client, since=last)["events"] == []
+        assert (response.status_code, response.json["code"]) == (503, "overloaded")
+    assert get_events(client, since=last)["events"] == []
     store.events.emit("node", "hello")
     with gevent.Timeout(5):
         waiting.get()
     store.events.end()
-    assert ask(client, since=store.events.last_number, wait=9)["events"] == []
+    assert get_events(client, since=store.events.last_number, wait=9)["events"] == []
 
 
 @pytest.mark.parametrize("accept", ["application/json", "text/event-stream"])
-def test_who_hangs_up_is_not_waited_for(
+def test_a_disconnect_frees_the_slot(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch, accept: str
 ) -> None:
     monkeypatch.setattr(subscribers, "DISCONNECT_POLL_SECONDS", 0.01)
-    app, happenings = create_app(store), EventsResource(store)
-    app.add_route("/again", happenings)
+    app, resource = create_app(store), EventsResource(store)
+    app.add_route("/again", resource)
     ours, theirs = socket.socketpair()
     with ours, theirs:
         listening = gevent.spawn(
@@ -139,15 +147,15 @@ def test_who_hangs_up_is_not_waited_for(
         )
         theirs.send(b"GET ")  # a pipelined request, which must stay unread
         gevent.sleep(0.05)
-        assert (happenings.subscribers.count, listening.ready()) == (1, False)
+        assert (resource.subscribers.count, listening.ready()) == (1, False)
         assert ours.recv(4) == b"GET "
         theirs.close()
         with gevent.Timeout(5):
             assert listening.get().status_code == 200
-    assert happenings.subscribers.count == 0
+    assert resource.subscribers.count == 0
 
 
-def test_head_of_a_stream_does_not_wait(client: TestClient) -> None:
+def test_head_does_not_wait(client: TestClient) -> None:
     headers = {"Host": "h", "Accept": "text/event-stream"}
     assert client.simulate_head("/events", headers=headers).status_code == 200
     assert client.simulate_head("/events?wait=60", headers={"Host": "h"}).status_code == 200

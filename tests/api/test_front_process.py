@@ -24,7 +24,7 @@ def test_who_does_not_understand_its_node_ends(
     def end_process(status: int) -> NoReturn:
         raise SystemExit(status)
 
-    monkeypatch.setattr(process, "end_process", end_process)
+    monkeypatch.setattr(process, "exit_immediately", end_process)
     store, worker = SimpleNamespace(hear=None), SimpleNamespace(alive=True)
     deaf = SimpleNamespace(_channel=SimpleNamespace(listen=listen), _store=store, _worker=worker)
     with caplog.at_level(logging.ERROR), pytest.raises(SystemExit) as ended:

@@ -21,9 +21,9 @@ from anchor.api.frontend.balancing import (
 )
 from tests.api import test_lifecycle as lifecycle
 from tests.api.serving import FRONTS, SLEEPS, Server, eventually, serving
-from tests.api.test_tls import connect, trusting
+from tests.api.test_tls import client_context, connect
 from tests.cluster.processes import children_of
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -91,7 +91,7 @@ def test_who_is_alone_is_the_owners_until_others_ask_too() -> None:
 
 def test_the_owner_encrypts_few_connections(tmp_path: Path) -> None:
     """As it has to do so to their ends."""
-    folder = made_in(tmp_path / "s", "node1")
+    folder = create_pki(tmp_path / "s", "node1")
     environ = {"TEST_FRONTS": "2", "TEST_SECURE": str(folder / "node1")}
     with serving(environ) as server:
 
@@ -102,7 +102,7 @@ def test_the_owner_encrypts_few_connections(tmp_path: Path) -> None:
         with ExitStack() as connected:
 
             def has_one_more() -> bool:
-                client = connect(server, trusting(folder))
+                client = connect(server, client_context(folder))
                 if not is_its(client):
                     client.sock.close()
                     return False
@@ -159,16 +159,16 @@ def test_pipelined_requests_of_all_kinds_are_answered_in_order(server: Server) -
 
 def test_encrypted_connections_are_served_alike(tmp_path: Path) -> None:
     """They go to the owner and come back too, though their encryption does not."""
-    folder = made_in(tmp_path / "s", "node1")
+    folder = create_pki(tmp_path / "s", "node1")
     environ = FRONTS | {"TEST_SECURE": str(folder / "node1")}
-    with serving(environ) as server, connect(server, trusting(folder)) as client:
+    with serving(environ) as server, connect(server, client_context(folder)) as client:
         for _ in range(3):
             assert client.ask(put("a", b"1")).status == 200
             assert client.ask(LIVE).body == b"OK"
             for _ in range(HAND_BACK_AFTER_REQUESTS + 2):
                 assert client.ask(GET).body == b"1"
         check_pipelining(client)
-        with connect(server, trusting(folder)) as watcher:
+        with connect(server, client_context(folder)) as watcher:
             watcher.send(b"GET /watch?key=a HTTP/1.1\r\nHost: h\r\n\r\n")
             head = watcher.sock.recv(1 << 16)
             assert head.startswith(b"HTTP/1.1 200 OK\r\n")

@@ -22,28 +22,30 @@ def client(store: FakeStore) -> TestClient:
     return TestClient(create_app(store), headers={"Host": "h"})
 
 
-def test_a_node_that_is_fit_says_ok(client: TestClient) -> None:
+def test_a_healthy_node_returns_ok_and_lists_checks_only_if_verbose(client: TestClient) -> None:
     for path in ("/livez", "/readyz"):
-        answer = client.simulate_get(path)
-        assert (answer.status_code, answer.text) == (200, "OK")
-    answer = client.simulate_get("/readyz?verbose")
-    assert (answer.status_code, answer.text) == (200, "[+] leader: node1 leads term 3\n")
+        response = client.simulate_get(path)
+        assert (response.status_code, response.text) == (200, "OK")
+    response = client.simulate_get("/readyz?verbose")
+    assert (response.status_code, response.text) == (200, "[+] leader: node1 leads term 3\n")
 
 
-def test_a_node_that_is_not_says_why(client: TestClient, store: FakeStore) -> None:
+def test_an_unready_node_lists_all_failures_with_the_code_of_the_first(
+    client: TestClient, store: FakeStore
+) -> None:
     store.checks = [
         Check("membership", True, "this node is a voter"),
         Check("leader", False, "no leader is known here", "no_leader"),
         Check("disk", False, "the disk is full"),
     ]
-    answer = client.simulate_get("/readyz")
-    assert answer.status_code == 503
-    assert answer.json["code"] == "no_leader"
-    assert answer.json["detail"] == "no leader is known here; the disk is full"
-    assert answer.json["retryable"]
-    answer = client.simulate_get("/readyz?verbose")
-    assert answer.status_code == 503
-    assert answer.text.splitlines() == [
+    response = client.simulate_get("/readyz")
+    assert response.status_code == 503
+    assert response.json["code"] == "no_leader"
+    assert response.json["detail"] == "no leader is known here; the disk is full"
+    assert response.json["retryable"]
+    response = client.simulate_get("/readyz?verbose")
+    assert response.status_code == 503
+    assert response.text.splitlines() == [
         "[+] membership: this node is a voter",
         "[-] leader: no leader is known here",
         "[-] disk: the disk is full",
@@ -52,35 +54,39 @@ def test_a_node_that_is_not_says_why(client: TestClient, store: FakeStore) -> No
 
 
 @pytest.mark.parametrize("code", ["removed", "wrong_cluster"])
-def test_who_is_out_of_the_cluster_need_not_be_asked_again(
+def test_a_node_outside_the_cluster_is_not_retryable(
     client: TestClient, store: FakeStore, code: str
 ) -> None:
     """It needs an operator."""
     store.checks = [Check("membership", False, "why", code)]
-    answer = client.simulate_get("/readyz")
-    assert (answer.status_code, answer.json["code"], answer.json["retryable"]) == (503, code, False)
-    assert "retry-after" not in answer.headers
+    response = client.simulate_get("/readyz")
+    assert (response.status_code, response.json["code"], response.json["retryable"]) == (
+        503,
+        code,
+        False,
+    )
+    assert "retry-after" not in response.headers
 
 
-def test_the_version_is_told(client: TestClient) -> None:
-    found = client.simulate_get("/version").json
-    assert found["version"] == VERSION
-    assert found["oldest_protocol"] <= found["newest_protocol"]
+def test_version_reports_the_supported_protocols(client: TestClient) -> None:
+    document = client.simulate_get("/version").json
+    assert document["version"] == VERSION
+    assert document["oldest_protocol"] <= document["newest_protocol"]
 
 
-def test_etcds_clients_find_a_version_they_know(client: TestClient) -> None:
+def test_version_reports_a_numeric_etcd_version(client: TestClient) -> None:
     """Clients of etcd choose the API path by it."""
-    found = client.simulate_get("/version").json
+    document = client.simulate_get("/version").json
     for name in ("etcdserver", "etcdcluster"):
-        major, minor, _ = map(int, found[name].split("."))
+        major, minor, _ = map(int, document[name].split("."))
         assert (major, minor) == (3, 5)
 
 
-def test_health_is_told_as_etcd_tells_it(client: TestClient, store: FakeStore) -> None:
+def test_health_matches_etcd_byte_for_byte(client: TestClient, store: FakeStore) -> None:
     """Some probes search for a substring."""
-    answer = client.simulate_get("/health")
-    assert (answer.status_code, answer.text) == (200, '{"health":"true","reason":""}')
+    response = client.simulate_get("/health")
+    assert (response.status_code, response.text) == (200, '{"health":"true","reason":""}')
     store.leader_id = None
-    answer = client.simulate_get("/health?serializable=true")
-    assert answer.status_code == 503
-    assert answer.text == '{"health":"false","reason":"no leader is known here"}'
+    response = client.simulate_get("/health?serializable=true")
+    assert response.status_code == 503
+    assert response.text == '{"health":"false","reason":"no leader is known here"}'

@@ -25,7 +25,7 @@ from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import NO_PERMISSIONS
-from tests.api.callers import USERS, Door
+from tests.api.callers import USERS, SecuredApp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -34,16 +34,16 @@ if TYPE_CHECKING:
     from anchor.fsm import Result, SessionResult
 
 KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE
-SPAN = PREFIX, b"app0"
+KEY_RANGE = PREFIX, b"app0"
 
 
-JUDGED: dict[str, Callable[[AuthorizedStore], object]] = {
+KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
     "read": lambda store: store.read(KEY, NEWEST, 1.0),
     "read_as_of": lambda store: store.read_as_of(KEY, 1, NEWEST, 1.0),
     "get_as_of": lambda store: store.get_as_of(KEY, 1),
     "deleted_before": lambda store: store.deleted_before(KEY, 1),
     "get_first": lambda store: store.get_first(PREFIX),
-    "between": lambda store: store.between(SPAN, 1, ReadContext()),
+    "between": lambda store: store.between(KEY_RANGE, 1, ReadContext()),
     "keys": lambda store: store.keys(ListQuery(PREFIX), 9, NEWEST, 1.0),
     "locks": lambda store: store.locks(ListQuery(PREFIX), 9, NEWEST, 1.0),
     "entries": lambda store: store.entries(PREFIX, NEWEST, 1.0),
@@ -56,7 +56,7 @@ JUDGED: dict[str, Callable[[AuthorizedStore], object]] = {
 }
 """A call of each method that accesses keys, all under ``app/``."""
 
-JUDGED_ELSEWHERE = {
+AUTHORIZED_ELSEWHERE = {
     "keys_of_session",  # by the session's keys
     "replaced_at",  # see below
     "watches",  # has its own wrapper
@@ -67,7 +67,7 @@ JUDGED_ELSEWHERE = {
     "membership",
     "status",
 }
-ABOUT_NO_KEY = {
+UNRESTRICTED = {
     "access_records",
     "applied_index",
     "cluster_id",
@@ -89,35 +89,35 @@ ABOUT_NO_KEY = {
 
 
 @pytest.fixture
-def door() -> Iterator[Door]:
-    yield Door()
+def app() -> Iterator[SecuredApp]:
+    yield SecuredApp()
     current_caller.set(NO_CALLER)
 
 
-def test_it_is_known_of_all_that_a_node_does_who_may_have_it_done() -> None:
+def test_every_store_method_is_classified() -> None:
     """Otherwise a new method could be added without authorization."""
-    there = {name for kind in Store.__mro__ for name in vars(kind) if not name.startswith("_")}
-    assert there == JUDGED.keys() | JUDGED_ELSEWHERE | ABOUT_NO_KEY
+    methods = {name for kind in Store.__mro__ for name in vars(kind) if not name.startswith("_")}
+    assert methods == KEY_OPERATIONS.keys() | AUTHORIZED_ELSEWHERE | UNRESTRICTED
 
 
-@pytest.mark.parametrize("name", JUDGED)
-def test_nobody_has_anything_done_with_keys_of_others(door: Door, name: str) -> None:
-    before = door.store.content()
-    door.judge.authorize(b"stranger", "")
+@pytest.mark.parametrize("name", KEY_OPERATIONS)
+def test_every_key_operation_is_denied_without_permission(app: SecuredApp, name: str) -> None:
+    before = app.store.content()
+    app.authorizer.authorize(b"stranger", "")
     with pytest.raises(Forbidden):
-        JUDGED[name](door.judged)
-    assert door.store.content() == before
-    door.judge.authorize(b"admin", "")
-    JUDGED[name](door.judged)
+        KEY_OPERATIONS[name](app.authorized_store)
+    assert app.store.content() == before
+    app.authorizer.authorize(b"admin", "")
+    KEY_OPERATIONS[name](app.authorized_store)
 
 
-def test_what_was_replaced_is_told_to_who_may_read_it(door: Door) -> None:
+def test_previous_values_need_read_permission(app: SecuredApp) -> None:
     """A write-only user still sees which key changed."""
-    door.judge.authorize(b"sender", "")
-    door.judged.write(encode_put(KEY, b"new"), KEY, 1.0)
-    assert door.judged.replaced_at(door.store.revision) == [(KEY, None)]
-    door.judge.authorize(b"reader", "")
-    ((_, before),) = door.judged.replaced_at(door.store.revision)
+    app.authorizer.authorize(b"sender", "")
+    app.authorized_store.write(encode_put(KEY, b"new"), KEY, 1.0)
+    assert app.authorized_store.replaced_at(app.store.revision) == [(KEY, None)]
+    app.authorizer.authorize(b"reader", "")
+    ((_, before),) = app.authorized_store.replaced_at(app.store.revision)
     assert before
 
 
@@ -125,71 +125,73 @@ def test_what_was_replaced_is_told_to_who_may_read_it(door: Door) -> None:
 
 
 @pytest.fixture
-def losing_rights(door: Door) -> Door:
+def revoking_app(app: SecuredApp) -> SecuredApp:
     """Return an application whose writer loses all permissions right after each transaction."""
-    transact = door.store.transact
+    transact = app.store.transact
 
     def transact_and_revoke(
         command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
     ) -> Result | SessionResult:
         result = transact(command, keys, timeout_seconds)
-        door.grant("writer", NO_PERMISSIONS)
+        app.grant("writer", NO_PERMISSIONS)
         return result
 
-    door.store.transact = transact_and_revoke  # type: ignore[method-assign]
-    return door
+    app.store.transact = transact_and_revoke  # type: ignore[method-assign]
+    return app
 
 
-def test_nobody_is_told_that_nothing_was_done_because_he_lost_a_right_since(
-    losing_rights: Door,
+def test_an_applied_transaction_is_not_reported_as_denied_after_a_revocation(
+    revoking_app: SecuredApp,
 ) -> None:
     """The client would retry it. A read-only transaction is reported as denied."""
-    for operations, told in (
+    for operations, expected in (
         ([{"put": "app/k", "value": "new"}, {"get": "app/k"}], (409, "sequence_forgotten")),
         ([{"get": "app/k"}], (403, "forbidden")),
     ):
-        losing_rights.grant("writer", USERS["writer"])
-        answer = losing_rights.ask("writer", "POST", "/txn", json.dumps({"then": operations}))
-        assert (answer.status_code, answer.json["code"]) == told
-        assert losing_rights.store.values[KEY].value == b"new"
+        revoking_app.grant("writer", USERS["writer"])
+        response = revoking_app.request("writer", "POST", "/txn", json.dumps({"then": operations}))
+        assert (response.status_code, response.json["code"]) == expected
+        assert revoking_app.store.values[KEY].value == b"new"
 
 
 @pytest.mark.parametrize(("method", "path"), [("PUT", "/kv/app/k"), ("DELETE", "/kv?prefix=app/")])
-def test_no_write_is_judged_for_ever_where_rights_change_all_the_time(
-    door: Door, method: str, path: str
+def test_a_write_times_out_if_permissions_keep_changing(
+    app: SecuredApp, method: str, path: str
 ) -> None:
     """On a slow link, the leader may have newer permissions at every attempt."""
 
-    def sent_back(*_: object) -> Result:
+    def reject(*_: object) -> Result:
         raise PermissionsChanged("rights have changed meanwhile; nothing was written")
 
-    door.judged._write = sent_back  # type: ignore[assignment]
-    door.store.transact = sent_back  # type: ignore[method-assign, assignment]
-    answer = door.ask("writer", method, path)
-    assert (answer.status_code, answer.json["code"]) == (503, "rights_changed")
+    app.authorized_store._write = reject  # type: ignore[assignment]
+    app.store.transact = reject  # type: ignore[method-assign, assignment]
+    response = app.request("writer", method, path)
+    assert (response.status_code, response.json["code"]) == (503, "rights_changed")
     # This is the gRPC code for "not applied".
     assert to_etcd_error(PermissionsChanged("")).code is Code.RESOURCE_EXHAUSTED
 
 
-def test_who_lost_a_right_since_is_told_what_he_has_deleted(losing_rights: Door) -> None:
+def test_a_prefix_delete_reports_its_count_after_a_revocation(revoking_app: SecuredApp) -> None:
     """It also reports that keys may remain. The next request is denied."""
-    answer = losing_rights.ask("writer", "DELETE", "/kv?prefix=app/")
-    assert (answer.json["deleted"], answer.json["next"]) == (1, "app/")
-    assert losing_rights.ask("writer", "DELETE", "/kv?prefix=app/").status_code == 403
+    response = revoking_app.request("writer", "DELETE", "/kv?prefix=app/")
+    assert (response.json["deleted"], response.json["next"]) == (1, "app/")
+    assert revoking_app.request("writer", "DELETE", "/kv?prefix=app/").status_code == 403
 
 
-def test_nor_is_a_client_of_etcds(losing_rights: Door) -> None:
+def test_an_applied_etcd_transaction_is_not_reported_as_denied_after_a_revocation(
+    revoking_app: SecuredApp,
+) -> None:
     """Some clients would log in again and resend it."""
-    etcd = etcd_service(losing_rights.judged, Limits(request_timeout=1.0))
-    look = pb.RequestOp(request_range=pb.RangeRequest(key=KEY))
+    etcd = etcd_service(revoking_app.authorized_store, Limits(request_timeout=1.0))
+    read = pb.RequestOp(request_range=pb.RangeRequest(key=KEY))
     write = pb.RequestOp(request_put=pb.PutRequest(key=KEY, value=b"new"))
     for operations, code in (
-        ([write, look], Code.UNAVAILABLE),
-        ([look], Code.PERMISSION_DENIED),
+        ([write, read], Code.UNAVAILABLE),
+        ([read], Code.PERMISSION_DENIED),
     ):
-        losing_rights.grant("writer", USERS["writer"])
-        losing_rights.judge.authorize(b"writer", "")
-        with pytest.raises(EtcdError) as refusal:
+        revoking_app.grant("writer", USERS["writer"])
+        revoking_app.authorizer.authorize(b"writer", "")
+        with pytest.raises(EtcdError) as raised:
             etcd.txn(pb.TxnRequest(success=operations))
-        assert refusal.value.code is code
-        assert losing_rights.store.values[KEY].value == b"new"
+        assert raised.value.code is code
+        assert revoking_app.store.values[KEY].value == b"new"

@@ -35,24 +35,24 @@ def client(store: FakeStore) -> TestClient:
     return TestClient(create_app(store))
 
 
-def ask(client: TestClient, method: str, target: str) -> Response:
+def request(client: TestClient, method: str, target: str) -> Response:
     """Send a request with this raw target."""
     return client.simulate_request(method, target, extras={"RAW_URI": target})
 
 
-def test_a_key_is_read_as_it_was(client: TestClient) -> None:
+def test_a_key_is_read_at_an_earlier_revision(client: TestClient) -> None:
     """X-Revision names that revision, also on errors."""
     for value in (b"1", b"2"):
         client.simulate_put("/kv/k", body=value)
     client.simulate_delete("/kv/k")
     client.simulate_put("/kv/k", body=b"5")
-    found = [ask(client, "GET", f"/kv/k?revision={n}") for n in range(1, 6)]
-    assert [each.content if each.status_code == 200 else None for each in found] == [
+    result = [request(client, "GET", f"/kv/k?revision={n}") for n in range(1, 6)]
+    assert [each.content if each.status_code == 200 else None for each in result] == [
         None, b"1", b"2", None, b"5",
     ]  # fmt: skip
-    assert [each.headers["x-revision"] for each in found] == ["1", "2", "3", "4", "5"]
-    assert found[3].json["deleted_revision"] == 4
-    assert "deleted_revision" not in found[0].json
+    assert [each.headers["x-revision"] for each in result] == ["1", "2", "3", "4", "5"]
+    assert result[3].json["deleted_revision"] == 4
+    assert "deleted_revision" not in result[0].json
     unmet = client.simulate_get(
         "/kv/k", headers={"If-Match": '"9"'}, extras={"RAW_URI": "/kv/k?revision=2"}
     )
@@ -86,54 +86,58 @@ def test_a_key_is_read_as_it_was(client: TestClient) -> None:
         ("", 400, "bad_request"),
     ],
 )
-def test_a_query_is_known_or_refused(
+def test_an_invalid_query_is_rejected(
     client: TestClient, query: str, status: int, code: str
 ) -> None:
     """A query is never treated as part of the key."""
     for _ in range(3):
         client.simulate_put("/kv/k", body=b"v")
     client.simulate_post("/compact", body='{"revision": 3}')
-    answer = ask(client, "GET", f"/kv/k?{query}")
-    assert (answer.status_code, answer.json["code"]) == (status, code)
-    assert answer.json.get("oldest_revision") == (3 if code == "compacted" else None)
+    response = request(client, "GET", f"/kv/k?{query}")
+    assert (response.status_code, response.json["code"]) == (status, code)
+    assert response.json.get("oldest_revision") == (3 if code == "compacted" else None)
 
 
-def test_nothing_is_written_under_a_name_with_a_question_mark_in_it(client: TestClient) -> None:
-    assert ask(client, "PUT", "/kv/what?").status_code == 400
-    assert ask(client, "PUT", "/kv/what?wait=5").status_code == 400
-    assert ask(client, "DELETE", "/kv/what?wait=5").status_code == 400
+def test_a_write_with_an_unescaped_question_mark_is_rejected(client: TestClient) -> None:
+    assert request(client, "PUT", "/kv/what?").status_code == 400
+    assert request(client, "PUT", "/kv/what?wait=5").status_code == 400
+    assert request(client, "DELETE", "/kv/what?wait=5").status_code == 400
     assert client.simulate_get("/kv").json["entries"] == []
 
 
 @pytest.mark.parametrize(
     ("seen", "status"), [("{etag}", 304), ('"1"', 200), (None, 200)], ids=["same", "other", "none"]
 )
-def test_the_time_being_up_is_an_answer(server: Server, seen: str | None, status: int) -> None:
+def test_a_long_poll_returns_the_current_state_on_timeout(
+    server: Server, seen: str | None, status: int
+) -> None:
     """That is 304 if the client has the current ETag."""
     with server.client() as client:
         etag = client.ask(plain("PUT", "wait", b"v")).headers["etag"]
         known = () if seen is None else (f"If-None-Match: {seen.format(etag=etag)}",)
-        answer = client.ask(plain("GET", "wait?wait=100ms", None, *known))
-        assert answer.status == status
+        response = client.ask(plain("GET", "wait?wait=100ms", None, *known))
+        assert response.status == status
         assert client.ask(plain("GET", "not-there?wait=100ms")).status == 404
 
 
-def test_who_says_since_when_it_waits_is_told_what_it_missed(client: TestClient) -> None:
+def test_since_reports_changes_made_before_the_request(client: TestClient) -> None:
     client.simulate_put("/kv/other", body=b"v")  # makes revision 2
     client.simulate_put("/kv/k", body=b"v")
     client.simulate_put("/kv/k", body=b"w")
     client.simulate_delete("/kv/k")
     client.simulate_put("/kv/other", body=b"w")
-    found = [ask(client, "GET", f"/kv/k?wait=30s&since={since}") for since in (3, 4)]
-    assert [(each.status_code, each.headers["x-revision"]) for each in found] == [(404, "6")] * 2
-    assert ask(client, "GET", "/kv/k?wait=0&since=5").status_code == 404
+    result = [request(client, "GET", f"/kv/k?wait=30s&since={since}") for since in (3, 4)]
+    assert [(each.status_code, each.headers["x-revision"]) for each in result] == [(404, "6")] * 2
+    assert request(client, "GET", "/kv/k?wait=0&since=5").status_code == 404
     client.simulate_put("/kv/k", body=b"x")
-    assert ask(client, "GET", "/kv/k?wait=30s&since=6").content == b"x"
+    assert request(client, "GET", "/kv/k?wait=30s&since=6").content == b"x"
 
 
 @pytest.mark.parametrize("known", [True, False])
 @pytest.mark.parametrize("happens", ["made", "changed", "deleted", "others change", "the end"])
-def test_who_waits_for_a_key_is_answered_when_it_changes(known: bool, happens: str) -> None:  # noqa: FBT001
+def test_a_long_poll_returns_when_its_key_is_created_changed_or_deleted(
+    known: bool, happens: str
+) -> None:  # noqa: FBT001
     """Changes to other keys do not end it."""
     store = FakeStore()
     write = partial(store.write, key=b"k", timeout_seconds=1.0)
@@ -143,19 +147,19 @@ def test_who_waits_for_a_key_is_answered_when_it_changes(known: bool, happens: s
     conditions = (
         parse_read_conditions(ConditionHeaders(None, b'"%d"' % mod_index)) if known else None
     )
-    waiting = LongPoll(store, b"k", conditions, None, None)
-    answer = gevent.spawn(waiting.wait, Consistency.LINEARIZABLE, 1.0, 10.0)
+    long_poll = LongPoll(store, b"k", conditions, None, None)
+    response = gevent.spawn(long_poll.wait, Consistency.LINEARIZABLE, 1.0, 10.0)
     gevent.sleep(0)
     assert store.watches.has_subscribers
     if happens == "the end":
         store.watches.cancel_all(Stopping("it stops"))
         with pytest.raises(Stopping):
-            answer.get(timeout=60)
+            response.get(timeout=60)
         return
     write(encode_put(b"other", b"1"))
     gevent.sleep(0)
-    assert not answer.ready()
+    assert not response.ready()
     write(encode_delete(b"k") if happens == "deleted" else encode_put(b"k", b"2"))
-    found = answer.get(timeout=60)
-    assert (found and found.value) == (None if happens == "deleted" else b"2")
+    result = response.get(timeout=60)
+    assert (result and result.value) == (None if happens == "deleted" else b"2")
     assert not store.watches.has_subscribers

@@ -36,21 +36,21 @@ def put_all(client: TestClient, *keys: str) -> None:
         assert client.simulate_put(f"/kv/{key}", body=b"value").status_code == 200
 
 
-def listed(client: TestClient, query: str = "") -> Any:
+def list_keys(client: TestClient, query: str = "") -> Any:
     """Return the JSON response of a listing."""
-    answer = client.simulate_get("/kv", query_string=query)
-    assert answer.status_code == 200
-    return answer.json
+    response = client.simulate_get("/kv", query_string=query)
+    assert response.status_code == 200
+    return response.json
 
 
 # --------------------------------------------------------------------------- listing
 
 
-def test_keys_are_listed_in_order(client: TestClient) -> None:
+def test_keys_are_listed_in_order_with_their_metadata(client: TestClient) -> None:
     """Binary keys are in base64."""
     put_all(client, "b", "a", "%FF")
-    answer = client.simulate_get("/kv")
-    assert answer.json == {
+    response = client.simulate_get("/kv")
+    assert response.json == {
         "entries": [
             {
                 "key": key,
@@ -70,34 +70,34 @@ def test_keys_are_listed_in_order(client: TestClient) -> None:
         "next": None,
         "next_encoding": None,
     }
-    assert answer.headers["x-applied-index"] == "4"
-    assert answer.headers["x-consistency"] == "linearizable"
-    assert answer.headers["x-raft-leader"] == "node1"
-    assert answer.headers["x-raft-term"] == "3"
-    assert answer.headers["cache-control"] == "no-store"
+    assert response.headers["x-applied-index"] == "4"
+    assert response.headers["x-consistency"] == "linearizable"
+    assert response.headers["x-raft-leader"] == "node1"
+    assert response.headers["x-raft-term"] == "3"
+    assert response.headers["cache-control"] == "no-store"
 
 
-def test_pages_follow_each_other(client: TestClient) -> None:
+def test_next_continues_a_listing_and_is_null_on_the_last_page(client: TestClient) -> None:
     put_all(client, "a", "b", "c")
-    first = listed(client, "limit=2")
+    first = list_keys(client, "limit=2")
     assert [entry["key"] for entry in first["entries"]] == ["a", "b"]
     assert (first["next"], first["next_encoding"]) == ("b", "utf-8")
-    second = listed(client, "limit=2&after=b")
+    second = list_keys(client, "limit=2&after=b")
     assert [entry["key"] for entry in second["entries"]] == ["c"]
     assert second["next"] is None
-    assert listed(client, "limit=3")["next"] is None
+    assert list_keys(client, "limit=3")["next"] is None
 
 
-def test_a_delimiter_shows_where_keys_go_on(client: TestClient) -> None:
+def test_a_delimiter_groups_keys_like_directories(client: TestClient) -> None:
     """Parameters are form-encoded bytes."""
     put_all(client, "a%20b/1", "a%20b/c/2", "a%20b/c/3", "z")
-    assert listed(client, "prefix=a%20b/&delimiter=%2F")["entries"][1] == {
+    assert list_keys(client, "prefix=a%20b/&delimiter=%2F")["entries"][1] == {
         "prefix": "a b/c/",
         "key_encoding": "utf-8",
     }
-    assert len(listed(client, "prefix=a+b/")["entries"]) == 3
-    assert listed(client, "delimiter=/&limit=1")["next"] == "a b/"
-    after = listed(client, "delimiter=/&after=a%20b/")
+    assert len(list_keys(client, "prefix=a+b/")["entries"]) == 3
+    assert list_keys(client, "delimiter=/&limit=1")["next"] == "a b/"
+    after = list_keys(client, "delimiter=/&after=a%20b/")
     assert [entry["key"] for entry in after["entries"]] == ["z"]
 
 
@@ -105,47 +105,47 @@ def test_a_delimiter_shows_where_keys_go_on(client: TestClient) -> None:
     "query",
     ["limit=0", "limit=1001", "limit=x", "limit=", "prefx=a", "prefix=a&prefix=b", "prefix=%zz"],
 )
-def test_a_listing_that_makes_no_sense_is_refused(client: TestClient, query: str) -> None:
+def test_invalid_listing_parameters_are_rejected(client: TestClient, query: str) -> None:
     assert problem(client.simulate_get("/kv", query_string=query)) == (400, "bad_request")
 
 
-def test_a_listing_is_as_fresh_as_asked(client: TestClient, store: FakeStore) -> None:
+def test_a_listing_honours_the_consistency_header(client: TestClient, store: FakeStore) -> None:
     client.simulate_get("/kv", headers={"X-Consistency": "stale"})
     assert store.asked[-1][3].value == "stale"  # type: ignore[attr-defined]
-    answer = client.simulate_get("/kv", headers={"X-Consistency": "fresh"})
-    assert problem(answer) == (400, "bad_request")
+    response = client.simulate_get("/kv", headers={"X-Consistency": "fresh"})
+    assert problem(response) == (400, "bad_request")
 
 
 # --------------------------------------------------------------------------- exporting
 
 
-def test_all_entries_come_as_lines(client: TestClient, store: FakeStore) -> None:
+def test_an_export_can_be_imported_again(client: TestClient, store: FakeStore) -> None:
     put_all(client, "a/%FF", "a/%0A%22", "a", "b")
     client.simulate_put("/kv/a/%00", body=b"\x80")
-    answer = client.simulate_get("/kv?prefix=a/", headers={"Accept": "text/plain, " + NDJSON})
-    assert answer.headers["content-type"] == NDJSON
-    assert answer.headers["x-applied-index"] == "6"
-    assert answer.headers["x-consistency"] == "linearizable"
-    assert [json.loads(each) for each in answer.text.splitlines()] == [
+    response = client.simulate_get("/kv?prefix=a/", headers={"Accept": "text/plain, " + NDJSON})
+    assert response.headers["content-type"] == NDJSON
+    assert response.headers["x-applied-index"] == "6"
+    assert response.headers["x-consistency"] == "linearizable"
+    assert [json.loads(each) for each in response.text.splitlines()] == [
         {"key": "a/\0", "value": "gA==", "encoding": "base64"},
         {"key": 'a/\n"', "value": "value"},
         {"key": "YS//", "key_encoding": "base64", "value": "value"},
     ]
-    before = {key: found.value for key, found in store.values.items()}
-    assert client.simulate_post("/kv", body=answer.content, headers={"Content-Type": NDJSON}).json
-    assert {key: found.value for key, found in store.values.items()} == before
+    before = {key: entry.value for key, entry in store.values.items()}
+    assert client.simulate_post("/kv", body=response.content, headers={"Content-Type": NDJSON}).json
+    assert {key: entry.value for key, entry in store.values.items()} == before
     assert store.open_backups == 0
 
 
-def test_an_export_is_asked_for_by_prefix_alone(client: TestClient) -> None:
-    answer = client.simulate_get("/kv?limit=5", headers={"Accept": NDJSON})
-    assert problem(answer) == (400, "bad_request")
+def test_an_export_rejects_pagination(client: TestClient) -> None:
+    response = client.simulate_get("/kv?limit=5", headers={"Accept": NDJSON})
+    assert problem(response) == (400, "bad_request")
 
 
 # --------------------------------------------------------------------------- bulk import
 
 
-def loaded(client: TestClient, *lines: str, **headers: str) -> Result:
+def import_lines(client: TestClient, *lines: str, **headers: str) -> Result:
     """Import these lines."""
     body = "\n".join(lines).encode()
     return client.simulate_post("/kv", body=body, headers={"Content-Type": NDJSON, **headers})
@@ -156,46 +156,50 @@ def line(key: str, value: str = "v") -> str:
     return json.dumps({"key": key, "value": value})
 
 
-def test_lines_are_done_in_order(client: TestClient, store: FakeStore) -> None:
+def test_lines_are_applied_in_order(client: TestClient, store: FakeStore) -> None:
     """Lines for the same key may share one log entry."""
     lines = [line("a", "1"), line("b"), line("a", "ä"), '{"delete": "b"}', line("c")]
-    answer = loaded(client, *lines)
-    assert answer.json == {"lines_done": 5, "deleted": 1}
-    assert {key: found.value for key, found in store.values.items()} == {
+    response = import_lines(client, *lines)
+    assert response.json == {"lines_done": 5, "deleted": 1}
+    assert {key: entry.value for key, entry in store.values.items()} == {
         b"a": "ä".encode(),
         b"c": b"v",
     }
     assert (store.values[b"a"].mod_index, store.values[b"a"].version) == (2, 2)
-    assert answer.headers["x-applied-index"] == "2"
-    assert answer.headers["x-raft-leader"] == "node1"
+    assert response.headers["x-applied-index"] == "2"
+    assert response.headers["x-raft-leader"] == "node1"
 
 
-def test_a_line_may_have_any_bytes(client: TestClient, store: FakeStore) -> None:
-    answer = loaded(
+def test_lines_may_have_base64_any_field_order_and_extra_whitespace(
+    client: TestClient, store: FakeStore
+) -> None:
+    response = import_lines(
         client,
         '{"value": "/w==", "encoding": "base64", "key": "/2s=", "key_encoding": "base64"}',
         "",
         ' {"key" : "b", "value":"", "encoding": "utf-8"} \r',
         '{"delete": "/2w=", "key_encoding": "base64"}',
     )
-    assert answer.json == {"lines_done": 4, "deleted": 1}
-    assert {key: found.value for key, found in store.values.items()} == {
+    assert response.json == {"lines_done": 4, "deleted": 1}
+    assert {key: entry.value for key, entry in store.values.items()} == {
         b"\xffk": b"\xff",
         b"b": b"",
     }
 
 
-def test_empty_lines_are_counted_and_cost_nothing(client: TestClient, store: FakeStore) -> None:
+def test_empty_lines_are_counted_and_skipped_in_bulk(client: TestClient, store: FakeStore) -> None:
     body = b"\n" * 200_000 + line("a").encode() + b"\n \r\n" * 1000
-    answer = client.simulate_post("/kv", body=body, headers={"Content-Type": NDJSON})
-    assert answer.json == {"lines_done": 202_000, "deleted": 0}
+    response = client.simulate_post("/kv", body=body, headers={"Content-Type": NDJSON})
+    assert response.json == {"lines_done": 202_000, "deleted": 0}
     assert set(store.values) == {b"a"}
 
 
-def test_many_lines_make_few_entries(client: TestClient, store: FakeStore) -> None:
-    loaded(client, *(line(f"{i}") for i in range(2 * ENTRY_LINES + 1)))
-    loaded(client, *(line(f"{i}", "v" * (ENTRY_BYTES // 2)) for i in range(2)))
-    counts = [count for what, count, _ in store.asked if what == "write_all"]
+def test_lines_are_batched_into_entries_of_bounded_size(
+    client: TestClient, store: FakeStore
+) -> None:
+    import_lines(client, *(line(f"{i}") for i in range(2 * ENTRY_LINES + 1)))
+    import_lines(client, *(line(f"{i}", "v" * (ENTRY_BYTES // 2)) for i in range(2)))
+    counts = [count for method, count, _ in store.asked if method == "write_all"]
     assert counts == [ENTRY_LINES, ENTRY_LINES, 1, 1, 1]
 
 
@@ -236,19 +240,19 @@ def test_many_lines_make_few_entries(client: TestClient, store: FakeStore) -> No
         ("[" * 20_000, "bad_request", "line 3: it is nested too deep: the limit is 64"),
     ],
 )
-def test_what_comes_before_a_bad_line_is_done_and_nothing_after(
+def test_an_import_stops_at_the_first_invalid_line_and_names_it(
     store: FakeStore, bad: str, code: str, said: str
 ) -> None:
     client = TestClient(create_app(store, Limits(max_value_bytes=1000)))
-    answer = loaded(client, line("1"), line("2"), bad, *(line("3") for _ in range(3000)))
-    problem_of = answer.json
-    assert (problem_of["code"], problem_of["lines_done"]) == (code, 2)
-    assert problem_of["detail"].startswith(said)
+    response = import_lines(client, line("1"), line("2"), bad, *(line("3") for _ in range(3000)))
+    error = response.json
+    assert (error["code"], error["lines_done"]) == (code, 2)
+    assert error["detail"].startswith(said)
     assert set(store.values) == {b"1", b"2"}
 
 
 @pytest.mark.parametrize(("error", "unknown"), [(NoLeader, 0), (CommitUnknown, ENTRY_LINES)])
-def test_a_load_that_is_not_committed_says_how_far_it_got(
+def test_a_failed_commit_reports_the_applied_and_the_uncertain_lines(
     client: TestClient, store: FakeStore, error: type[NodeError], unknown: int
 ) -> None:
     """Nothing after the failed batch is applied."""
@@ -261,27 +265,34 @@ def test_a_load_that_is_not_committed_says_how_far_it_got(
             raise error("why; nothing was done")
 
     store.before = fail_in_third
-    answer = loaded(client, *(line(f"{i}") for i in range(5 * ENTRY_LINES)))
-    assert (answer.status_code, answer.json["code"]) == (error.status, error.code)
-    assert answer.json["lines_done"] == 2 * ENTRY_LINES
-    assert answer.json["lines_unknown"] == unknown
-    assert answer.json["detail"] == f"why; nothing after line {2 * ENTRY_LINES} was done"
+    response = import_lines(client, *(line(f"{i}") for i in range(5 * ENTRY_LINES)))
+    assert (response.status_code, response.json["code"]) == (error.status, error.code)
+    assert response.json["lines_done"] == 2 * ENTRY_LINES
+    assert response.json["lines_unknown"] == unknown
+    assert response.json["detail"] == f"why; nothing after line {2 * ENTRY_LINES} was done"
     assert (tries, len(store.values)) == (3, 2 * ENTRY_LINES)
 
 
-def test_a_load_asks_for_nothing_but_writes(client: TestClient, store: FakeStore) -> None:
-    assert problem(loaded(client, line("a"), **{"If-Match": "*"})) == (501, "not_implemented")
-    assert problem(loaded(client, line("a"), **{"X-Session": "1"})) == (501, "not_implemented")
-    answer = client.simulate_post("/kv", body=line("a").encode())
-    assert problem(answer) == (415, "unsupported_media_type")
-    answer = client.simulate_post("/kv?prefix=a", headers={"Content-Type": NDJSON})
-    assert problem(answer) == (400, "bad_request")
+def test_an_import_rejects_headers_and_parameters_that_it_would_ignore(
+    client: TestClient, store: FakeStore
+) -> None:
+    assert problem(import_lines(client, line("a"), **{"If-Match": "*"})) == (501, "not_implemented")
+    assert problem(import_lines(client, line("a"), **{"X-Session": "1"})) == (
+        501,
+        "not_implemented",
+    )
+    response = client.simulate_post("/kv", body=line("a").encode())
+    assert problem(response) == (415, "unsupported_media_type")
+    response = client.simulate_post("/kv?prefix=a", headers={"Content-Type": NDJSON})
+    assert problem(response) == (400, "bad_request")
     assert store.values == {}
 
 
 @pytest.mark.parametrize("value", ['\u00e9\n"\\\0' * 299_999, b"\xff\0a" * 299_999, b"\xff"])
 @pytest.mark.parametrize("key", [b"k", b'","value":""', b"\xff"])
-def test_a_long_line_is_written_in_parts_that_make_the_same(key: bytes, value: str | bytes) -> None:
+def test_a_long_line_is_encoded_in_chunks_with_the_same_result(
+    key: bytes, value: str | bytes
+) -> None:
     entry = key, value if isinstance(value, bytes) else value.encode()
     parts = list(write_line(entry))
     assert b"".join(parts) == write_lines([entry])

@@ -18,32 +18,32 @@ GET = b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n"
 
 def scrape(client: Client) -> dict[tuple[str, ...], float]:
     """Return all samples, keyed by name and label values."""
-    answer = client.ask(GET % b"/metrics")
-    assert answer.status == 200
-    assert answer.headers["content-type"].startswith("text/plain; version=0.0.4")
+    response = client.ask(GET % b"/metrics")
+    assert response.status == 200
+    assert response.headers["content-type"].startswith("text/plain; version=0.0.4")
     return {
         (sample.name, *(value for _, value in sorted(sample.labels.items()))): sample.value
-        for family in text_string_to_metric_families(answer.body.decode())
+        for family in text_string_to_metric_families(response.body.decode())
         for sample in family.samples
     }
 
 
-def test_figures_of_every_kind_are_written(client: Client) -> None:
-    found = scrape(client)
-    assert found["anchor_server_term",] == 3
-    assert found["anchor_server_events_total", "disk"] == 0
+def test_gauges_counters_and_cumulative_histograms_are_exported(client: Client) -> None:
+    samples = scrape(client)
+    assert samples["anchor_server_term",] == 3
+    assert samples["anchor_server_events_total", "disk"] == 0
     name = "anchor_server_apply_duration_seconds"
-    assert found[f"{name}_count",] == found[f"{name}_bucket", "+Inf"] == 1
-    assert found[f"{name}_bucket", "0.000256"] == 0
-    assert found[f"{name}_bucket", "0.000512"] == 1
-    assert found[f"{name}_sum",] == 0.0005
-    assert found["process_resident_memory_bytes",] > 1 << 20
-    assert found["process_open_fds",] > 3
+    assert samples[f"{name}_count",] == samples[f"{name}_bucket", "+Inf"] == 1
+    assert samples[f"{name}_bucket", "0.000256"] == 0
+    assert samples[f"{name}_bucket", "0.000512"] == 1
+    assert samples[f"{name}_sum",] == 0.0005
+    assert samples["process_resident_memory_bytes",] > 1 << 20
+    assert samples["process_open_fds",] > 3
 
 
-def test_answers_are_counted_by_route_and_status(server: Server, client: Client) -> None:
+def test_responses_are_counted_by_route_and_status(server: Server, client: Client) -> None:
     """Both paths count, and nothing that a client chooses becomes a label."""
-    asked = {
+    requests = {
         ("/kv/{key}", "200"): b"PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx",
         ("/kv/{key}", "404"): GET % b"/kv/made-up",
         ("/kv/{key}", "405"): b"OPTIONS /kv/made-up HTTP/1.1\r\nHost: h\r\n\r\n",
@@ -54,25 +54,25 @@ def test_answers_are_counted_by_route_and_status(server: Server, client: Client)
         ("none", "404"): GET % b"/made-up",
     }
     before = scrape(client)
-    for request in asked.values():
+    for request in requests.values():
         server.ask(request)
     after = scrape(client)
     name = "anchor_http_requests_total"
-    assert {each: after[name, *each] - before.get((name, *each), 0) for each in asked} == (
-        dict.fromkeys(asked, 1)
+    assert {each: after[name, *each] - before.get((name, *each), 0) for each in requests} == (
+        dict.fromkeys(requests, 1)
     )
     assert not [labels for labels in after if any("made-up" in value for value in labels)]
 
 
-def test_connections_and_listeners_are_counted(server: Server, client: Client) -> None:
+def test_open_connections_and_event_subscribers_are_counted(server: Server, client: Client) -> None:
     names = ("anchor_http_connections", "anchor_http_event_listeners")
     before = scrape(client)
-    with server.client() as listener:
-        listener.send(GET % b"/events?wait=1")
+    with server.client() as subscriber:
+        subscriber.send(GET % b"/events?wait=1")
         assert eventually(lambda: all(scrape(client)[name,] == before[name,] + 1 for name in names))
 
 
-def test_promtool_has_nothing_to_say(client: Client) -> None:
+def test_promtool_accepts_the_metrics(client: Client) -> None:
     text = client.ask(GET % b"/metrics").body
     result = subprocess.run(
         [promtool(), "check", "metrics"], input=text, capture_output=True, check=False

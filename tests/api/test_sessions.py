@@ -32,32 +32,32 @@ def client(store: FakeStore) -> TestClient:
     return TestClient(create_app(store, Limits(request_timeout=1.5, max_sessions=3)))
 
 
-def opened(client: TestClient, body: str = "") -> str:
+def open_session(client: TestClient, body: str = "") -> str:
     """Open a session and return its id."""
-    answer = client.simulate_post("/sessions", body=body)
-    assert answer.status_code == 201
-    return str(answer.json["session"])
+    response = client.simulate_post("/sessions", body=body)
+    assert response.status_code == 201
+    return str(response.json["session"])
 
 
-def kept(client: TestClient, session: str) -> int:
+def keepalive_status(client: TestClient, session: str) -> int:
     """Renew a session and return the status."""
     return client.simulate_post(f"/sessions/{session}/keepalive").status_code
 
 
-def test_a_session_is_opened(client: TestClient, store: FakeStore) -> None:
-    answer = client.simulate_post("/sessions")
-    assert answer.status_code == 201
-    assert set(answer.json) == {"session", "ttl_seconds"}
-    assert re.fullmatch("[0-9a-f]{32}", answer.json["session"])
-    assert answer.json["ttl_seconds"] == 60
-    assert answer.headers["content-type"] == "application/json"
-    assert answer.headers["cache-control"] == "no-store"
+def test_opening_a_session_returns_its_id_and_ttl(client: TestClient, store: FakeStore) -> None:
+    response = client.simulate_post("/sessions")
+    assert response.status_code == 201
+    assert set(response.json) == {"session", "ttl_seconds"}
+    assert re.fullmatch("[0-9a-f]{32}", response.json["session"])
+    assert response.json["ttl_seconds"] == 60
+    assert response.headers["content-type"] == "application/json"
+    assert response.headers["cache-control"] == "no-store"
     assert store.asked == [("write", None, 1.5)]
     assert store.machine.session_count == 1
 
 
-def test_two_sessions_are_never_the_same(client: TestClient) -> None:
-    one, other = opened(client), opened(client)
+def test_sessions_differ_in_number_and_random_part(client: TestClient) -> None:
+    one, other = open_session(client), open_session(client)
     assert one[:16] != other[:16]
     assert one[16:24] == other[16:24] == f"{cluster_digest('c1u57e4'):08x}"
     assert one[24:] != other[24:]
@@ -71,12 +71,12 @@ def test_two_sessions_are_never_the_same(client: TestClient) -> None:
         ('{"ttl_seconds": 3e1}', "30"),
     ],
 )  # fmt: skip
-def test_a_session_lives_as_long_as_asked(client: TestClient, body: str, ttl: str) -> None:
-    answer = client.simulate_post("/sessions", body=body)
-    assert answer.status_code == 201
-    assert answer.text.endswith(f'"ttl_seconds": {ttl}}}\n')
-    again = client.simulate_post(f"/sessions/{answer.json['session']}/keepalive")
-    assert again.text == answer.text
+def test_a_ttl_may_be_from_one_second_to_one_day(client: TestClient, body: str, ttl: str) -> None:
+    response = client.simulate_post("/sessions", body=body)
+    assert response.status_code == 201
+    assert response.text.endswith(f'"ttl_seconds": {ttl}}}\n')
+    again = client.simulate_post(f"/sessions/{response.json['session']}/keepalive")
+    assert again.text == response.text
 
 
 @pytest.mark.parametrize(
@@ -90,62 +90,67 @@ def test_a_session_lives_as_long_as_asked(client: TestClient, body: str, ttl: st
         '{"ttl_seconds": [60]}',
     ],
 )  # fmt: skip
-def test_a_session_that_makes_no_sense_is_not_opened(
+def test_an_invalid_body_is_rejected_before_the_store_is_called(
     client: TestClient, store: FakeStore, body: str
 ) -> None:
-    answer = client.simulate_post("/sessions", body=body)
-    assert problem(answer) == (400, "bad_request")
+    response = client.simulate_post("/sessions", body=body)
+    assert problem(response) == (400, "bad_request")
     assert not store.asked
 
 
-def test_a_session_that_is_kept_does_not_end(client: TestClient, store: FakeStore) -> None:
+def test_each_keepalive_restarts_the_ttl(client: TestClient, store: FakeStore) -> None:
     """The body may be empty or ``{}``."""
-    session = opened(client, '{"ttl_seconds": 10}')
+    session = open_session(client, '{"ttl_seconds": 10}')
     for body in ("", "{}", ""):
         store.clock_ms += 9_900
-        answer = client.simulate_post(f"/sessions/{session}/keepalive", body=body)
-        assert answer.status_code == 200
-        assert answer.json == {"session": session, "ttl_seconds": 10}
+        response = client.simulate_post(f"/sessions/{session}/keepalive", body=body)
+        assert response.status_code == 200
+        assert response.json == {"session": session, "ttl_seconds": 10}
     store.clock_ms += 11_000
-    answer = client.simulate_post(f"/sessions/{session}/keepalive")
-    assert problem(answer) == (410, "session_expired")
-    assert not answer.json["retryable"]
+    response = client.simulate_post(f"/sessions/{session}/keepalive")
+    assert problem(response) == (410, "session_expired")
+    assert not response.json["retryable"]
 
 
-def test_a_write_keeps_a_session_as_well(client: TestClient, store: FakeStore) -> None:
-    session = opened(client, '{"ttl_seconds": 10}')
+def test_a_write_in_a_session_also_renews_it(client: TestClient, store: FakeStore) -> None:
+    session = open_session(client, '{"ttl_seconds": 10}')
     for sequence in range(1, 4):
         store.clock_ms += 9_900
         headers = {"X-Session": session, "X-Sequence": str(sequence)}
         assert client.simulate_put("/kv/k", body=b"v", headers=headers).status_code == 200
 
 
-def test_keepalive_takes_no_body(client: TestClient, store: FakeStore) -> None:
+def test_keepalive_rejects_a_body(client: TestClient, store: FakeStore) -> None:
     """In particular a TTL, which it would ignore."""
-    session = opened(client)
+    session = open_session(client)
     store.asked.clear()
     for body in ('{"ttl_seconds": 5}', "[]", "x"):
-        answer = client.simulate_post(f"/sessions/{session}/keepalive", body=body)
-        assert problem(answer) == (400, "bad_request")
+        response = client.simulate_post(f"/sessions/{session}/keepalive", body=body)
+        assert problem(response) == (400, "bad_request")
     assert not store.asked
 
 
-def test_a_session_is_closed_also_twice(client: TestClient, store: FakeStore) -> None:
-    session = opened(client)
+def test_closing_a_session_is_idempotent(client: TestClient, store: FakeStore) -> None:
+    session = open_session(client)
     for _ in range(2):
-        answer = client.simulate_delete(f"/sessions/{session}")
-        assert (answer.status_code, answer.text) == (200, "OK")
+        response = client.simulate_delete(f"/sessions/{session}")
+        assert (response.status_code, response.text) == (200, "OK")
         assert store.machine.session_count == 0
-    answer = client.simulate_post(f"/sessions/{session}/keepalive")
-    assert problem(answer) == (410, "session_expired")
+    response = client.simulate_post(f"/sessions/{session}/keepalive")
+    assert problem(response) == (410, "session_expired")
 
 
-def test_the_session_unused_for_longest_makes_room(client: TestClient) -> None:
+def test_the_least_recently_used_session_is_evicted(client: TestClient) -> None:
     """The limit here is 3."""
-    first, second, third = (opened(client) for _ in range(3))
-    assert kept(client, first) == 200
-    fourth = opened(client)
-    assert [kept(client, each) for each in (first, second, third, fourth)] == [200, 410, 200, 200]
+    first, second, third = (open_session(client) for _ in range(3))
+    assert keepalive_status(client, first) == 200
+    fourth = open_session(client)
+    assert [keepalive_status(client, each) for each in (first, second, third, fourth)] == [
+        200,
+        410,
+        200,
+        200,
+    ]
 
 
 @pytest.mark.parametrize(
@@ -155,24 +160,26 @@ def test_the_session_unused_for_longest_makes_room(client: TestClient) -> None:
         "-" + "0" * 31, "1_" * 16, "%C2%B2" * 32, "null",
     ],
 )  # fmt: skip
-def test_a_malformed_id_is_no_session(client: TestClient, store: FakeStore, session: str) -> None:
-    for answer in (
+def test_a_malformed_id_is_rejected_before_the_store_is_called(
+    client: TestClient, store: FakeStore, session: str
+) -> None:
+    for response in (
         client.simulate_post(f"/sessions/{session}/keepalive"),
         client.simulate_delete(f"/sessions/{session}"),
         client.simulate_put("/kv/k", headers={"X-Session": session, "X-Sequence": "1"}),
     ):
-        assert problem(answer) == (400, "bad_session")
+        assert problem(response) == (400, "bad_session")
     assert not store.asked
 
 
-def test_an_id_may_be_written_in_capitals(client: TestClient) -> None:
-    assert kept(client, opened(client).upper()) == 200
+def test_an_id_may_be_upper_case(client: TestClient) -> None:
+    assert keepalive_status(client, open_session(client).upper()) == 200
 
 
-def made_up(store: FakeStore, *, index: int, cluster_id: str | None = None) -> str:
+def fake_id(store: FakeStore, *, index: int, cluster_id: str | None = None) -> str:
     """Return the id that a session opened at this log index could have had."""
-    mark = cluster_digest(store.cluster_id if cluster_id is None else cluster_id)
-    return str(SessionId(index << 20 | 5, mark << 32 | 77))
+    digest = cluster_digest(store.cluster_id if cluster_id is None else cluster_id)
+    return str(SessionId(index << 20 | 5, digest << 32 | 77))
 
 
 @pytest.mark.parametrize(
@@ -185,7 +192,7 @@ def made_up(store: FakeStore, *, index: int, cluster_id: str | None = None) -> s
         (10**6, "another", (404, "session_foreign")),
     ],
 )
-def test_a_session_that_is_not_there_is_told_apart(
+def test_a_missing_session_is_reported_as_foreign_unknown_or_expired(
     client: TestClient,
     store: FakeStore,
     index: int,
@@ -193,18 +200,18 @@ def test_a_session_that_is_not_there_is_told_apart(
     expected: tuple[int, str],
 ) -> None:
     store.advance_to(9)
-    session = made_up(store, index=index, cluster_id=cluster_id)
+    session = fake_id(store, index=index, cluster_id=cluster_id)
     client.simulate_put("/kv/other", body=b"1")  # a store's first command begins its history
     before = store.content()
     assert problem(client.simulate_post(f"/sessions/{session}/keepalive")) == expected
     headers = {"X-Session": session, "X-Sequence": "1"}
-    for answer in (
+    for response in (
         client.simulate_put("/kv/k", body=b"v", headers=headers),
         client.simulate_post("/kv/k", body=b"v", headers=headers),
         client.simulate_delete("/kv/k", headers=headers),
     ):
-        assert problem(answer) == expected
-        assert not answer.json["retryable"]
+        assert problem(response) == expected
+        assert not response.json["retryable"]
     closed = client.simulate_delete(f"/sessions/{session}")
     if expected[0] == 410:
         assert closed.status_code == 200
@@ -213,91 +220,93 @@ def test_a_session_that_is_not_there_is_told_apart(
     assert store.content() == before
 
 
-def test_the_index_of_an_id_is_compared_to_the_last_applied_one(
+def test_a_missing_session_is_unknown_if_its_index_is_not_applied_yet(
     client: TestClient, store: FakeStore
 ) -> None:
     store.advance_to(9)
     for index, expected in ((10, 410), (12, 404)):  # each request adds an entry
-        session = made_up(store, index=index)
+        session = fake_id(store, index=index)
         assert client.simulate_post(f"/sessions/{session}/keepalive").status_code == expected
 
 
-def test_a_node_is_told_how_many_sessions_there_may_be() -> None:
+def test_max_sessions_comes_from_the_settings() -> None:
     settings = Settings("node1", 1, Path("x"), max_sessions=7)
     assert Limits.from_settings(settings).max_sessions == 7
     assert Limits().max_sessions == 10_000
 
 
-def test_a_session_with_another_token_is_not_this_one(client: TestClient) -> None:
-    session = opened(client)
+def test_guessing_the_number_gives_no_access_to_a_session(client: TestClient) -> None:
+    session = open_session(client)
     guessed = session[:24] + f"{int(session[24:], 16) ^ 1:08x}"
-    assert kept(client, guessed) == 410
+    assert keepalive_status(client, guessed) == 410
     assert client.simulate_delete(f"/sessions/{guessed}").status_code == 200
-    assert kept(client, session) == 200
+    assert keepalive_status(client, session) == 200
 
 
-def test_a_restored_session_works_under_another_clusters_id(
+def test_a_restored_session_works_under_the_new_cluster_id(
     client: TestClient, store: FakeStore
 ) -> None:
     """The cluster part of the id is checked only if the session is missing."""
-    session, other = opened(client), opened(client)
+    session, other = open_session(client), open_session(client)
     client.simulate_delete(f"/sessions/{other}")
     store.cluster_id = "restored"
-    assert kept(client, session) == 200
+    assert keepalive_status(client, session) == 200
     assert client.simulate_delete(f"/sessions/{session}").status_code == 200
-    answer = client.simulate_delete(f"/sessions/{other}")
-    assert problem(answer) == (404, "session_foreign")
+    response = client.simulate_delete(f"/sessions/{other}")
+    assert problem(response) == (404, "session_foreign")
 
 
-def test_no_session_is_opened_outside_of_a_cluster(client: TestClient, store: FakeStore) -> None:
+def test_no_session_is_opened_before_the_node_has_a_cluster(
+    client: TestClient, store: FakeStore
+) -> None:
     """Its id would mark it as foreign."""
     store.cluster_id = ""
-    answer = client.simulate_post("/sessions")
-    assert problem(answer) == (503, "no_leader")
-    assert answer.json["retryable"]
+    response = client.simulate_post("/sessions")
+    assert problem(response) == (503, "no_leader")
+    assert response.json["retryable"]
     assert not store.asked
 
 
-def test_sessions_wait_for_the_last_member_of_an_upgrade(
+def test_sessions_are_rejected_until_all_members_are_upgraded(
     client: TestClient, store: FakeStore
 ) -> None:
-    session = opened(client)
+    session = open_session(client)
     store.speaks_sessions = False
     store.asked.clear()
-    for answer in (
+    for response in (
         client.simulate_post("/sessions"),
         client.simulate_post(f"/sessions/{session}/keepalive"),
         client.simulate_delete(f"/sessions/{session}"),
     ):
-        assert problem(answer) == (503, "upgrade_in_progress")
-        assert answer.json["retryable"]
-        assert answer.headers["retry-after"] == "1"
+        assert problem(response) == (503, "upgrade_in_progress")
+        assert response.json["retryable"]
+        assert response.headers["retry-after"] == "1"
     assert {asked[0] for asked in store.asked} == {"read"}
 
 
-def test_a_node_that_has_just_started_finds_out_what_the_members_speak(
+def test_a_restarted_node_reads_to_learn_whether_sessions_are_supported(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store.speaks_sessions = False
     read = store.read
 
-    def find_out(key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
+    def catch_up(key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
         store.speaks_sessions = consistency is Consistency.LINEARIZABLE
         return read(key, consistency, timeout_seconds)
 
-    monkeypatch.setattr(store, "read", find_out)
+    monkeypatch.setattr(store, "read", catch_up)
     assert client.simulate_post("/sessions").status_code == 201
 
 
-def test_what_the_node_says_of_a_session_is_passed_on(client: TestClient, store: FakeStore) -> None:
-    session = opened(client)
+def test_node_errors_are_passed_on(client: TestClient, store: FakeStore) -> None:
+    session = open_session(client)
     store.error = errors.CommitUnknown("x")
-    for answer in (
+    for response in (
         client.simulate_post("/sessions"),
         client.simulate_post(f"/sessions/{session}/keepalive"),
         client.simulate_delete(f"/sessions/{session}"),
     ):
-        assert problem(answer) == (504, "commit_unknown")
+        assert problem(response) == (504, "commit_unknown")
 
 
 @pytest.mark.parametrize(
@@ -312,19 +321,19 @@ def test_what_the_node_says_of_a_session_is_passed_on(client: TestClient, store:
         ("PATCH", "/sessions/x/keepalive", "POST"),
     ],
 )
-def test_a_wrong_method_is_told_the_right_one(
+def test_a_wrong_method_gets_405_with_allow(
     client: TestClient, method: str, path: str, allow: str
 ) -> None:
-    answer = client.simulate_request(method, path)
-    assert problem(answer) == (405, "method_not_allowed")
-    assert answer.headers["allow"] == allow
+    response = client.simulate_request(method, path)
+    assert problem(response) == (405, "method_not_allowed")
+    assert response.headers["allow"] == allow
 
 
 @pytest.mark.parametrize("path", ["/sessions/", "/sessions//keepalive", "/sessions/x/y"])
-def test_other_paths_are_no_route(client: TestClient, path: str) -> None:
+def test_other_paths_get_404(client: TestClient, path: str) -> None:
     assert problem(client.simulate_post(path)) == (404, "not_found")
 
 
-def test_an_id_reads_as_it_was_written() -> None:
+def test_an_id_round_trips_with_leading_zeros() -> None:
     for session in (SessionId(0, 0), SessionId(1 << 20, 5), SessionId(2**64 - 1, 2**64 - 1)):
         assert parse_session_id(str(session).encode()) == session

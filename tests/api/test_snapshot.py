@@ -12,7 +12,7 @@ from tests.api.serving import Client, Server, eventually, serving
 HEAD = b"%s /snapshot%s HTTP/1.1\r\nHost: h\r\n%s\r\n"
 
 
-def asked(method: bytes = b"GET", query: bytes = b"", fields: bytes = b"") -> bytes:
+def snapshot_request(method: bytes = b"GET", query: bytes = b"", fields: bytes = b"") -> bytes:
     """Return the bytes of a request."""
     return HEAD % (method, query, fields)
 
@@ -33,9 +33,9 @@ def read_chunks(client: Client) -> tuple[str, list[bytes]]:
     return head.decode(), chunks
 
 
-def test_it_comes_in_chunks_and_says_what_it_is(client: Client) -> None:
+def test_a_backup_is_chunked_and_names_its_index_and_consistency(client: Client) -> None:
     """The connection can be reused afterwards."""
-    client.send(asked())
+    client.send(snapshot_request())
     head, chunks = read_chunks(client)
     assert head.startswith("HTTP/1.1 200 OK\r\n")
     for line in (
@@ -52,38 +52,38 @@ def test_it_comes_in_chunks_and_says_what_it_is(client: Client) -> None:
     assert client.ask(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n").status == 200
 
 
-def test_head_begins_no_transfer(client: Client) -> None:
-    answer = client.ask(asked(b"HEAD"), head=True)
-    assert answer.status == 200
-    assert answer.headers["x-applied-index"] == "7"
-    assert "content-length" not in answer.headers
+def test_head_sends_no_body_and_no_length(client: Client) -> None:
+    response = client.ask(snapshot_request(b"HEAD"), head=True)
+    assert response.status == 200
+    assert response.headers["x-applied-index"] == "7"
+    assert "content-length" not in response.headers
     assert client.ask(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n").status == 200
 
 
-def test_it_can_be_content_with_less(client: Client) -> None:
-    client.send(asked(fields=b"X-Consistency: stale\r\n"))
+def test_a_backup_honours_the_consistency_header_and_rejects_other_methods(client: Client) -> None:
+    client.send(snapshot_request(fields=b"X-Consistency: stale\r\n"))
     assert "X-Consistency: stale" in read_chunks(client)[0]
-    refused = client.ask(asked(fields=b"X-Consistency: fresh\r\n"))
-    assert (refused.status, refused.problem["code"]) == (400, "bad_request")
-    refused = client.ask(asked(b"POST", fields=b"Content-Length: 0\r\n"))
-    assert (refused.status, refused.headers["allow"]) == (405, "GET, HEAD")
+    rejected = client.ask(snapshot_request(fields=b"X-Consistency: fresh\r\n"))
+    assert (rejected.status, rejected.problem["code"]) == (400, "bad_request")
+    rejected = client.ask(snapshot_request(b"POST", fields=b"Content-Length: 0\r\n"))
+    assert (rejected.status, rejected.headers["allow"]) == (405, "GET, HEAD")
 
 
-def test_a_backup_that_cannot_begin_is_a_problem(client: Client) -> None:
+def test_a_backup_that_cannot_start_returns_a_problem(client: Client) -> None:
     client.ask(b"PUT /kv/refuse-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
-    refused = client.ask(asked())
-    assert (refused.status, refused.problem["code"]) == (503, "overloaded")
+    rejected = client.ask(snapshot_request())
+    assert (rejected.status, rejected.problem["code"]) == (503, "overloaded")
     client.ask(b"DELETE /kv/refuse-backups HTTP/1.1\r\nHost: h\r\n\r\n")
 
 
-def test_what_goes_wrong_on_the_way_breaks_the_answer_off(server: Server) -> None:
+def test_an_error_truncates_the_response_and_logs_one_line(server: Server) -> None:
     with server.client() as client:
         client.ask(b"PUT /kv/break-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
-        client.send(asked())
+        client.send(snapshot_request())
         received = b""
         with suppress(ConnectionResetError):  # a reset also counts as the end
-            while piece := client.sock.recv(1 << 16):
-                received += piece
+            while chunk := client.sock.recv(1 << 16):
+                received += chunk
         assert received.count(b"1") >= PIECE_BYTES
         assert not received.endswith(b"0\r\n\r\n")
     with server.client() as client:
@@ -94,7 +94,7 @@ def test_what_goes_wrong_on_the_way_breaks_the_answer_off(server: Server) -> Non
     assert not any("Traceback" in line for line in server.log)
 
 
-def test_a_client_that_takes_nothing_is_cut_off() -> None:
+def test_a_stalled_client_is_disconnected() -> None:
     """It would keep the backup's state alive. Other clients are served meanwhile."""
     with (
         serving(send_timeout=1.0, min_bytes_per_second=10_000_000) as server,
@@ -102,18 +102,18 @@ def test_a_client_that_takes_nothing_is_cut_off() -> None:
         server.client() as other,
     ):
         other.ask(b"PUT /kv/endless-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
-        slow.send(asked())
+        slow.send(snapshot_request())
         slow.sock.recv(1000)
-        began = time.monotonic()
+        started_at = time.monotonic()
         assert eventually(lambda: not open_backups(other), 8)
-        assert time.monotonic() - began > 0.5
+        assert time.monotonic() - started_at > 0.5
 
 
-def test_a_client_that_goes_away_is_not_waited_for(server: Server) -> None:
+def test_a_disconnect_releases_the_backup(server: Server) -> None:
     with server.client() as other:
         other.ask(b"PUT /kv/endless-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
         with server.client() as client:
-            client.send(asked())
+            client.send(snapshot_request())
             client.sock.recv(1000)
             assert open_backups(other) == 1
         assert eventually(lambda: open_backups(other) == 0)
@@ -123,5 +123,5 @@ def test_a_client_that_goes_away_is_not_waited_for(server: Server) -> None:
 def open_backups(client: Client) -> int:
     """Return the number of open backups."""
     body = client.ask(b"GET /status HTTP/1.1\r\nHost: h\r\n\r\n").body
-    found: int = json.loads(body)["open_backups"]
-    return found
+    count: int = json.loads(body)["open_backups"]
+    return count

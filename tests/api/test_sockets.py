@@ -36,12 +36,12 @@ def request(method: str, target: str, *lines: str) -> bytes:
 
 def test_a_value_is_written_and_read_on_one_connection(client: Client) -> None:
     assert client.ask(put("k", b"v\r\n\0")).body == b"OK"
-    answer = client.ask(get())
-    assert (answer.status, answer.body) == (200, b"v\r\n\0")
-    assert "connection" not in answer.headers
+    response = client.ask(get())
+    assert (response.status, response.body) == (200, b"v\r\n\0")
+    assert "connection" not in response.headers
 
 
-def test_an_answer_leaves_in_one_piece(server: Server) -> None:
+def test_head_and_body_are_sent_in_one_segment(server: Server) -> None:
     """Two small sends would be delayed by Nagle's algorithm."""
     with server.client() as client:
         client.ask(put("k", b"value"))
@@ -49,7 +49,7 @@ def test_an_answer_leaves_in_one_piece(server: Server) -> None:
         assert client.sock.recv(1 << 16).endswith(b"\r\n\r\nvalue")
 
 
-def test_pipelined_requests_are_answered_in_order(client: Client) -> None:
+def test_pipelined_requests_get_responses_in_order(client: Client) -> None:
     """They may take different paths, and one may have a chunked body."""
     chunked = request("PUT", "/kv/b", "Transfer-Encoding: chunked") + b"3\r\ntwo\r\n0\r\n\r\n"
     client.send(
@@ -61,7 +61,7 @@ def test_pipelined_requests_are_answered_in_order(client: Client) -> None:
     assert bodies[5] == b"one"
 
 
-def test_a_thousand_pipelined_requests_are_all_answered(client: Client) -> None:
+def test_a_thousand_pipelined_requests_all_get_responses(client: Client) -> None:
     """Yielding between them loses none."""
     client.ask(put("k", b"v"))
     client.send(get() * 1000)
@@ -69,16 +69,16 @@ def test_a_thousand_pipelined_requests_are_all_answered(client: Client) -> None:
 
 
 @pytest.mark.parametrize("cut", [1, 3, 10, 20, 40, 52, 60])
-def test_a_request_may_arrive_in_pieces(client: Client, cut: int) -> None:
-    whole = put("pieces", b"0123456789")
-    client.send(whole[:cut])
+def test_a_request_may_be_split_anywhere(client: Client, cut: int) -> None:
+    payload = put("pieces", b"0123456789")
+    client.send(payload[:cut])
     time.sleep(0.02)
-    client.send(whole[cut:] + get("pieces"))
+    client.send(payload[cut:] + get("pieces"))
     assert client.read().status == 200
     assert client.read().body == b"0123456789"
 
 
-def test_the_largest_value_is_taken_on_both_paths(client: Client) -> None:
+def test_a_large_value_is_accepted_with_a_length_and_chunked(client: Client) -> None:
     value = bytes(range(256)) * (MIB // 256)
     assert client.ask(put("big", value)).status == 200
     assert client.ask(get("big")).body == value
@@ -87,30 +87,30 @@ def test_the_largest_value_is_taken_on_both_paths(client: Client) -> None:
     assert client.ask(get("big")).body == value[::-1]
 
 
-def test_head_answers_as_get_does_but_without_the_body(client: Client) -> None:
+def test_head_has_the_content_length_of_get_but_no_body(client: Client) -> None:
     client.ask(put("k", b"value"))
-    answer = client.ask(request("HEAD", "/kv/k"), head=True)
-    assert answer.headers["content-length"] == "5"
+    response = client.ask(request("HEAD", "/kv/k"), head=True)
+    assert response.headers["content-length"] == "5"
     assert client.ask(request("HEAD", "/status"), head=True).status == 200
     assert client.ask(request("HEAD", "/kv/none"), head=True).status == 404
     assert client.ask(get()).body == b"value"
 
 
-def test_http_1_0_is_served_and_closed(client: Client) -> None:
+def test_http_1_0_is_served_without_host_and_then_closed(client: Client) -> None:
     client.ask(put("k", b"value"))
-    answer = client.ask(b"GET /kv/k HTTP/1.0\r\n\r\n")
-    assert (answer.status, answer.body) == (200, b"value")
+    response = client.ask(b"GET /kv/k HTTP/1.0\r\n\r\n")
+    assert (response.status, response.body) == (200, b"value")
     assert client.at_end()
 
 
-def test_a_later_version_of_http_1_is_taken_for_ours(client: Client) -> None:
+def test_a_later_http_1_version_is_treated_as_1_1(client: Client) -> None:
     """RFC 9110 §6.2."""
-    answer = client.ask(b"GET /kv/none HTTP/1.5\r\nHost: h\r\n\r\n")
-    assert answer.head.startswith(b"HTTP/1.1 404 ")
+    response = client.ask(b"GET /kv/none HTTP/1.5\r\nHost: h\r\n\r\n")
+    assert response.head.startswith(b"HTTP/1.1 404 ")
     assert client.ask(b"GET /kv/none HTTP/1.9\r\n\r\n").status == 400
 
 
-def test_what_follows_the_last_request_does_not_reset_its_answer(server: Server) -> None:
+def test_input_after_connection_close_does_not_reset_the_response(server: Server) -> None:
     for line in ("A: b", "TE: x"):
         with server.client() as client:
             client.send(get("none", "Connection: close", line))
@@ -120,13 +120,13 @@ def test_what_follows_the_last_request_does_not_reset_its_answer(server: Server)
             assert client.read().status == 404
 
 
-def test_connection_close_is_honoured(client: Client) -> None:
-    answer = client.ask(get("k", "Connection: close"))
-    assert answer.headers["connection"] == "close"
+def test_connection_close_is_honoured_and_echoed(client: Client) -> None:
+    response = client.ask(get("k", "Connection: close"))
+    assert response.headers["connection"] == "close"
     assert client.at_end()
 
 
-def test_a_body_on_a_read_is_passed_over(client: Client) -> None:
+def test_the_body_of_a_get_is_discarded(client: Client) -> None:
     """It must not be parsed as the next request."""
     client.ask(put("k", b"value"))
     with_body = get("k", "Content-Length: 60") + get("smuggled").ljust(60, b"x")
@@ -134,9 +134,9 @@ def test_a_body_on_a_read_is_passed_over(client: Client) -> None:
     assert client.ask(get()).body == b"value"
 
 
-def test_a_large_body_on_a_read_closes_the_connection(client: Client) -> None:
-    answer = client.ask(get("k", "Content-Length: 10000000"))
-    assert answer.headers["connection"] == "close"
+def test_a_large_body_on_a_get_closes_the_connection(client: Client) -> None:
+    response = client.ask(get("k", "Content-Length: 10000000"))
+    assert response.headers["connection"] == "close"
     assert client.at_end()
 
 
@@ -200,24 +200,26 @@ def test_absolute_targets_are_understood(client: Client) -> None:
         (request("PUT", "/kv/k", "Content-Length: " + "9" * 40), 413),
     ],
 )
-def test_what_makes_no_sense_is_refused(server: Server, payload: bytes, status: int) -> None:
-    answer = server.ask(payload)
-    assert answer.status == status, answer
-    assert answer.headers["content-type"] == "application/problem+json"
-    assert answer.problem["status"] == status
+def test_a_malformed_request_gets_a_problem_and_does_not_affect_the_next(
+    server: Server, payload: bytes, status: int
+) -> None:
+    response = server.ask(payload)
+    assert response.status == status, response
+    assert response.headers["content-type"] == "application/problem+json"
+    assert response.problem["status"] == status
     assert server.ask(get("nothing-was-smuggled")).status == 404
 
 
 @pytest.mark.parametrize("form", [b"/kv/%s", b"http://h/kv/%s"])
 @pytest.mark.parametrize("length", [4097, 20_000, 60_000, 300_000])
-def test_a_key_over_the_limit_is_too_large_however_long(
+def test_an_oversized_key_gets_key_too_large_even_beyond_the_head_limit(
     server: Server, length: int, form: bytes
 ) -> None:
-    answer = server.ask(b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n" % (form % (b"k" * length)))
-    assert (answer.status, answer.problem["code"]) == (400, "key_too_large")
+    response = server.ask(b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n" % (form % (b"k" * length)))
+    assert (response.status, response.problem["code"]) == (400, "key_too_large")
 
 
-def test_forwarding_headers_move_nothing(server: Server) -> None:
+def test_forwarding_headers_are_ignored(server: Server) -> None:
     """By default, Gunicorn lets a local proxy change the root of all paths."""
     for line in ("SCRIPT_NAME: /kv", "SCRIPT-NAME: /kv", "PATH_INFO: /x", "X-Forwarded-Proto: x"):
         assert server.ask(request("GET", "/status", line)).status == 200
@@ -225,27 +227,29 @@ def test_forwarding_headers_move_nothing(server: Server) -> None:
 
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
 @pytest.mark.parametrize("size", [256, 4096, 4097, 8190, 10_000, 30_000])
-def test_an_endless_idempotency_key_is_named_as_such(server: Server, line: str, size: int) -> None:
+def test_an_oversized_idempotency_key_gets_its_own_error(
+    server: Server, line: str, size: int
+) -> None:
     """This holds on both paths and beyond Gunicorn's header limit. A read only gets 431."""
     key = f"Idempotency-Key: {'k' * size}"
     for method in ("PUT", "POST", "DELETE"):
-        answer = server.ask(request(method, "/kv/never", line, key))
-        assert (answer.status, answer.problem["code"]) == (400, "bad_idempotency_key")
-    answer = server.ask(request("GET", "/kv/never", line, key))
-    assert answer.status == (404 if size <= 8000 else 431)
+        response = server.ask(request(method, "/kv/never", line, key))
+        assert (response.status, response.problem["code"]) == (400, "bad_idempotency_key")
+    response = server.ask(request("GET", "/kv/never", line, key))
+    assert response.status == (404 if size <= 8000 else 431)
 
 
 # --------------------------------------------------------------------------- bodies
 
 
-def test_a_declared_length_over_the_limit_is_refused_unread(client: Client) -> None:
-    answer = client.ask(request("PUT", "/kv/k", f"Content-Length: {MAX_VALUE_BYTES + 1}"))
-    assert (answer.status, answer.problem["code"]) == (413, "value_too_large")
-    assert answer.headers["connection"] == "close"
+def test_a_declared_length_over_the_limit_is_rejected_unread(client: Client) -> None:
+    response = client.ask(request("PUT", "/kv/k", f"Content-Length: {MAX_VALUE_BYTES + 1}"))
+    assert (response.status, response.problem["code"]) == (413, "value_too_large")
+    assert response.headers["connection"] == "close"
     assert client.at_end()
 
 
-def test_an_endless_chunked_body_is_cut_off(client: Client) -> None:
+def test_a_chunked_body_is_rejected_as_soon_as_it_exceeds_the_limit(client: Client) -> None:
     client.send(request("PUT", "/kv/k", "Transfer-Encoding: chunked"))
     chunk = b"10000\r\n" + b"x" * 0x10000 + b"\r\n"
     for _ in range(MAX_VALUE_BYTES // 0x10000 + 1):
@@ -253,14 +257,14 @@ def test_an_endless_chunked_body_is_cut_off(client: Client) -> None:
     assert client.read().status == 413
 
 
-def test_the_answer_survives_what_is_still_being_sent(client: Client) -> None:
+def test_the_response_is_readable_while_the_client_is_still_sending(client: Client) -> None:
     """Closing with unread input would reset the connection and lose the response."""
     client.send(request("PUT", "/kv/k", f"Content-Length: {8 * MIB}"))
     client.send(b"x" * (4 * MIB))
     assert client.read().status == 413
 
 
-def test_continue_is_sent_when_the_body_is_wanted(client: Client) -> None:
+def test_continue_is_sent_only_if_the_body_will_be_read(client: Client) -> None:
     expecting = request("PUT", "/kv/k", "Content-Length: 5", "Expect: 100-continue")
     assert client.ask(expecting).status == 100
     assert client.ask(b"value").status == 200
@@ -271,18 +275,18 @@ def test_continue_is_sent_when_the_body_is_wanted(client: Client) -> None:
     assert client.at_end()
 
 
-def test_a_body_on_impossible_terms_is_not_wanted(client: Client) -> None:
+def test_invalid_headers_are_rejected_before_continue(client: Client) -> None:
     conditions = ("X-Session: x", "X-Sequence: 1", "Expect: 100-continue")
-    answer = client.ask(request("PUT", "/kv/k", "Content-Length: 5", *conditions))
-    assert (answer.status, answer.problem["code"]) == (400, "bad_session")
+    response = client.ask(request("PUT", "/kv/k", "Content-Length: 5", *conditions))
+    assert (response.status, response.problem["code"]) == (400, "bad_session")
     assert client.at_end()
 
 
-def test_a_session_is_opened_used_and_closed(client: Client) -> None:
+def test_a_session_is_opened_used_and_closed_on_one_connection(client: Client) -> None:
     opening = request("POST", "/sessions", "Content-Length: 20") + b'{"ttl_seconds": 9.5}'
-    answer = client.ask(opening)
-    assert (answer.status, answer.problem["ttl_seconds"]) == (201, 9.5)
-    session = answer.problem["session"]
+    response = client.ask(opening)
+    assert (response.status, response.problem["ttl_seconds"]) == (201, 9.5)
+    session = response.problem["session"]
     first = put("in-session", b"1", f"X-Session: {session}", "X-Sequence: 1")
     etag = client.ask(first).headers["etag"]
     assert client.ask(first).headers["x-replayed"] == "true"
@@ -301,11 +305,11 @@ def test_a_session_is_opened_used_and_closed(client: Client) -> None:
     assert client.ask(first).status == 410
 
 
-def test_a_body_unasked_for_after_expect_is_not_the_next_request(client: Client) -> None:
+def test_rejecting_a_request_with_expect_closes_the_connection(client: Client) -> None:
     """The client may or may not send the body."""
     expecting = request("PUT", "/kv/%zz", "Content-Length: 20", "Expect: 100-continue")
-    answer = client.ask(expecting)
-    assert (answer.status, answer.headers["connection"]) == (400, "close")
+    response = client.ask(expecting)
+    assert (response.status, response.headers["connection"]) == (400, "close")
     assert client.at_end()
 
 
@@ -317,72 +321,74 @@ def test_a_body_unasked_for_after_expect_is_not_the_next_request(client: Client)
         request("POST", "/join", "Content-Length: 900"),
     ],
 )
-def test_a_slow_body_runs_out_of_time(
+def test_a_trickled_body_gets_408_and_is_not_stored(
     impatient_server: Server, hurried_client: Client, head: bytes
 ) -> None:
     hurried_client.send(head)
-    answers: list[int] = []
+    statuses: list[int] = []
 
     def read() -> None:
-        while 408 not in answers:
-            answers.append(hurried_client.read().status)
+        while 408 not in statuses:
+            statuses.append(hurried_client.read().status)
 
     reader = threading.Thread(target=read)
     reader.start()
     for _ in range(60):
-        if 408 in answers:
+        if 408 in statuses:
             break
         with contextlib.suppress(ConnectionError):  # closed before the reader recorded the 408
             hurried_client.send(b"x")
         time.sleep(0.05)
     reader.join()
-    assert answers[-1] == 408
+    assert statuses[-1] == 408
     assert impatient_server.ask(get("slow")).status == 404
 
 
-def test_a_slow_chunked_body_runs_out_of_time(hurried_client: Client) -> None:
+def test_a_slow_chunked_body_gets_408(hurried_client: Client) -> None:
     hurried_client.send(request("PUT", "/kv/slow", "Transfer-Encoding: chunked") + b"5\r\nab")
-    answer = hurried_client.read()
-    assert (answer.status, answer.problem["code"]) == (408, "request_timeout")
+    response = hurried_client.read()
+    assert (response.status, response.problem["code"]) == (408, "request_timeout")
 
 
 @pytest.mark.parametrize(
     "payload", [b"G", b"GET /kv/k HTTP/1.1\r\nHost", b"GET /st HTTP/1.1\r\nA:"]
 )
-def test_a_slow_head_runs_out_of_time(hurried_client: Client, payload: bytes) -> None:
+def test_a_slow_head_gets_408(hurried_client: Client, payload: bytes) -> None:
     """The timeout starts at its first byte."""
     assert hurried_client.ask(payload).status == 408
     assert hurried_client.at_end()
 
 
-def test_a_slow_request_behind_another_is_told_so(hurried_client: Client) -> None:
+def test_a_slow_pipelined_request_gets_408(hurried_client: Client) -> None:
     hurried_client.send(get("none") + b"GET /kv/")
     assert hurried_client.read().status == 404
     assert hurried_client.read().status == 408
 
 
-def test_an_idle_connection_is_closed_without_a_word(hurried_client: Client) -> None:
+def test_an_idle_connection_is_closed_without_a_response(hurried_client: Client) -> None:
     """A client that sees the close may safely resend its request."""
     hurried_client.ask(get())
     assert hurried_client.at_end()
 
 
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
-def test_a_slow_store_is_not_the_clients_fault(hurried_client: Client, line: str) -> None:
+def test_store_latency_does_not_count_against_the_body_deadline(
+    hurried_client: Client, line: str
+) -> None:
     assert hurried_client.ask(put("sleep-1.5", b"value", line)).status == 200
     assert hurried_client.ask(get("none")).status == 404
 
 
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
-def test_who_ends_a_body_early_is_told_so(server: Server, line: str) -> None:
+def test_a_short_body_gets_400_on_both_paths(server: Server, line: str) -> None:
     """Other errors in the request take precedence."""
-    for key, told in (("torn", "ended after 3 of 9 bytes"), ("%zz", "two hexadecimal digits")):
+    for key, detail in (("torn", "ended after 3 of 9 bytes"), ("%zz", "two hexadecimal digits")):
         with server.client() as client:
             client.send(request("PUT", f"/kv/{key}", "Content-Length: 9", line) + b"abc")
             client.sock.shutdown(socket.SHUT_WR)
-            answer = client.read()
-            assert answer.status == 400
-            assert told in str(answer.problem["detail"])
+            response = client.read()
+            assert response.status == 400
+            assert detail in str(response.problem["detail"])
             assert client.at_end()
 
 
@@ -395,7 +401,7 @@ def test_a_truncated_body_is_not_stored(server: Server) -> None:
     assert server.ask(get("torn")).status == 404
 
 
-def test_others_are_served_meanwhile(server: Server) -> None:
+def test_slow_and_idle_clients_do_not_delay_others(server: Server) -> None:
     crowd = [server.client() for _ in range(50)]
     for number, client in enumerate(crowd):
         client.send([b"", b"GET /k", request("PUT", "/kv/k", "Content-Length: 9")][number % 3])
@@ -407,7 +413,7 @@ def test_others_are_served_meanwhile(server: Server) -> None:
         client.sock.close()
 
 
-def test_a_client_that_does_not_read_is_let_go() -> None:
+def test_a_client_that_does_not_read_is_disconnected() -> None:
     with (
         serving(send_timeout=0.3, min_bytes_per_second=100 * MIB) as server,
         server.client() as client,
@@ -422,13 +428,13 @@ def test_a_client_that_does_not_read_is_let_go() -> None:
         assert received < 50 * MIB
 
 
-def test_too_many_connections_are_turned_away() -> None:
+def test_connections_over_the_limit_are_rejected_and_existing_ones_continue() -> None:
     with serving(max_connections=3) as server:
         crowd = [server.client() for _ in range(3)]
         assert all(client.ask(get("none")).status == 404 for client in crowd)
         with server.client() as one_more:
-            answer = one_more.read()
-            assert (answer.status, answer.problem["code"]) == (503, "overloaded")
+            response = one_more.read()
+            assert (response.status, response.problem["code"]) == (503, "overloaded")
             assert one_more.at_end()
         assert crowd[0].ask(get("none")).status == 404
         crowd[1].sock.close()
@@ -438,15 +444,15 @@ def test_too_many_connections_are_turned_away() -> None:
 
 
 @pytest.mark.parametrize("head", ["Content-Length: 600000", "Transfer-Encoding: chunked"])
-def test_bodies_together_have_a_limit(head: str) -> None:
+def test_large_bodies_wait_for_the_memory_budget_and_small_ones_do_not(head: str) -> None:
     with serving(max_bodies_bytes=MIB, request_timeout=0.5) as server, server.client() as first:
         first.send(request("PUT", "/kv/a", "Content-Length: 900000") + b"x" * 500_000)
         assert server.ask(get("none")).status == 404  # ensures that the first request was read
         with server.client() as second:
             chunk = b"927c0\r\n" if "chunked" in head else b""
-            answer = second.ask(request("PUT", "/kv/b", head) + chunk + b"x" * 500_000)
-            assert (answer.status, answer.problem["code"]) == (503, "overloaded")
-            assert answer.headers["connection"] == "close"
+            response = second.ask(request("PUT", "/kv/b", head) + chunk + b"x" * 500_000)
+            assert (response.status, response.problem["code"]) == (503, "overloaded")
+            assert response.headers["connection"] == "close"
         assert server.ask(put("c", b"small")).status == 200
         with server.client() as third:
             third.send(put("b", b"x" * 900_000))
@@ -454,18 +460,18 @@ def test_bodies_together_have_a_limit(head: str) -> None:
             assert third.read().status == 200
 
 
-def test_lines_that_break_off_are_not_taken_for_all(client: Client) -> None:
+def test_a_truncated_import_applies_its_complete_lines_and_reports_them(client: Client) -> None:
     head = request("POST", "/kv", "Content-Type: application/x-ndjson", "Content-Length: 1000")
     client.send(head + b'{"key":"broken/1","value":""}\n{"key":"broken/2","val')
     client.sock.shutdown(socket.SHUT_WR)
-    answer = client.read()
-    assert (answer.status, answer.problem["lines_done"]) == (400, 1)
-    assert answer.problem["detail"] == "the body ended after 52 of 1000 bytes"
+    response = client.read()
+    assert (response.status, response.problem["lines_done"]) == (400, 1)
+    assert response.problem["detail"] == "the body ended after 52 of 1000 bytes"
 
 
-def test_a_failing_request_gives_nothing_away(server: Server) -> None:
+def test_an_internal_error_gets_500_without_details(server: Server) -> None:
     for extra in ((), ("Expect: 100-continue",)):
-        answer = server.ask(get("bug", *extra))
-        assert (answer.status, answer.problem["code"]) == (500, "internal")
-        assert b"secret" not in answer.body
-        assert b"ZeroDivision" not in answer.body
+        response = server.ask(get("bug", *extra))
+        assert (response.status, response.problem["code"]) == (500, "internal")
+        assert b"secret" not in response.body
+        assert b"ZeroDivision" not in response.body

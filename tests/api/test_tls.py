@@ -16,7 +16,7 @@ import pytest
 
 from tests.api.serving import Client, Server, say_no_more, serving
 from tests.debian import require_packages
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -27,19 +27,19 @@ PUT = b"PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx"
 
 
 @pytest.fixture(scope="module", name="directory")
-def made_directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def certificate_directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Create certificates for a node and a user."""
-    return made_in(tmp_path_factory.mktemp("secure") / "s", "node1", users=("bob",))
+    return create_pki(tmp_path_factory.mktemp("secure") / "s", "node1", users=("bob",))
 
 
 @pytest.fixture(scope="module", name="server")
-def encrypted_server(directory: Path) -> Iterator[Server]:
+def tls_server(directory: Path) -> Iterator[Server]:
     """Yield a server that accepts only TLS."""
     with serving({"TEST_SECURE": str(directory / "node1")}) as server:
         yield server
 
 
-def trusting(directory: Path) -> ssl.SSLContext:
+def client_context(directory: Path) -> ssl.SSLContext:
     """Return a client context that trusts the CA and verifies host names."""
     return ssl.create_default_context(cafile=directory / "ca.crt")
 
@@ -51,17 +51,17 @@ def connect(server: Server, context: ssl.SSLContext) -> Client:
     return client
 
 
-def test_a_person_is_told_to_encrypt(server: Server, directory: Path) -> None:
-    with connect(server, trusting(directory)) as client:
+def test_the_index_page_shows_https_urls(server: Server, directory: Path) -> None:
+    with connect(server, client_context(directory)) as client:
         page = client.ask(b"GET / HTTP/1.1\r\nHost: localhost:1\r\n\r\n")
     assert b"curl https://localhost:1/kv/greeting" in page.body
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_all_ways_of_a_request_go_over_it(
+def test_fast_path_and_gunicorn_requests_share_a_tls_connection(
     server: Server, directory: Path, version: ssl.TLSVersion
 ) -> None:
-    context = trusting(directory)
+    context = client_context(directory)
     context.minimum_version = context.maximum_version = version
     value = bytes(range(256)) * 4000
     with connect(server, context) as client:
@@ -77,32 +77,30 @@ def test_all_ways_of_a_request_go_over_it(
         assert client.at_end()
 
 
-def test_plain_http_is_told_where_to_go(server: Server) -> None:
+def test_plain_http_gets_the_https_url_and_is_closed(server: Server) -> None:
     with server.client() as client:
-        refused = client.ask(GET)
-        assert refused.status == 400
-        assert refused.body == b"this port requires TLS: https://a.example:1\n"
+        rejected = client.ask(GET)
+        assert rejected.status == 400
+        assert rejected.body == b"this port requires TLS: https://a.example:1\n"
         assert client.at_end()
 
 
-def test_who_encrypts_where_nobody_does_is_told_in_plain_http() -> None:
+def test_a_tls_client_on_a_plain_port_gets_an_http_error() -> None:
     """Go clients turn that into a clear message."""
     incoming, hello = ssl.MemoryBIO(), ssl.MemoryBIO()
-    asking = ssl.create_default_context().wrap_bio(incoming, hello, server_hostname="localhost")
+    tls_client = ssl.create_default_context().wrap_bio(incoming, hello, server_hostname="localhost")
     with pytest.raises(ssl.SSLWantReadError):
-        asking.do_handshake()
+        tls_client.do_handshake()
     with serving() as server, server.client() as client:
-        refused = client.ask(hello.read())
-        assert refused.status == 400
-        assert "serves plain HTTP" in str(refused.problem["detail"])
+        rejected = client.ask(hello.read())
+        assert rejected.status == 400
+        assert "serves plain HTTP" in str(rejected.problem["detail"])
         assert client.at_end()
 
 
-def test_what_was_broken_before_and_other_old_ways_are_refused(
-    server: Server, directory: Path
-) -> None:
+def test_old_versions_and_weak_ciphers_are_rejected(server: Server, directory: Path) -> None:
     for version, ciphers in (("TLSv1_1", "ALL:@SECLEVEL=0"), ("TLSv1_2", "ECDHE-ECDSA-AES128-SHA")):
-        context = trusting(directory)
+        context = client_context(directory)
         old = pytest.warns(DeprecationWarning, match="TLSv1_1 is deprecated")
         with old if version == "TLSv1_1" else contextlib.nullcontext():
             context.minimum_version = context.maximum_version = getattr(ssl.TLSVersion, version)
@@ -111,40 +109,40 @@ def test_what_was_broken_before_and_other_old_ways_are_refused(
             pass
 
 
-def test_a_scanner_finds_nothing_to_complain_about(server: Server) -> None:
+def test_sslscan_finds_no_weakness(server: Server) -> None:
     scanner = require_packages("bookworm", "sslscan") / "usr/bin/sslscan"
     report = subprocess.run(
         [scanner, "--xml=-", f"127.0.0.1:{server.port}"],
         capture_output=True, check=True, timeout=60,
     ).stdout  # fmt: skip
-    found = ET.fromstring(report)  # noqa: S314 - our own scanner's output
-    enabled = {each.get("version") for each in found.iter("protocol") if each.get("enabled") == "1"}
+    root = ET.fromstring(report)  # noqa: S314 - our own scanner's output
+    enabled = {each.get("version") for each in root.iter("protocol") if each.get("enabled") == "1"}
     assert enabled == {"1.2", "1.3"}
     strengths = {
-        (each.get("sslversion"), each.get("strength")) for each in found.iter("cipher")
+        (each.get("sslversion"), each.get("strength")) for each in root.iter("cipher")
     }  # sslscan rates all TLS 1.3 ciphers "acceptable"
     assert strengths == {("TLSv1.2", "strong"), ("TLSv1.3", "acceptable")}
-    assert {each.get("vulnerable") for each in found.iter("heartbleed")} == {"0"}
-    assert {each.get("supported") for each in found.iter("renegotiation")} == {"0"}
+    assert {each.get("vulnerable") for each in root.iter("heartbleed")} == {"0"}
+    assert {each.get("supported") for each in root.iter("renegotiation")} == {"0"}
 
 
-def test_nobody_makes_a_node_reckon_for_long(server: Server, directory: Path) -> None:
+def test_finite_field_groups_are_rejected(server: Server, directory: Path) -> None:
     """Such a handshake would cost 20 ms."""
     if shutil.which("openssl") is None:
         pytest.skip("needs openssl, because Python cannot request such a group")
-    answer = subprocess.run(
+    result = subprocess.run(
         ["openssl", "s_client", "-connect", f"127.0.0.1:{server.port}", "-groups", "ffdhe8192",
          "-CAfile", str(directory / "ca.crt")],
         input=b"", capture_output=True, check=False, timeout=60,
     )  # fmt: skip
-    assert answer.returncode != 0
-    assert b"handshake failure" in answer.stderr.lower()
+    assert result.returncode != 0
+    assert b"handshake failure" in result.stderr.lower()
 
 
-def test_http_1_is_preferred_and_grpc_gets_http_2(server: Server, directory: Path) -> None:
+def test_alpn_prefers_http_1_and_offers_http_2(server: Server, directory: Path) -> None:
     """``curl`` offers both, and HTTP/2 is only for gRPC."""
     for offered, chosen in ((["h2", "http/1.1"], "http/1.1"), (["h2"], "h2"), ([], None)):
-        context = trusting(directory)
+        context = client_context(directory)
         if offered:
             context.set_alpn_protocols(offered)
         with connect(server, context) as client:
@@ -152,33 +150,35 @@ def test_http_1_is_preferred_and_grpc_gets_http_2(server: Server, directory: Pat
             assert client.sock.selected_alpn_protocol() == chosen
 
 
-def test_a_users_certificate_is_taken_and_a_strangers_is_not(
+def test_a_client_certificate_is_optional_but_must_be_from_the_ca(
     server: Server, directory: Path, tmp_path: Path
 ) -> None:
-    context = trusting(directory)
+    context = client_context(directory)
     context.load_cert_chain(directory / "user-bob/client.crt", directory / "user-bob/client.key")
     with connect(server, context) as client:
         assert client.ask(PUT).status == 200
         assert client.ask(GET).status == 200
-    stranger = made_in(tmp_path / "other", "node1", users=("bob",)) / "user-bob"
-    context = trusting(directory)
-    context.load_cert_chain(stranger / "client.crt", stranger / "client.key")
+    untrusted = create_pki(tmp_path / "other", "node1", users=("bob",)) / "user-bob"
+    context = client_context(directory)
+    context.load_cert_chain(untrusted / "client.crt", untrusted / "client.key")
     with pytest.raises(OSError), connect(server, context) as client:  # noqa: PT011 - TLS 1.3 reports it after the handshake
         client.ask(GET)
 
 
-def test_a_permissive_port_takes_both(directory: Path) -> None:
+def test_a_permissive_port_accepts_tls_and_plain_http(directory: Path) -> None:
     environ = {"TEST_SECURE": str(directory / "node1"), "TEST_PERMISSIVE": "1"}
     with serving(environ) as server:
-        with connect(server, trusting(directory)) as client:
+        with connect(server, client_context(directory)) as client:
             assert client.ask(GET).status == 404
         with server.client() as client:
             assert client.ask(GET).status == 404
 
 
-def test_nonsense_that_begins_as_a_handshake_harms_nobody(server: Server, directory: Path) -> None:
+def test_garbage_during_or_after_a_handshake_does_not_affect_others(
+    server: Server, directory: Path
+) -> None:
     rng = random.Random(3)
-    with connect(server, trusting(directory)) as friend:
+    with connect(server, client_context(directory)) as healthy:
         for _ in range(100):
             with server.client() as client:
                 client.send(b"\x16" + rng.randbytes(rng.choice([1, 5, 200, 3000])))
@@ -186,26 +186,26 @@ def test_nonsense_that_begins_as_a_handshake_harms_nobody(server: Server, direct
                 with contextlib.suppress(ConnectionResetError):
                     while client.sock.recv(1 << 16):
                         pass
-            with connect(server, trusting(directory)) as client:
+            with connect(server, client_context(directory)) as client:
                 raw = socket.socket(fileno=client.sock.detach())
                 with raw, contextlib.suppress(OSError):
                     raw.sendall(b"\x17\x03\x03\x00\x30" + rng.randbytes(rng.choice([20, 48, 200])))
-        assert friend.ask(GET).status
+        assert healthy.ask(GET).status
     assert not [line for line in server.log if "unexpected" in line]
 
 
-def test_handshakes_that_never_end_are_ended_and_harm_nobody(
+def test_stalled_handshakes_time_out_and_do_not_affect_others(
     server: Server, directory: Path
 ) -> None:
-    with connect(server, trusting(directory)) as friend, contextlib.ExitStack() as stack:
-        began = time.monotonic()
+    with connect(server, client_context(directory)) as healthy, contextlib.ExitStack() as stack:
+        started_at = time.monotonic()
         silent = [stack.enter_context(server.client(timeout_seconds=30)) for _ in range(200)]
         for client in silent[::2]:
             client.send(b"\x16\x03\x01\x02\x00\x01")
-        assert friend.ask(GET).status
+        assert healthy.ask(GET).status
         for client in silent:
             with contextlib.suppress(ConnectionResetError):
                 assert client.at_end()
-        assert time.monotonic() - began >= 4  # not at once: the link may be slow
-        assert friend.ask(GET).status
-        assert isinstance(friend.sock, socket.socket)
+        assert time.monotonic() - started_at >= 4  # not at once: the link may be slow
+        assert healthy.ask(GET).status
+        assert isinstance(healthy.sock, socket.socket)

@@ -32,29 +32,29 @@ def transact(client: TestClient, **fields: object) -> Response:
     return client.simulate_post("/txn", body=json.dumps(body))
 
 
-def done(client: TestClient, **fields: object) -> Any:
+def commit(client: TestClient, **fields: object) -> Any:
     """Send a transaction that must get 200, and return the JSON response."""
-    answer = transact(client, **fields)
-    assert answer.status_code == 200, answer.text
-    assert answer.headers["x-revision"] == str(answer.json["revision"])
-    return answer.json
+    response = transact(client, **fields)
+    assert response.status_code == 200, response.text
+    assert response.headers["x-revision"] == str(response.json["revision"])
+    return response.json
 
 
-def test_a_lock_is_taken_once(client: TestClient, store: FakeStore) -> None:
+def test_only_one_transaction_creates_a_key(client: TestClient, store: FakeStore) -> None:
     """A missing key has version 0."""
-    take = {
+    acquire = {
         "if_": [{"key": "lock", "version": 0}],
         "then": [{"put": "lock", "value": "me"}, {"put": "owner", "value": "me"}],
         "else_": [{"get": "owner"}],
     }
-    assert done(client, **take) == {
+    assert commit(client, **acquire) == {
         "succeeded": True,
         "revision": 2,
         "results": [{"put": "lock", "version": 1}, {"put": "owner", "version": 1}],
     }
-    refused = done(client, **take)
-    assert (refused["succeeded"], refused["revision"]) == (False, 2)
-    assert refused["results"][0]["value"] == "me"
+    second = commit(client, **acquire)
+    assert (second["succeeded"], second["revision"]) == (False, 2)
+    assert second["results"][0]["value"] == "me"
     assert store.values[b"lock"].mod_revision == store.values[b"owner"].mod_revision == 2
 
 
@@ -72,7 +72,7 @@ def test_a_lock_is_taken_once(client: TestClient, store: FakeStore) -> None:
         ({"mod_index": {">": 0}}, True),
     ],
 )
-def test_conditions_are_about_numbers_and_the_value(
+def test_comparisons_on_versions_revisions_and_values(
     client: TestClient,
     condition: dict[str, object],
     holds: bool,  # noqa: FBT001
@@ -80,36 +80,36 @@ def test_conditions_are_about_numbers_and_the_value(
     """If a comparison has several fields, all must hold."""
     for value in (b"old", b"new"):
         client.simulate_put("/kv/k", body=value)
-    assert done(client, if_=[{"key": "k", **condition}])["succeeded"] == holds
+    assert commit(client, if_=[{"key": "k", **condition}])["succeeded"] == holds
 
 
-def test_what_is_read_in_a_transaction_is_as_of_its_place(client: TestClient) -> None:
+def test_a_get_sees_earlier_operations_but_not_later_ones(client: TestClient) -> None:
     client.simulate_put("/kv/a", body=b"old")
     client.simulate_put("/kv/p/b", body=b"old")
     then = [
         {"get": "a"}, {"put": "a", "value": "new"}, {"get": "a"}, {"get": "p/b"},
         {"delete": "p/", "prefix": True}, {"get": "p/b"}, {"get": "none"},
     ]  # fmt: skip
-    results = done(client, then=then)["results"]
+    results = commit(client, then=then)["results"]
     assert [each["value"] for each in results if "get" in each] == ["old", "new", "old", None, None]
     assert results[4] == {"delete": "p/", "deleted": 1}
     client.simulate_delete("/kv/a")
     for _ in range(2):  # a transaction without changes creates no revision
-        assert done(client, then=[{"get": "a"}, {"delete": "a"}])["results"][0]["value"] is None
+        assert commit(client, then=[{"get": "a"}, {"delete": "a"}])["results"][0]["value"] is None
 
 
-def test_a_transaction_with_an_idempotency_key_is_done_once(client: TestClient) -> None:
+def test_a_transaction_with_an_idempotency_key_is_applied_once(client: TestClient) -> None:
     """Retries get the same response until the values that it read are compacted."""
     body = json.dumps({"then": [{"put": "a", "value": "1"}, {"get": "a"}]})
-    answers = []
+    responses = []
     for _ in range(2):
-        answers.append(client.simulate_post("/txn", body=body, headers={"Idempotency-Key": "x"}))
+        responses.append(client.simulate_post("/txn", body=body, headers={"Idempotency-Key": "x"}))
         client.simulate_put("/kv/a", body=b"another")
-    assert answers[0].json == answers[1].json
-    assert [each.headers.get("x-replayed") for each in answers] == [None, "true"]
+    assert responses[0].json == responses[1].json
+    assert [each.headers.get("x-replayed") for each in responses] == [None, "true"]
     assert client.simulate_post("/compact", body='{"revision": 4}').json == {"oldest_revision": 4}
-    answer = client.simulate_post("/txn", body=body, headers={"Idempotency-Key": "x"})
-    assert (answer.status_code, answer.json["code"]) == (409, "sequence_forgotten")
+    response = client.simulate_post("/txn", body=body, headers={"Idempotency-Key": "x"})
+    assert (response.status_code, response.json["code"]) == (409, "sequence_forgotten")
 
 
 @pytest.mark.parametrize(
@@ -136,36 +136,32 @@ def test_a_transaction_with_an_idempotency_key_is_done_once(client: TestClient) 
         ({"than": []}, "than"),
     ],
 )
-def test_what_makes_no_sense_is_refused_with_its_place(
+def test_an_invalid_transaction_is_rejected_with_the_position_of_the_error(
     client: TestClient, store: FakeStore, fields: dict[str, object], place: str
 ) -> None:
     client.simulate_put("/kv/a", body=b"before")
     before = store.content()
-    answer = transact(client, **fields)
-    assert answer.status_code in {400, 413}
-    assert place in answer.json["detail"]
+    response = transact(client, **fields)
+    assert response.status_code in {400, 413}
+    assert place in response.json["detail"]
     assert store.content() == before
 
 
 @pytest.mark.parametrize("body", ["[]", "{", '{"then": [], "then": []}'])
-def test_a_transaction_is_one_json_object(client: TestClient, body: str) -> None:
+def test_the_body_must_be_one_json_object(client: TestClient, body: str) -> None:
     assert client.simulate_post("/txn", body=body).status_code == 400
 
 
 @pytest.mark.parametrize("path", ["/txn", "/compact"])
-def test_what_is_asked_in_a_query_is_not_passed_over(
-    client: TestClient, store: FakeStore, path: str
-) -> None:
+def test_query_parameters_are_rejected(client: TestClient, store: FakeStore, path: str) -> None:
     """A client that sends ``dry_run=true`` does not expect a write."""
     body = '{"then": [{"put": "a", "value": "1"}]}' if path == "/txn" else '{"revision": 1}'
-    answer = client.simulate_post(path, body=body, query_string="dry_run=true")
-    assert (answer.status_code, answer.json["code"]) == (400, "bad_request")
+    response = client.simulate_post(path, body=body, query_string="dry_run=true")
+    assert (response.status_code, response.json["code"]) == (400, "bad_request")
     assert not store.values
 
 
-def test_a_prefix_is_deleted_as_much_at_a_time_as_one_command_may(
-    client: TestClient, store: FakeStore
-) -> None:
+def test_a_prefix_is_deleted_in_batches(client: TestClient, store: FakeStore) -> None:
     """Each batch is one revision, and ``next`` shows that keys remain."""
     lines = "".join(f'{{"key": "old/{i:05}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
     headers = {"Content-Type": "application/x-ndjson"}
@@ -186,7 +182,7 @@ def test_a_prefix_is_deleted_as_much_at_a_time_as_one_command_may(
 
 
 @pytest.mark.parametrize("query", ["", "prefix=", "prefix=a&all=true", "all=yes", "key=a"])
-def test_all_keys_are_deleted_only_if_that_is_said(
+def test_deleting_all_keys_requires_all_true(
     client: TestClient, store: FakeStore, query: str
 ) -> None:
     client.simulate_put("/kv/a", body=b"v")
@@ -195,15 +191,15 @@ def test_all_keys_are_deleted_only_if_that_is_said(
     assert client.simulate_delete("/kv", query_string="all=true").json["deleted"] == 1
 
 
-def test_a_transaction_that_would_do_too_much_does_nothing(
+def test_a_transaction_that_deletes_too_many_keys_has_no_effect(
     client: TestClient, store: FakeStore
 ) -> None:
     """Applying it could take long enough to cause an election."""
     lines = "".join(f'{{"key": "{i}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
     client.simulate_post("/kv", body=lines, headers={"Content-Type": "application/x-ndjson"})
     then = [{"delete": str(digit), "prefix": True} for digit in range(10)]
-    answer = transact(client, then=then)
-    assert (answer.status_code, answer.json["code"]) == (400, "transaction_too_large")
+    response = transact(client, then=then)
+    assert (response.status_code, response.json["code"]) == (400, "transaction_too_large")
     assert len(store.values) == MAX_SCANNED_KEYS + 1
 
 
@@ -212,10 +208,12 @@ def test_a_transaction_that_would_do_too_much_does_nothing(
     [('{"revision": 99}', "future_revision"), ('{"revision": 0}', "bad_request"),
      ('{"revision": 1.5}', "bad_request"), ("{}", "bad_request")],
 )  # fmt: skip
-def test_only_what_was_is_forgotten(client: TestClient, body: str, code: str) -> None:
+def test_compact_rejects_future_and_invalid_revisions(
+    client: TestClient, body: str, code: str
+) -> None:
     client.simulate_put("/kv/a", body=b"v")
-    answer = client.simulate_post("/compact", body=body)
-    assert (answer.status_code, answer.json["code"]) == (400, code)
+    response = client.simulate_post("/compact", body=body)
+    assert (response.status_code, response.json["code"]) == (400, code)
 
 
 @pytest.mark.parametrize(
@@ -224,15 +222,15 @@ def test_only_what_was_is_forgotten(client: TestClient, body: str, code: str) ->
      ("GET", "/watch", ""), ("GET", "/kv", "revision=1"), ("GET", "/kv/a", "wait=1"),
      ("GET", "/kv/a", "revision=1")],
 )  # fmt: skip
-def test_what_an_older_member_does_not_know_waits_until_all_are_new(
+def test_revision_features_are_rejected_until_all_members_are_upgraded(
     client: TestClient, store: FakeStore, method: str, path: str, query: str
 ) -> None:
     """Plain reads and writes still work."""
     store.speaks_history = False
     assert client.simulate_put("/kv/a", body=b"v").status_code == 200
     body = '{"revision": 1}' if path == "/compact" else "{}"
-    answer = client.simulate_request(
+    response = client.simulate_request(
         method, path, query_string=query, body=body, extras={"RAW_URI": f"{path}?{query}"}
     )
-    assert (answer.status_code, answer.json["code"]) == (503, "upgrade_in_progress")
+    assert (response.status_code, response.json["code"]) == (503, "upgrade_in_progress")
     assert client.simulate_get("/kv/a").content == b"v"

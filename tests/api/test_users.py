@@ -10,7 +10,7 @@ import pytest
 from anchor.api.auth.user_admin import AccessReconciler
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.users import OPEN, USER, hash_token
-from tests.api.callers import Door
+from tests.api.callers import SecuredApp
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -19,93 +19,95 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture
-def door() -> Iterator[Door]:
-    yield Door()
+def app() -> Iterator[SecuredApp]:
+    yield SecuredApp()
     current_caller.set(NO_CALLER)
 
 
-def ask(door: Door, method: str, path: str, content: object = None) -> Result:
+def as_admin(app: SecuredApp, method: str, path: str, content: object = None) -> Result:
     """Send a request as the administrator."""
-    return door.ask("admin", method, path, "" if content is None else json.dumps(content))
+    return app.request("admin", method, path, "" if content is None else json.dumps(content))
 
 
-def test_a_token_is_told_once_and_works_at_once(door: Door) -> None:
+def test_a_new_token_works_at_once_and_only_its_hash_is_stored(app: SecuredApp) -> None:
     grants = {"read": [{"prefix": "app/"}], "write": [{"key": "app/k"}]}
-    answer = ask(door, "POST", "/users/billing/tokens", grants)
-    assert answer.status_code == 201
-    token = answer.json["token"]
+    response = as_admin(app, "POST", "/users/billing/tokens", grants)
+    assert response.status_code == 201
+    token = response.json["token"]
     assert token.startswith("anchor_")
     assert len(token) == 50
-    assert door.ask(token, "GET", "/kv?prefix=app/").status_code == 200
-    assert door.ask(token, "PUT", "/kv/app/k", "x").status_code == 200
-    assert door.ask(token, "PUT", "/kv/app/other", "x").status_code == 403
-    user = ask(door, "GET", "/users/billing").json
+    assert app.request(token, "GET", "/kv?prefix=app/").status_code == 200
+    assert app.request(token, "PUT", "/kv/app/k", "x").status_code == 200
+    assert app.request(token, "PUT", "/kv/app/other", "x").status_code == 403
+    user = as_admin(app, "GET", "/users/billing").json
     assert user["read"] == [{"prefix": "app/"}]
     assert user["write"] == [{"key": "app/k"}]
-    assert [each["id"] for each in user["tokens"]] == [answer.json["id"]]
-    assert not any(token.encode() in record for record in door.store.content().values())
-    assert token not in ask(door, "GET", "/users").text
+    assert [each["id"] for each in user["tokens"]] == [response.json["id"]]
+    assert not any(token.encode() in record for record in app.store.content().values())
+    assert token not in as_admin(app, "GET", "/users").text
 
 
-def test_a_second_token_gives_the_same_rights_or_none_is_made(door: Door) -> None:
-    assert ask(door, "POST", "/users/reader/tokens").status_code == 201
+def test_a_second_token_cannot_change_the_permissions(app: SecuredApp) -> None:
+    assert as_admin(app, "POST", "/users/reader/tokens").status_code == 201
     same = {"read": [{"prefix": "app/"}]}
-    assert ask(door, "POST", "/users/reader/tokens", same).status_code == 201
-    refused = ask(door, "POST", "/users/reader/tokens", {"admin": True})
-    assert (refused.status_code, refused.json["code"]) == (409, "user_exists")
-    assert len(ask(door, "GET", "/users/reader").json["tokens"]) == 3
+    assert as_admin(app, "POST", "/users/reader/tokens", same).status_code == 201
+    rejected = as_admin(app, "POST", "/users/reader/tokens", {"admin": True})
+    assert (rejected.status_code, rejected.json["code"]) == (409, "user_exists")
+    assert len(as_admin(app, "GET", "/users/reader").json["tokens"]) == 3
 
 
-def test_a_token_that_is_taken_back_is_as_any_wrong_one(door: Door) -> None:
-    answer = ask(door, "POST", "/users/reader/tokens").json
-    assert ask(door, "DELETE", f"/tokens/{answer['id']}").status_code == 200
-    assert door.ask(answer["token"], "GET", "/kv/app/k").status_code == 401
-    assert door.ask("reader", "GET", "/kv/app/k").status_code == 200
-    assert ask(door, "DELETE", "/users/reader").status_code == 200
-    assert door.ask("reader", "GET", "/kv/app/k").status_code == 401
-    assert ask(door, "DELETE", "/users/reader").status_code == 404
-    assert ask(door, "DELETE", f"/tokens/{answer['id']}").status_code == 404
+def test_a_revoked_token_is_invalid_while_the_others_work_until_the_user_is_deleted(
+    app: SecuredApp,
+) -> None:
+    response = as_admin(app, "POST", "/users/reader/tokens").json
+    assert as_admin(app, "DELETE", f"/tokens/{response['id']}").status_code == 200
+    assert app.request(response["token"], "GET", "/kv/app/k").status_code == 401
+    assert app.request("reader", "GET", "/kv/app/k").status_code == 200
+    assert as_admin(app, "DELETE", "/users/reader").status_code == 200
+    assert app.request("reader", "GET", "/kv/app/k").status_code == 401
+    assert as_admin(app, "DELETE", "/users/reader").status_code == 404
+    assert as_admin(app, "DELETE", f"/tokens/{response['id']}").status_code == 404
 
 
-def test_rights_of_a_running_user_are_granted_and_revoked(door: Door) -> None:
+def test_permissions_are_granted_and_revoked_atomically(app: SecuredApp) -> None:
     """Revoking something that was not granted rejects the whole change."""
     both = {"grant": {"write": [{"prefix": "app/"}]}, "revoke": {"read": [{"prefix": "app/"}]}}
-    assert ask(door, "POST", "/users/reader", both).status_code == 200
-    assert door.ask("reader", "GET", "/kv/app/k").status_code == 403
-    assert door.ask("reader", "PUT", "/kv/app/k", "x").status_code == 200
+    assert as_admin(app, "POST", "/users/reader", both).status_code == 200
+    assert app.request("reader", "GET", "/kv/app/k").status_code == 403
+    assert app.request("reader", "PUT", "/kv/app/k", "x").status_code == 200
     wrong = {"grant": {"state": True}, "revoke": {"read": [{"prefix": "app"}]}}
-    refused = ask(door, "POST", "/users/reader", wrong)
-    assert (refused.status_code, "no such grant" in refused.json["detail"]) == (400, True)
-    assert door.ask("reader", "GET", "/status").status_code == 403
+    rejected = as_admin(app, "POST", "/users/reader", wrong)
+    assert (rejected.status_code, "no such grant" in rejected.json["detail"]) == (400, True)
+    assert app.request("reader", "GET", "/status").status_code == 403
 
 
-def test_an_administrator_who_is_removed_meanwhile_changes_nothing_more(
-    door: Door, monkeypatch: pytest.MonkeyPatch
+def test_a_change_is_authorized_again_after_a_conflict(
+    app: SecuredApp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise an administrator who was just removed could create a new account."""
-    write = door.store.write
+    write = app.store.write
 
-    def be_second(command: bytes, key: bytes | None, timeout_seconds: float) -> object:
-        monkeypatch.setattr(door.store, "write", write)
-        door.set_access(USER + b"admin", b"")
+    def lose_race(command: bytes, key: bytes | None, timeout_seconds: float) -> object:
+        monkeypatch.setattr(app.store, "write", write)
+        app.set_access(USER + b"admin", b"")
         return write(command, key, timeout_seconds)
 
-    monkeypatch.setattr(door.store, "write", be_second)
-    assert door.ask("admin", "POST", "/users/me/tokens", '{"admin":true}').status_code == 401
-    assert "me" not in door.registrar.access.accounts.users
+    monkeypatch.setattr(app.store, "write", lose_race)
+    assert app.request("admin", "POST", "/users/me/tokens", '{"admin":true}').status_code == 401
+    assert "me" not in app.user_admin.access.accounts.users
 
 
-def test_the_last_administrator_stays(door: Door) -> None:
-    mine = ask(door, "GET", "/users/admin").json["tokens"][0]["id"]
+def test_the_last_administrator_cannot_be_removed(app: SecuredApp) -> None:
+    own_token_id = as_admin(app, "GET", "/users/admin").json["tokens"][0]["id"]
     for method, path, content in (
         ("DELETE", "/users/admin", None),
-        ("DELETE", f"/tokens/{mine}", None),
+        ("DELETE", f"/tokens/{own_token_id}", None),
         ("POST", "/users/admin", {"revoke": {"admin": True}}),
     ):
-        answer = ask(door, method, path, content)
-        assert (answer.status_code, answer.json["code"]) == (409, "last_administrator")
-    assert ask(door, "POST", "/users/other/tokens", {"admin": True}).status_code == 201
-    assert ask(door, "DELETE", f"/tokens/{mine}").status_code == 200
+        response = as_admin(app, method, path, content)
+        assert (response.status_code, response.json["code"]) == (409, "last_administrator")
+    assert as_admin(app, "POST", "/users/other/tokens", {"admin": True}).status_code == 201
+    assert as_admin(app, "DELETE", f"/tokens/{own_token_id}").status_code == 200
 
 
 @pytest.mark.parametrize(
@@ -124,71 +126,73 @@ def test_the_last_administrator_stays(door: Door) -> None:
         ),
     ],
 )
-def test_what_makes_no_sense_is_named(door: Door, path: str, content: object, detail: str) -> None:
-    answer = ask(door, "POST", path, content)
-    assert (answer.status_code, detail in answer.json["detail"]) == (400, True), answer.text
+def test_an_invalid_request_is_rejected_with_the_reason(
+    app: SecuredApp, path: str, content: object, detail: str
+) -> None:
+    response = as_admin(app, "POST", path, content)
+    assert (response.status_code, detail in response.json["detail"]) == (400, True), response.text
 
 
-def introduce(door: Door, policy: Policy, token: bytes = b"") -> AccessReconciler:
+def reconciler_for(app: SecuredApp, policy: Policy, token: bytes = b"") -> AccessReconciler:
     """Return the reconciler of a node with this policy and this administrator token."""
     members = {"members": [{"id": "node1"}, {"id": "node2"}]}
-    door.store.members = lambda: members  # type: ignore[method-assign]
-    door.judge.access.policy = policy
+    app.store.members = lambda: members  # type: ignore[method-assign]
+    app.authorizer.access.policy = policy
     return AccessReconciler(
-        door.store, door.registrar, lambda: hash_token(token) if token else token
+        app.store, app.user_admin, lambda: hash_token(token) if token else token
     )
 
 
-def test_the_token_of_a_nodes_folder_makes_an_administrator_once(door: Door) -> None:
+def test_the_admin_token_of_a_node_is_registered_once(app: SecuredApp) -> None:
     """A revoked one does not return, but a new one is registered."""
-    introduction = introduce(door, Policy(), b"first")
-    introduction.poll()
-    assert door.ask("first", "GET", "/users").status_code == 200
-    ids = [each["id"] for each in ask(door, "GET", "/users/admin").json["tokens"]]
-    assert ask(door, "DELETE", f"/tokens/{ids[-1]}").status_code == 200
-    introduction.poll()
-    assert door.ask("first", "GET", "/users").status_code == 401
-    introduce(door, Policy(), b"second").poll()
-    assert door.ask("second", "GET", "/users").status_code == 200
+    reconciler = reconciler_for(app, Policy(), b"first")
+    reconciler.poll()
+    assert app.request("first", "GET", "/users").status_code == 200
+    ids = [each["id"] for each in as_admin(app, "GET", "/users/admin").json["tokens"]]
+    assert as_admin(app, "DELETE", f"/tokens/{ids[-1]}").status_code == 200
+    reconciler.poll()
+    assert app.request("first", "GET", "/users").status_code == 401
+    reconciler_for(app, Policy(), b"second").poll()
+    assert app.request("second", "GET", "/users").status_code == 200
 
 
-def test_a_cluster_without_an_administrator_says_what_to_do(door: Door) -> None:
-    introduction = introduce(door, Policy())
-    introduction.poll()
-    door.set_access(USER + b"admin", b"")
+def test_a_cluster_without_an_administrator_warns_once(app: SecuredApp) -> None:
+    reconciler = reconciler_for(app, Policy())
+    reconciler.poll()
+    app.set_access(USER + b"admin", b"")
     for _ in range(4):  # another node may be about to register one
-        introduction.poll()
-    assert not door.store.events.after(0)
+        reconciler.poll()
+    assert not app.store.events.after(0)
     for _ in range(4):
-        introduction.poll()
-    (said,) = [event.message for event in door.store.events.after(0)]
-    assert "anchor.pyz secure admin DIR" in said
+        reconciler.poll()
+    (logged,) = [event.message for event in app.store.events.after(0)]
+    assert "anchor.pyz secure admin DIR" in logged
 
 
-def test_who_is_faster_than_the_next_look_is_let_in(door: Door) -> None:
-    door.judge.on_unknown_token = introduce(door, Policy(), b"first").register_if_admin
-    assert door.ask("other", "GET", "/users").status_code == 401
-    door.store.speaks_history = False
-    door.store.machine.revision = 0
-    waits = door.ask("first", "GET", "/users")
-    assert (waits.status_code, waits.json["code"]) == (503, "upgrade_in_progress")
-    door.store.speaks_history = True
-    assert door.ask("first", "GET", "/users").status_code == 200
+def test_a_new_admin_token_works_before_the_next_poll(app: SecuredApp) -> None:
+    app.authorizer.on_unknown_token = reconciler_for(app, Policy(), b"first").register_if_admin
+    assert app.request("other", "GET", "/users").status_code == 401
+    app.store.speaks_history = False
+    app.store.machine.revision = 0
+    deferred = app.request("first", "GET", "/users")
+    assert (deferred.status_code, deferred.json["code"]) == (503, "upgrade_in_progress")
+    app.store.speaks_history = True
+    assert app.request("first", "GET", "/users").status_code == 200
 
 
-def test_a_cluster_is_open_until_its_last_member_runs_without_that(door: Door) -> None:
+def test_a_cluster_is_permissive_while_any_member_is(app: SecuredApp) -> None:
     """Each member maintains its own record, and the others delete that of a removed member."""
-    gate = door.judge.access
-    introduce(door, Policy(is_permissive=True)).poll()
-    assert gate.accounts.permissive_nodes == {"node1"}
-    introduction = introduce(door, Policy())
-    introduction.poll()
-    assert not gate.accounts.permissive_nodes
-    door.set_access(OPEN + b"gone", b"{}")
-    introduction.poll()
-    assert not gate.accounts.permissive_nodes
-    said = [event.message for event in door.store.events.after(0) if event.kind == "node"]
-    assert said == [
+    access = app.authorizer.access
+    reconciler_for(app, Policy(is_permissive=True)).poll()
+    assert access.accounts.permissive_nodes == {"node1"}
+    reconciler = reconciler_for(app, Policy())
+    reconciler.poll()
+    assert not access.accounts.permissive_nodes
+    app.set_access(OPEN + b"gone", b"{}")
+    reconciler.poll()
+    assert not access.accounts.permissive_nodes
+    logged = [event.message for event in app.store.events.after(0) if event.kind == "node"]
+    assert logged == [
         "clients without a token have full access on every node: node1 runs permissive",
         "authorization is now enforced: no member is permissive",
     ]

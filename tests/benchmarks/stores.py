@@ -18,7 +18,7 @@ from tests.benchmarks.cases import KEYS, SMALL_BYTES
 from tests.cluster.processes import Cluster, NodeProcess, eventually
 from tests.debian import NotFoundError, unpack_packages
 from tests.ports import free_ports
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -113,7 +113,7 @@ class Anchor:
     def enable_tls(self, directory: Path) -> Anchor:
         """Enable TLS and token authentication, with certificates created in ``directory``."""
         nodes = self._cluster.nodes
-        made_in(directory, *(node.node_id for node in nodes))
+        create_pki(directory, *(node.node_id for node in nodes))
         trust = ssl.create_default_context(cafile=directory / CA_FILE)
         for node in nodes:
             node.tls_context = trust

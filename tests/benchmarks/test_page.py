@@ -105,7 +105,7 @@ def test_only_native_cases_use_a_different_protocol_per_store() -> None:
 
 def test_frontend_tables_show_throughput_and_cpu_time() -> None:
     data = {"writes": [(5000, 180, 0), (9000, 100, 0), (12_000, 40, 100)]}
-    rendered = sections(fronts=Result(MACHINE, 1.0, "", data))
+    rendered = sections(frontends=Result(MACHINE, 1.0, "", data))
     assert rendered["more-cores"].endswith("| writes | 5,000 | 9,000 | 12,000 |")
     assert rendered["frontend-cpu"].endswith("| writes | 100 | 40.0 | 100 |")
 

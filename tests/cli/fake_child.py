@@ -21,37 +21,37 @@ def main() -> None:
     flags = dict(word.removeprefix("--").split("=", 1) for word in sys.argv[1:])
     directory = Path(flags["dir"])
     directory.mkdir(parents=True, exist_ok=True)
-    tricks = os.environ.get(f"FAKE_{flags['id']}", "").split()
+    behaviors = os.environ.get(f"FAKE_{flags['id']}", "").split()
 
     def end(*_: object) -> NoReturn:
-        say(flags, "stops")
+        log(flags, "stops")
         sys.stdout.flush()
-        os._exit(3 if "sulky" in tricks else 0)
+        os._exit(3 if "sulky" in behaviors else 0)
 
-    signal.signal(signal.SIGTERM, signal.SIG_IGN if "stubborn" in tricks else end)
-    signal.signal(signal.SIGINT, lambda *_: say(flags, "heard the terminal"))
+    signal.signal(signal.SIGTERM, signal.SIG_IGN if "stubborn" in behaviors else end)
+    signal.signal(signal.SIGINT, lambda *_: log(flags, "heard the terminal"))
     (directory / "pid").write_text(str(os.getpid()))
-    say(flags, f"starts with peers {flags.get('peers', 'none')}")
-    if "grandchild" in tricks:
+    log(flags, f"starts with peers {flags.get('peers', 'none')}")
+    if "grandchild" in behaviors:
         grandchild = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"])
         (directory / "grandchild").write_text(str(grandchild.pid))
-    if "crash" in tricks:
-        say(flags, "crashes")
+    if "crash" in behaviors:
+        log(flags, "crashes")
         sys.exit(1)
-    if "chatty" in tricks:
+    if "chatty" in behaviors:
         sys.stdout.write("x" * 200_000 + "\n" + "no end of line")
         sys.stdout.flush()
-    if "mute" in tricks:
+    if "mute" in behaviors:
         time.sleep(60)
-    serve(flags, tricks)
+    serve(flags, behaviors)
 
 
-def say(flags: dict[str, str], what: str) -> None:
+def log(flags: dict[str, str], message: str) -> None:
     """Write one log line."""
-    os.write(2, f"{flags['id']} {what}\n".encode())
+    os.write(2, f"{flags['id']} {message}\n".encode())
 
 
-def serve(flags: dict[str, str], tricks: list[str]) -> None:
+def serve(flags: dict[str, str], behaviors: list[str]) -> None:
     """Serve ``/status`` as a member of a healthy cluster; ``/crash`` exits with 7."""
     host, _, port = flags["http-advertise"].rpartition(":")
 
@@ -64,7 +64,7 @@ def serve(flags: dict[str, str], tricks: list[str]) -> None:
                 os._exit(7)
             peers = [{"id": name, "role": "follower"} for name in os.environ["FAKE_IDS"].split()]
             status = {"node_id": flags["id"], "role": "follower", "leader_id": "node1"}
-            leader = None if "leaderless" in tricks else "node1"
+            leader = None if "leaderless" in behaviors else "node1"
             body = json.dumps({**status, "leader_id": leader, "peers": peers}).encode()
             self.send_response(200)
             self.send_header("Content-Length", str(len(body)))

@@ -17,7 +17,7 @@ import pytest
 from anchor.cli import preflight, run
 from anchor.cli.preflight import StartError
 from anchor.settings import LOCK_FILE, Settings
-from anchor.storage import Room
+from anchor.storage import DiskSpace
 from anchor.system.sd_notify import ServiceManager
 
 if TYPE_CHECKING:
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "::1", "0.0.0.0", "::"])  # noqa: S104
-def test_a_free_port_is_listened_on(host: str) -> None:
+def test_listen_works_on_names_ipv4_ipv6_and_wildcards(host: str) -> None:
     with preflight.listen(host, 0, "--http-port") as listener:
         port = listener.getsockname()[1]
         socket.create_connection(("::1" if ":" in host else "127.0.0.1", port)).close()
 
 
-def test_a_port_in_use_is_named_with_its_flag() -> None:
+def test_port_in_use_error_names_the_flag() -> None:
     with preflight.listen("127.0.0.1", 0, "--port") as listener:
         port = listener.getsockname()[1]
         with pytest.raises(StartError) as failure:
@@ -44,7 +44,7 @@ def test_a_port_in_use_is_named_with_its_flag() -> None:
     )
 
 
-def test_the_port_of_a_node_that_is_just_ending_is_waited_for(tmp_path: Path) -> None:
+def test_start_waits_for_the_port_of_an_exiting_predecessor(tmp_path: Path) -> None:
     script = (
         "import fcntl, socket, sys\n"
         "lock = open(sys.argv[1], 'w'); fcntl.flock(lock, fcntl.LOCK_EX)\n"
@@ -52,31 +52,31 @@ def test_the_port_of_a_node_that_is_just_ending_is_waited_for(tmp_path: Path) ->
         "print(listener.getsockname()[1], flush=True); sys.stdin.read()\n"
         "lock.close(); print('unlocked', flush=True); import time; time.sleep(0.2)\n"
     )
-    former = subprocess.Popen(
+    predecessor = subprocess.Popen(
         [sys.executable, "-c", script, str(tmp_path / LOCK_FILE)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
     )
-    assert former.stdout is not None
-    assert former.stdin is not None
-    port = int(former.stdout.readline())
-    naps: list[float] = []
+    assert predecessor.stdout is not None
+    assert predecessor.stdin is not None
+    port = int(predecessor.stdout.readline())
+    sleeps: list[float] = []
 
-    def end_it(seconds: float) -> None:
-        assert former.stdin is not None
-        naps.append(seconds)
-        former.stdin.close()
+    def stop_predecessor(seconds: float) -> None:
+        assert predecessor.stdin is not None
+        sleeps.append(seconds)
+        predecessor.stdin.close()
         time.sleep(seconds)
 
-    patience = preflight.wait_for_directory_lock(tmp_path, end_it)
-    preflight.check_port_free("127.0.0.1", port, "--port", patience)
-    assert naps
-    former.stdout.close()
-    assert former.wait() == 0
+    retry_seconds = preflight.wait_for_directory_lock(tmp_path, stop_predecessor)
+    preflight.check_port_free("127.0.0.1", port, "--port", retry_seconds)
+    assert sleeps
+    predecessor.stdout.close()
+    assert predecessor.wait() == 0
 
 
-def test_a_directory_that_stays_locked_is_not_waited_for_for_ever(
+def test_wait_for_the_directory_lock_is_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(preflight, "LOCK_WAIT_SECONDS", 0.1)
@@ -85,11 +85,11 @@ def test_a_directory_that_stays_locked_is_not_waited_for_for_ever(
         assert preflight.wait_for_directory_lock(tmp_path) > 0
 
 
-def test_where_no_node_ever_was_nobody_waits(tmp_path: Path) -> None:
+def test_no_wait_for_an_unused_directory(tmp_path: Path) -> None:
     assert preflight.wait_for_directory_lock(tmp_path) == 0
 
 
-def test_a_port_left_in_time_wait_is_free() -> None:
+def test_port_in_time_wait_counts_as_free() -> None:
     with preflight.listen("127.0.0.1", 0, "--port") as listener:
         port = listener.getsockname()[1]
         client = socket.create_connection(("127.0.0.1", port))
@@ -100,7 +100,7 @@ def test_a_port_left_in_time_wait_is_free() -> None:
 
 
 @pytest.mark.parametrize(
-    ("error", "said"),
+    ("error", "message"),
     [
         (OSError(errno.EACCES, "x"), "permission denied. Choose a --port of 1024 or above."),
         (OSError(errno.EADDRNOTAVAIL, "x"), "this machine has no such address"),
@@ -109,25 +109,25 @@ def test_a_port_left_in_time_wait_is_free() -> None:
         (socket.gaierror(-2, "Name or service not known"), "cannot resolve the host name"),
     ],
 )
-def test_other_reasons_not_to_listen_are_told_too(
-    monkeypatch: pytest.MonkeyPatch, error: OSError, said: str
+def test_listen_errors_are_explained(
+    monkeypatch: pytest.MonkeyPatch, error: OSError, message: str
 ) -> None:
 
     def fail(*_: object, **__: object) -> None:
         raise error
 
     monkeypatch.setattr(socket, "getaddrinfo", fail)
-    with pytest.raises(StartError, match=said):
+    with pytest.raises(StartError, match=message):
         preflight.listen("host", 80, "--port")
 
 
-def test_an_address_of_another_machine_is_no_address_to_listen_on() -> None:
+def test_cannot_listen_on_an_address_of_another_machine() -> None:
     """192.0.2.0/24 is reserved for documentation (RFC 5737)."""
     with pytest.raises(StartError, match="this machine has no such address"):
         preflight.listen("192.0.2.1", 0, "--port")
 
 
-def test_a_directory_is_made_for_its_owner_alone(tmp_path: Path) -> None:
+def test_data_directory_is_created_with_mode_700(tmp_path: Path) -> None:
     directory = tmp_path / "a" / "b"
     preflight.check_directory(directory)
     preflight.check_directory(directory)
@@ -135,7 +135,7 @@ def test_a_directory_is_made_for_its_owner_alone(tmp_path: Path) -> None:
     assert list(directory.iterdir()) == []
 
 
-def test_a_file_is_no_directory(tmp_path: Path) -> None:
+def test_file_in_the_directory_path_is_an_error(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("")
     with pytest.raises(StartError, match="is not a directory"):
@@ -145,7 +145,7 @@ def test_a_file_is_no_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("number", "said"),
+    ("number", "message"),
     [
         (errno.EACCES, "permission denied"),
         (errno.EROFS, "the file system is read-only"),
@@ -154,21 +154,21 @@ def test_a_file_is_no_directory(tmp_path: Path) -> None:
         (errno.EIO, "Check the disk"),
     ],
 )
-def test_a_directory_that_cannot_be_written_says_why(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, said: str
+def test_unwritable_directory_error_has_the_path_and_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, message: str
 ) -> None:
 
     def fail(directory: Path) -> None:
         raise OSError(number, os.strerror(number), str(directory))
 
     monkeypatch.setattr(preflight, "check_writable", fail)
-    with pytest.raises(StartError, match=said) as failure:
+    with pytest.raises(StartError, match=message) as failure:
         preflight.check_directory(tmp_path)
     (line,) = failure.value.lines
     assert line.startswith(f"--dir {tmp_path}: ")
 
 
-def test_a_node_may_come_back_to_a_full_disk(
+def test_full_disk_is_an_error_only_for_a_new_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An existing node has its own space reserve."""
@@ -183,7 +183,7 @@ def test_a_node_may_come_back_to_a_full_disk(
     preflight.check_directory(tmp_path)
 
 
-def test_a_file_system_without_nameless_files_is_judged_by_its_rights(
+def test_permissions_are_checked_where_o_tmpfile_is_unsupported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reasons = iter([errno.EOPNOTSUPP, errno.EOPNOTSUPP, errno.ENOSPC])
@@ -200,20 +200,20 @@ def test_a_file_system_without_nameless_files_is_judged_by_its_rights(
         preflight.check_directory(tmp_path)
 
 
-def test_front_processes_need_linux() -> None:
+def test_frontend_processes_require_linux() -> None:
     preflight.check_workers(2, "linux")
     preflight.check_workers(0, "darwin")
     with pytest.raises(StartError, match=r"--workers: requires Linux\. Remove the option\."):
         preflight.check_workers(2, "darwin")
 
 
-def test_a_clock_that_stands_still_is_refused() -> None:
+def test_stopped_clock_is_an_error() -> None:
     with pytest.raises(StartError, match="does not advance"):
         preflight.check_clock(lambda: 1.0, lambda _: None)
     preflight.check_clock()
 
 
-def test_a_clock_that_cannot_be_read_is_refused() -> None:
+def test_unreadable_clock_is_an_error() -> None:
 
     def fail() -> float:
         raise OSError(errno.EPERM, "Operation not permitted")
@@ -222,12 +222,12 @@ def test_a_clock_that_cannot_be_read_is_refused() -> None:
         preflight.check_clock(fail, lambda _: None)
 
 
-class _StartedOver(Exception):  # noqa: N818 - the expected outcome
+class _Restarted(Exception):  # noqa: N818 - the expected outcome
     """Raised in place of ``os.execv``."""
 
 
 @pytest.mark.parametrize("looks", [[1 << 50], [0, 0, 1 << 50]])
-def test_a_start_over_waits_although_there_seems_to_be_room(
+def test_restart_after_disk_full_waits_even_if_space_appears_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, looks: list[int]
 ) -> None:
     """An exceeded user quota does not show as low free space, and would cause a tight loop."""
@@ -235,13 +235,13 @@ def test_a_start_over_waits_although_there_seems_to_be_room(
     free = iter(looks)
 
     def start(*_: object) -> None:
-        raise _StartedOver
+        raise _Restarted
 
     monkeypatch.setattr(signal, "signal", lambda *_: None)
     monkeypatch.setattr(time, "sleep", slept.append)
     monkeypatch.setattr(os, "execv", start)
-    monkeypatch.setattr(Room, "free_bytes", lambda _room: next(free))
-    with pytest.raises(_StartedOver):
+    monkeypatch.setattr(DiskSpace, "free_bytes", lambda _room: next(free))
+    with pytest.raises(_Restarted):
         run._restart_when_space_is_free(Settings("n", 7001, tmp_path), ServiceManager({}))
     assert len(slept) == len(looks)
     assert min(slept) >= 1

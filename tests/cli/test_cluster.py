@@ -29,7 +29,7 @@ SUPERVISE = [sys.executable, "-m", "tests.cli.supervise"]
 SECONDS = 30.0
 
 
-class Supervised:
+class SupervisorProcess:
     """A running supervisor process and its output."""
 
     def __init__(
@@ -45,7 +45,7 @@ class Supervised:
         self.http_port = self.first + size
         self.lines: list[str] = []
         ids = " ".join(f"node{number + 1}" for number in range(size))
-        self._news = threading.Condition()
+        self._changed = threading.Condition()
         self._ended = False
         self.process = subprocess.Popen(
             [
@@ -83,25 +83,25 @@ class Supervised:
     def _read(self) -> None:
         assert self.process.stdout is not None
         for line in self.process.stdout:
-            with self._news:
+            with self._changed:
                 self.lines.append(line.rstrip("\n"))
-                self._news.notify_all()
-        with self._news:
+                self._changed.notify_all()
+        with self._changed:
             self._ended = True
-            self._news.notify_all()
+            self._changed.notify_all()
 
-    def until(self, text: str) -> str:
+    def wait_for(self, text: str) -> str:
         """Wait for the first output line that contains the text, and return it."""
 
-        def found() -> list[str]:
+        def matches() -> list[str]:
             return [line for line in self.lines if text in line]
 
-        with self._news:
-            self._news.wait_for(lambda: found() or self._ended, SECONDS)
-            assert found(), f"no {text!r} in {self.lines}"
-            return found()[0]
+        with self._changed:
+            self._changed.wait_for(lambda: matches() or self._ended, SECONDS)
+            assert matches(), f"no {text!r} in {self.lines}"
+            return matches()[0]
 
-    def end(self) -> int:
+    def wait_for_exit(self) -> int:
         """Wait for the supervisor to exit, and return its exit code."""
         code = self.process.wait(SECONDS)
         self._reader.join()
@@ -132,15 +132,15 @@ def wait_until_gone(pids: list[int]) -> None:
 # --------------------------------------------------------------------- normal operation
 
 
-def test_all_nodes_start_get_ready_and_stop_cleanly_by_one_signal(tmp_path: Path) -> None:
-    with Supervised(tmp_path) as cluster:
-        cluster.until("3 nodes are ready")
-        cluster.until(f"curl -X POST http://127.0.0.1:{cluster.http_port}/kv/mykey -d 'myvalue'")
-        cluster.until("status --endpoints 127.0.0.1:")
+def test_nodes_start_become_ready_and_stop_on_sigint(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path) as cluster:
+        cluster.wait_for("3 nodes are ready")
+        cluster.wait_for(f"curl -X POST http://127.0.0.1:{cluster.http_port}/kv/mykey -d 'myvalue'")
+        cluster.wait_for("status --endpoints 127.0.0.1:")
         pids = cluster.pids()
         assert len(pids) == 3
         cluster.process.send_signal(signal.SIGINT)
-        assert cluster.end() == 0
+        assert cluster.wait_for_exit() == 0
         assert not any(is_alive(pid) for pid in pids)
         for node in ("node1", "node2", "node3"):
             assert f"{node} | {node} stops" in cluster.lines
@@ -150,14 +150,14 @@ def test_all_nodes_start_get_ready_and_stop_cleanly_by_one_signal(tmp_path: Path
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_other_signals_to_stop_are_obeyed_too(tmp_path: Path, number: signal.Signals) -> None:
-    with Supervised(tmp_path, size=2) as cluster:
-        cluster.until("ready")
+def test_sigterm_and_sighup_stop_the_cluster(tmp_path: Path, number: signal.Signals) -> None:
+    with SupervisorProcess(tmp_path, size=2) as cluster:
+        cluster.wait_for("ready")
         cluster.process.send_signal(number)
-        assert cluster.end() == 0
+        assert cluster.wait_for_exit() == 0
 
 
-def test_a_terminals_ctrl_c_reaches_each_child_once(tmp_path: Path) -> None:
+def test_terminal_ctrl_c_reaches_children_only_as_one_sigterm(tmp_path: Path) -> None:
     terminal, end = pty.openpty()
     first = consecutive_ports(4)
     process = subprocess.Popen(
@@ -173,17 +173,17 @@ def test_a_terminals_ctrl_c_reaches_each_child_once(tmp_path: Path) -> None:
         stderr=end,
         cwd=ROOT,
         env=environment(FAKE_IDS="node1 node2", TERM="xterm"),
-        preexec_fn=lambda: _own_terminal(end),  # noqa: PLW1509 - takes no lock
+        preexec_fn=lambda: _take_terminal(end),  # noqa: PLW1509 - takes no lock
     )
     os.close(end)
     try:
-        said = b""
-        while b"ready" not in said:
-            said += os.read(terminal, 4096)
+        output = b""
+        while b"ready" not in output:
+            output += os.read(terminal, 4096)
         os.write(terminal, b"\x03")
         try:
             while chunk := os.read(terminal, 4096):
-                said += chunk
+                output += chunk
         except OSError:  # the last process has closed its end
             pass
         assert process.wait(SECONDS) == 0
@@ -191,12 +191,12 @@ def test_a_terminals_ctrl_c_reaches_each_child_once(tmp_path: Path) -> None:
         process.kill()
         process.wait()
         os.close(terminal)
-    assert b"heard the terminal" not in said
-    assert said.count(b" stops\r\n") == 2
-    assert b"\x1b[36mnode1 |\x1b[0m " in said
+    assert b"heard the terminal" not in output
+    assert output.count(b" stops\r\n") == 2
+    assert b"\x1b[36mnode1 |\x1b[0m " in output
 
 
-def _own_terminal(end: int) -> None:
+def _take_terminal(end: int) -> None:
     import fcntl  # noqa: PLC0415
     import termios  # noqa: PLC0415
 
@@ -204,46 +204,46 @@ def _own_terminal(end: int) -> None:
     fcntl.ioctl(end, termios.TIOCSCTTY, 0)
 
 
-def test_the_same_command_starts_them_again(tmp_path: Path) -> None:
+def test_same_command_restarts_the_nodes_with_the_same_peers(tmp_path: Path) -> None:
     first = None
     for _ in range(2):
-        with Supervised(tmp_path, size=2, first=first) as cluster:
+        with SupervisorProcess(tmp_path, size=2, first=first) as cluster:
             first = cluster.first
-            cluster.until("2 nodes are ready")
+            cluster.wait_for("2 nodes are ready")
             cluster.process.send_signal(signal.SIGTERM)
-            assert cluster.end() == 0
+            assert cluster.wait_for_exit() == 0
             assert f"node1 | node1 starts with peers 127.0.0.1:{first + 1}" in cluster.lines
 
 
 # --------------------------------------------------------------------- failures
 
 
-def test_a_child_that_fails_before_all_are_ready_stops_all(tmp_path: Path) -> None:
-    with Supervised(tmp_path, FAKE_node2="crash") as cluster:
-        assert cluster.end() == 1
-        cluster.until("node2 | node2 crashes")
-        cluster.until("anchor: node2 exited with 1 before the cluster was ready; stopping")
+def test_child_failure_before_readiness_stops_the_cluster(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path, FAKE_node2="crash") as cluster:
+        assert cluster.wait_for_exit() == 1
+        cluster.wait_for("node2 | node2 crashes")
+        cluster.wait_for("anchor: node2 exited with 1 before the cluster was ready; stopping")
         assert not any(is_alive(pid) for pid in cluster.pids())
 
 
-def test_a_child_that_ends_later_leaves_the_others_running(tmp_path: Path) -> None:
-    with Supervised(tmp_path) as cluster:
-        cluster.until("ready")
+def test_child_exit_after_readiness_leaves_the_others_running(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path) as cluster:
+        cluster.wait_for("ready")
         crash(cluster.http_port + 1)
-        cluster.until("anchor: node2 exited with 7; the others keep running")
+        cluster.wait_for("anchor: node2 exited with 7; the others keep running")
         crash(cluster.http_port + 2)
-        cluster.until("anchor: node3 exited with 7; quorum is lost")
+        cluster.wait_for("anchor: node3 exited with 7; quorum is lost")
         cluster.process.send_signal(signal.SIGTERM)
-        assert cluster.end() == 0
+        assert cluster.wait_for_exit() == 0
 
 
-def test_when_no_child_is_left_the_supervisor_ends_too(tmp_path: Path) -> None:
-    with Supervised(tmp_path, size=2) as cluster:
-        cluster.until("ready")
+def test_supervisor_exits_with_1_when_no_child_is_left(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path, size=2) as cluster:
+        cluster.wait_for("ready")
         for pid in cluster.pids():
             os.kill(pid, signal.SIGKILL)
-        assert cluster.end() == 1
-        cluster.until("was killed by SIGKILL; no nodes are left")
+        assert cluster.wait_for_exit() == 1
+        cluster.wait_for("was killed by SIGKILL; no nodes are left")
 
 
 def crash(http_port: int) -> None:
@@ -252,70 +252,70 @@ def crash(http_port: int) -> None:
         urllib.request.urlopen(f"http://127.0.0.1:{http_port}/crash", timeout=SECONDS)
 
 
-def test_a_child_that_will_not_stop_is_killed_after_a_while(tmp_path: Path) -> None:
-    with Supervised(
+def test_child_that_ignores_sigterm_is_killed_with_its_descendants(tmp_path: Path) -> None:
+    with SupervisorProcess(
         tmp_path, size=2, FAKE_node1="stubborn grandchild", FAKE_STOP_SECONDS="0.3"
     ) as cluster:
-        cluster.until("ready")
+        cluster.wait_for("ready")
         grandchild = int((tmp_path / "node1/grandchild").read_text())
         cluster.process.send_signal(signal.SIGTERM)
-        assert cluster.end() == 1
-        cluster.until("killed the nodes that did not stop")
+        assert cluster.wait_for_exit() == 1
+        cluster.wait_for("killed the nodes that did not stop")
         wait_until_gone([*cluster.pids(), grandchild])
 
 
-def test_a_second_ctrl_c_kills_at_once(tmp_path: Path) -> None:
-    with Supervised(tmp_path, size=2, FAKE_node1="stubborn") as cluster:
-        cluster.until("ready")
+def test_second_ctrl_c_kills_immediately(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path, size=2, FAKE_node1="stubborn") as cluster:
+        cluster.wait_for("ready")
         cluster.process.send_signal(signal.SIGINT)
-        cluster.until("node2 stops")
+        cluster.wait_for("node2 stops")
         cluster.process.send_signal(signal.SIGINT)  # ignored if it comes too soon
         while cluster.process.poll() is None:
             cluster.process.send_signal(signal.SIGINT)
             time.sleep(0.05)
-        assert cluster.end() == 1
-        cluster.until("anchor: killed")
+        assert cluster.wait_for_exit() == 1
+        cluster.wait_for("anchor: killed")
 
 
-def test_a_signal_sent_twice_by_a_wrapper_is_one_stop(tmp_path: Path) -> None:
+def test_duplicate_signal_from_a_wrapper_counts_as_one_stop(tmp_path: Path) -> None:
     """timeout(1) and process managers signal the process and then its group."""
-    with Supervised(tmp_path, size=2) as cluster:
-        cluster.until("ready")
+    with SupervisorProcess(tmp_path, size=2) as cluster:
+        cluster.wait_for("ready")
         for number in (signal.SIGTERM, signal.SIGTERM, signal.SIGINT):
             cluster.process.send_signal(number)
-        assert cluster.end() == 0
+        assert cluster.wait_for_exit() == 0
 
 
-def test_a_child_that_fails_while_stopping_is_told(tmp_path: Path) -> None:
-    with Supervised(tmp_path, size=2, FAKE_node2="sulky") as cluster:
-        cluster.until("ready")
+def test_child_failure_during_shutdown_exits_with_1(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path, size=2, FAKE_node2="sulky") as cluster:
+        cluster.wait_for("ready")
         cluster.process.send_signal(signal.SIGTERM)
-        assert cluster.end() == 1
-        cluster.until("anchor: node2 exited with 3 while stopping")
+        assert cluster.wait_for_exit() == 1
+        cluster.wait_for("anchor: node2 exited with 3 while stopping")
 
 
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="PR_SET_PDEATHSIG requires Linux")
-def test_children_do_not_outlive_a_supervisor_that_was_killed(tmp_path: Path) -> None:
-    with Supervised(tmp_path) as cluster:
-        cluster.until("ready")
+def test_children_exit_when_the_supervisor_is_killed(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path) as cluster:
+        cluster.wait_for("ready")
         pids = cluster.pids()
         cluster.process.kill()
         wait_until_gone(pids)
 
 
-def test_long_and_unfinished_lines_arrive(tmp_path: Path) -> None:
-    with Supervised(tmp_path, size=2, FAKE_node1="chatty") as cluster:
-        cluster.until("ready")
+def test_long_and_unterminated_lines_are_forwarded(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path, size=2, FAKE_node1="chatty") as cluster:
+        cluster.wait_for("ready")
         cluster.process.send_signal(signal.SIGTERM)
-        assert cluster.end() == 0
+        assert cluster.wait_for_exit() == 0
         assert sum(line.count("x") for line in cluster.lines if "xxxx" in line) == 200_000
-        cluster.until("node1 | no end of line")
+        cluster.wait_for("node1 | no end of line")
 
 
-def test_a_reader_that_goes_away_stops_the_cluster(tmp_path: Path) -> None:
+def test_closed_output_pipe_stops_the_cluster(tmp_path: Path) -> None:
     """As in ``--cluster 3 | head``."""
-    with Supervised(tmp_path, size=2) as cluster:
-        cluster.until("ready")
+    with SupervisorProcess(tmp_path, size=2) as cluster:
+        cluster.wait_for("ready")
         pids = cluster.pids()
         writer = subprocess.Popen(
             [*SUPERVISE, "--cluster=2", f"--port={(port := consecutive_ports(4))}",
@@ -327,7 +327,7 @@ def test_a_reader_that_goes_away_stops_the_cluster(tmp_path: Path) -> None:
         writer.stdout.close()
         assert writer.wait(SECONDS) == 0
         cluster.process.send_signal(signal.SIGTERM)
-        assert cluster.end() == 0
+        assert cluster.wait_for_exit() == 0
         wait_until_gone(pids)
 
 
@@ -342,15 +342,17 @@ def taken() -> Iterator[int]:
         yield first
 
 
-def test_all_that_stands_against_a_start_is_told_at_once(tmp_path: Path, taken: int) -> None:
+def test_all_preflight_errors_are_reported_before_any_node_starts(
+    tmp_path: Path, taken: int
+) -> None:
     (tmp_path / "node3").mkdir()
-    done = subprocess.run(
+    result = subprocess.run(
         [*SUPERVISE, "--cluster=2", f"--port={taken}", f"--http-port={taken + 4}",
          f"--dir={tmp_path}"],
         capture_output=True, text=True, cwd=ROOT, env=environment(), check=False, timeout=SECONDS,
     )  # fmt: skip
-    assert done.returncode == 1
-    assert done.stderr.splitlines() == [
+    assert result.returncode == 1
+    assert result.stderr.splitlines() == [
         (
             f"anchor: 127.0.0.1:{taken + 1}: the port is in use. "
             "Stop the process using it, or choose another --port."
@@ -363,12 +365,12 @@ def test_all_that_stands_against_a_start_is_told_at_once(tmp_path: Path, taken: 
     assert sorted(path.name for path in tmp_path.iterdir()) == ["node3"]
 
 
-def test_nodes_may_move_to_other_ports_between_starts(tmp_path: Path) -> None:
+def test_nodes_can_use_other_ports_after_a_restart(tmp_path: Path) -> None:
     for _ in range(2):
-        with Supervised(tmp_path, size=2) as cluster:
-            cluster.until("ready")
+        with SupervisorProcess(tmp_path, size=2) as cluster:
+            cluster.wait_for("ready")
             cluster.process.send_signal(signal.SIGTERM)
-            assert cluster.end() == 0
+            assert cluster.wait_for_exit() == 0
             second = f"127.0.0.1:{cluster.first + 1}"
             assert f"node1 | node1 starts with peers {second}" in cluster.lines
 
@@ -376,62 +378,62 @@ def test_nodes_may_move_to_other_ports_between_starts(tmp_path: Path) -> None:
 # --------------------------------------------------------------------- the children's flags
 
 
-def planned(*words: str) -> RunCluster:
+def planned(*arguments: str) -> RunCluster:
     """Parse a ``--cluster 3`` command line."""
-    made = parse_command_line(["--cluster", "3", *words], {}, "anchor")
-    assert isinstance(made, RunCluster)
-    return made
+    parsed = parse_command_line(["--cluster", "3", *arguments], {}, "anchor")
+    assert isinstance(parsed, RunCluster)
+    return parsed
 
 
-def test_a_childs_flags_mean_exactly_the_settings_planned_for_it() -> None:
-    made = planned(
+def test_child_flags_reproduce_the_planned_settings() -> None:
+    parsed = planned(
         "--heartbeat=50", "--max-value-bytes=2MiB", "--max-sessions=7", "--host=::",
         "--workers=2",
         "--log-format=text", "--secure=s",
         "--backup-to=b", "--backup-every=1h", "--backup-keep=2", "--backup-then=cp -t 'a b'",
     )  # fmt: skip
-    node = made.nodes[1]
-    again = parse_command_line(node_arguments(node, []), {}, "anchor")
-    assert isinstance(again, RunNode)
-    assert again.settings == node
+    node = parsed.nodes[1]
+    reparsed = parse_command_line(node_arguments(node, []), {}, "anchor")
+    assert isinstance(reparsed, RunNode)
+    assert reparsed.settings == node
 
 
-def test_children_write_json_if_that_was_asked_for() -> None:
+def test_children_log_text_unless_json_is_requested() -> None:
     assert "--log-format=json" in node_arguments(planned("--log-format=json").nodes[0], [])
     assert "--log-format=text" in node_arguments(planned().nodes[0], [])
 
 
-def test_no_node_founds_a_cluster_without_the_others() -> None:
+def test_all_nodes_bootstrap_together() -> None:
     """Otherwise a node that lost its data would bootstrap a second cluster."""
     node, *others = planned().nodes
-    again = parse_command_line(
+    reparsed = parse_command_line(
         node_arguments(node, [other.address for other in others]), {}, "anchor"
     )
-    assert isinstance(again, RunNode)
-    assert again.settings.bootstrap_expect == 1 + len(others)
-    assert again.settings.peers == tuple(other.address for other in others)
+    assert isinstance(reparsed, RunNode)
+    assert reparsed.settings.bootstrap_expect == 1 + len(others)
+    assert reparsed.settings.peers == tuple(other.address for other in others)
 
 
-def test_readiness_is_one_leader_and_every_node_a_voter() -> None:
+def test_readiness_requires_one_leader_and_all_nodes_as_voters() -> None:
 
-    def answer(leader: str | None, *ids: str, role: str = "follower") -> dict[str, object]:
+    def status(leader: str | None, *ids: str, role: str = "follower") -> dict[str, object]:
         return {"leader_id": leader, "role": role, "peers": [{"id": each} for each in ids]}
 
-    assert not_ready_reason({"a": answer("a", "b"), "b": answer("a", "a")}) == ""
-    assert not_ready_reason({"a": answer("a", "b"), "b": None}) == "no response from b"
+    assert not_ready_reason({"a": status("a", "b"), "b": status("a", "a")}) == ""
+    assert not_ready_reason({"a": status("a", "b"), "b": None}) == "no response from b"
     assert (
-        not_ready_reason({"a": answer("a", "b"), "b": answer(None, "a")}) == "no leader known to b"
+        not_ready_reason({"a": status("a", "b"), "b": status(None, "a")}) == "no leader known to b"
     )
-    assert "agree" in not_ready_reason({"a": answer("a", "b"), "b": answer("b", "a")})
-    said = not_ready_reason({"a": answer("a"), "b": answer("a", "a")})
-    assert said == "a does not count b as a voting member"
-    learner = answer("a", "a", role="learner")
-    assert "b does not count b" in not_ready_reason({"a": answer("a", "b"), "b": learner})
+    assert "agree" in not_ready_reason({"a": status("a", "b"), "b": status("b", "a")})
+    output = not_ready_reason({"a": status("a"), "b": status("a", "a")})
+    assert output == "a does not count b as a voting member"
+    learner = status("a", "a", role="learner")
+    assert "b does not count b" in not_ready_reason({"a": status("a", "b"), "b": learner})
 
 
-def test_json_lines_of_children_stay_json(tmp_path: Path) -> None:
-    with Supervised(tmp_path, "--log-format=json", size=2) as cluster:
-        cluster.until("ready")
+def test_json_log_lines_get_no_prefix(tmp_path: Path) -> None:
+    with SupervisorProcess(tmp_path, "--log-format=json", size=2) as cluster:
+        cluster.wait_for("ready")
         cluster.process.send_signal(signal.SIGTERM)
-        assert cluster.end() == 0
+        assert cluster.wait_for_exit() == 0
         assert "node1 stops" in cluster.lines

@@ -35,7 +35,7 @@ NAMESPACE = (
 CONTAINER = (*NAMESPACE, "sh", "-c", '(sleep 0.2 &); sleep 0.3 & exec "$@"', "sh", *COMMAND)
 
 
-def may_make_namespaces() -> bool:
+def can_create_namespaces() -> bool:
     """Return whether PID namespaces can be created; some containers forbid it."""
     try:
         return (
@@ -45,7 +45,7 @@ def may_make_namespaces() -> bool:
         return False
 
 
-needs_namespaces = pytest.mark.skipif(not may_make_namespaces(), reason="needs PID namespaces")
+needs_namespaces = pytest.mark.skipif(not can_create_namespaces(), reason="needs PID namespaces")
 
 
 def flags(directory: Path) -> Sequence[str]:
@@ -59,7 +59,7 @@ def flags(directory: Path) -> Sequence[str]:
     ("arguments", "ready"),
     [(("--id=a",), "became leader"), (("--cluster=2",), "2 nodes are ready")],
 )
-def test_in_a_container_orphans_are_waited_for_and_sigterm_stops(
+def test_pid_1_reaps_orphans_and_stops_cleanly_on_sigterm(
     tmp_path: Path, arguments: Sequence[str], ready: str
 ) -> None:
     log = tmp_path / "log"
@@ -82,7 +82,7 @@ def test_in_a_container_orphans_are_waited_for_and_sigterm_stops(
 
 
 @needs_namespaces
-def test_in_a_container_the_dashboard_has_its_terminal(tmp_path: Path) -> None:
+def test_dashboard_works_as_pid_1(tmp_path: Path) -> None:
     arguments = ("--id=n1", *flags(tmp_path / "n1"), "--tui")
     with Terminal(*arguments, command=CONTAINER) as terminal:
         terminal.shows("n1 leads")
@@ -107,7 +107,7 @@ for line in sys.stdin:
 """
 
 
-def stand_in(terminal: int | None = None) -> subprocess.Popen[str]:
+def start_init(terminal: int | None = None) -> subprocess.Popen[str]:
     """Start the init process with PROGRAM as its child."""
 
     def take_terminal() -> None:
@@ -128,7 +128,7 @@ def stand_in(terminal: int | None = None) -> subprocess.Popen[str]:
     return process
 
 
-def told(process: subprocess.Popen[str], line: str) -> str:
+def execute(process: subprocess.Popen[str], line: str) -> str:
     """Execute a line in the program and return the line that it prints."""
     assert process.stdin is not None
     assert process.stdout is not None
@@ -136,11 +136,13 @@ def told(process: subprocess.Popen[str], line: str) -> str:
     return process.stdout.readline().strip()
 
 
-def test_the_program_learns_how_its_own_children_end() -> None:
-    with stand_in() as process:
+def test_program_gets_its_children_exit_codes_and_orphans_are_reaped() -> None:
+    with start_init() as process:
         run = "subprocess.run('sleep 0.1 & echo $!; exit 3', shell=True, stdout=-1)"
-        done = told(process, f"done = {run}; print(done.returncode, int(done.stdout), flush=True)")
-        code, orphan = done.split()
+        result = execute(
+            process, f"done = {run}; print(done.returncode, int(done.stdout), flush=True)"
+        )
+        code, orphan = result.split()
         assert code == "3"
         eventually("the orphan is reaped", lambda: not Path(f"/proc/{orphan}").exists())
         assert process.poll() is None
@@ -151,26 +153,26 @@ def test_the_program_learns_how_its_own_children_end() -> None:
 @pytest.mark.parametrize(
     ("end", "code"), [("sys.exit(7)", 7), ("import os; os.kill(os.getpid(), 9)", 137)]
 )
-def test_process_1_ends_as_the_program_does(end: str, code: int) -> None:
+def test_pid_1_exits_with_the_program_status(end: str, code: int) -> None:
     """A signal becomes 128 plus its number, as in shells."""
-    with stand_in() as process:
-        told(process, end)
+    with start_init() as process:
+        execute(process, end)
     assert process.returncode == code
 
 
-def test_a_signal_arrives_once_wherever_it_comes_from() -> None:
+def test_signal_arrives_once_from_a_terminal_or_from_kill() -> None:
     """A terminal sends Ctrl-C to both processes; ``docker kill`` signals only PID 1."""
-    heard = "print(signal.sigwait({signal.SIGINT, signal.SIGUSR1}).name, flush=True)"
+    wait_for_signal = "print(signal.sigwait({signal.SIGINT, signal.SIGUSR1}).name, flush=True)"
     ours, theirs = pty.openpty()
-    with stand_in(theirs) as process:
+    with start_init(theirs) as process:
         process.send_signal(signal.SIGSTOP)  # so that the program gets it before PID 1 does
         os.write(ours, b"\x03")
-        assert told(process, heard) == "SIGINT"
+        assert execute(process, wait_for_signal) == "SIGINT"
         process.send_signal(signal.SIGCONT)
         # Lower signal numbers are delivered first, so a forwarded SIGINT would precede this.
         process.send_signal(signal.SIGUSR1)
-        assert told(process, heard) == "SIGUSR1"
+        assert execute(process, wait_for_signal) == "SIGUSR1"
         process.send_signal(signal.SIGINT)
-        assert told(process, heard) == "SIGINT"
+        assert execute(process, wait_for_signal) == "SIGINT"
     os.close(ours)
     os.close(theirs)

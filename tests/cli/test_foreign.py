@@ -49,7 +49,7 @@ FILES = {
 }
 
 
-def meant(lines: bytes) -> dict[str, str]:
+def parse_lines(lines: bytes) -> dict[str, str]:
     """Parse JSON lines as a node does."""
     return {
         _text(line["key"], line.get("key_encoding")): _text(line["value"], line.get("encoding"))
@@ -61,41 +61,43 @@ def _text(text: str, encoding: str | None) -> str:
     return b64decode(text).decode() if encoding == "base64" else text
 
 
-def made_of(content: bytes, size: int = 1 << 20) -> bytes:
+def convert(content: bytes, size: int = 1 << 20) -> bytes:
     """Return the JSON lines that a file is converted to."""
     return b"".join(read_source(io.BytesIO(content), size).chunks)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("file", FILES)
-def test_what_is_beyond_doubt_becomes_lines(file: str, encoding: str) -> None:
+def test_json_formats_are_converted_with_any_bom_line_ending_or_chunk_size(
+    file: str, encoding: str
+) -> None:
     for text in (FILES[file], FILES[file].replace("\n", "\r\n")):
         for size in (1 << 20, 50):
-            assert meant(made_of(text.encode(encoding), size)) == TEXTS
+            assert parse_lines(convert(text.encode(encoding), size)) == TEXTS
 
 
-def test_several_documents_in_a_file_all_count() -> None:
+def test_concatenated_documents_are_all_imported() -> None:
     other = json.dumps([{"key": "b", "value": "2"}])
     for encoding in ("utf-8", "utf-8-sig"):
         both = FILES["etcd"].encode(encoding) + other.encode(encoding)
-        assert meant(made_of(both)) == {**TEXTS, "b": "2"}
-    assert meant(made_of(b"".join(json.dumps(each).encode() for each in ENTRIES))) == TEXTS
+        assert parse_lines(convert(both)) == {**TEXTS, "b": "2"}
+    assert parse_lines(convert(b"".join(json.dumps(each).encode() for each in ENTRIES))) == TEXTS
     variables = "A=1\n".encode("utf-8-sig") + "B=2\n".encode("utf-8-sig")
-    assert meant(made_of(variables)) == {"A": "1", "B": "2"}
+    assert parse_lines(convert(variables)) == {"A": "1", "B": "2"}
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-16"])
 @pytest.mark.parametrize("file", FILES)
-def test_utf_16_passes_as_it_is(file: str, encoding: str) -> None:
+def test_utf_16_is_passed_through(file: str, encoding: str) -> None:
     """The node rejects it with a hint, even without a byte order mark."""
     content = FILES[file].encode(encoding)
-    assert made_of(content) == content
+    assert convert(content) == content
 
 
 @pytest.mark.parametrize("kvs", [{}, {"kvs": []}, {"kvs": None}, {"count": 0}])
-def test_an_export_of_nothing_is_no_lines(kvs: dict[str, object]) -> None:
-    assert made_of(json.dumps({"header": {"revision": 9}, **kvs}).encode()) == b""
-    assert made_of(b"[]") == b""
+def test_empty_export_gives_no_lines(kvs: dict[str, object]) -> None:
+    assert convert(json.dumps({"header": {"revision": 9}, **kvs}).encode()) == b""
+    assert convert(b"[]") == b""
 
 
 @given(
@@ -103,18 +105,18 @@ def test_an_export_of_nothing_is_no_lines(kvs: dict[str, object]) -> None:
     | st.text('{}[]",: \nkeyvalue01=', max_size=60).map(str.encode)
     | st.sampled_from([b"a=1\nb=2\n", b"key,value\n", b'[{"a": 1}]', b'[1, {"key": "a"}]', b"{"])
 )
-def test_anything_else_passes_as_it_is(content: bytes) -> None:
-    taken = read_source(io.BytesIO(content), 64)
-    if taken.is_verbatim:
-        assert b"".join(taken.chunks) == content
+def test_other_content_is_passed_through_or_converted_to_whole_lines(content: bytes) -> None:
+    source = read_source(io.BytesIO(content), 64)
+    if source.is_verbatim:
+        assert b"".join(source.chunks) == content
         return
     with contextlib.suppress(ImportFormatError):
-        for piece in taken.chunks:
-            assert piece[-1:] in {b"", b"\n"}
+        for chunk in source.chunks:
+            assert chunk[-1:] in {b"", b"\n"}
 
 
 @pytest.mark.parametrize(
-    ("content", "count", "said"),
+    ("content", "count", "message"),
     [
         (b'[\n {"key": "a"},\n {"key": "b",}\n]', 1, "line 3, character 14: invalid JSON: "),
         (b'[{"key": "a"}, {"key": "b"}', 2, "line 1, character 28: unexpected end of file"),
@@ -123,39 +125,39 @@ def test_anything_else_passes_as_it_is(content: bytes) -> None:
         (b'[{"key": "a"}, {"key": "\xe4"}]', 1, "save the file as UTF-8"),
     ],
 )
-def test_what_cannot_be_read_is_named_by_its_place_behind_all_before_it(
-    content: bytes, count: int, said: str
+def test_syntax_error_is_raised_with_its_position_after_the_valid_elements(
+    content: bytes, count: int, message: str
 ) -> None:
     for size in (1 << 20, 64):
-        pieces = read_source(io.BytesIO(content), size).chunks
+        chunks = read_source(io.BytesIO(content), size).chunks
         read: list[bytes] = []
-        with pytest.raises(ImportFormatError, match=re.escape(said)):
-            read.extend(pieces)
+        with pytest.raises(ImportFormatError, match=re.escape(message)):
+            read.extend(chunks)
         assert b"".join(read).count(b"\n") == count
 
 
-class Endless(io.RawIOBase):
+class InfiniteFile(io.RawIOBase):
     """An infinite file: a prefix, then a repeated pattern."""
 
-    def __init__(self, beginning: bytes, again: bytes) -> None:
-        self._next = beginning
-        self._again = again
+    def __init__(self, prefix: bytes, pattern: bytes) -> None:
+        self._next = prefix
+        self._pattern = pattern
         self.bytes_read = 0
 
     def read(self, size: int = -1) -> bytes:
         """Return exactly ``size`` bytes."""
         assert size >= 0, "it would not end"
-        self._next += self._again * (size // len(self._again) + 1)
-        given, self._next = self._next[:size], self._next[size:]
+        self._next += self._pattern * (size // len(self._pattern) + 1)
+        data, self._next = self._next[:size], self._next[size:]
         self.bytes_read += size
-        return given
+        return data
 
 
 LINE = b'{"key": "a", "value": "1"}\n'
 
 
 @pytest.mark.parametrize(
-    ("beginning", "again"),
+    ("prefix", "pattern"),
     [
         (b"", LINE),
         (b'{"key": "a", "value": 1,}\n', LINE),  # one mistake
@@ -167,20 +169,20 @@ LINE = b'{"key": "a", "value": "1"}\n'
         (b"key,value\n", b"a,1\n"),
     ],
 )
-def test_no_file_is_read_whole(beginning: bytes, again: bytes) -> None:
-    file = Endless(beginning, again)
-    pieces = read_source(file, 1000).chunks  # type: ignore[arg-type]
-    assert sum(len(next(pieces)) for _ in range(10)) >= 5000
+def test_conversion_streams_without_reading_the_whole_file(prefix: bytes, pattern: bytes) -> None:
+    file = InfiniteFile(prefix, pattern)
+    chunks = read_source(file, 1000).chunks  # type: ignore[arg-type]
+    assert sum(len(next(chunks)) for _ in range(10)) >= 5000
     assert file.bytes_read <= 30_000
 
 
-@pytest.mark.parametrize(("beginning", "again"), [(b"[", b'{"key": "'), (b"A=1\n", b"#")])
-def test_what_does_not_end_is_given_up(
-    beginning: bytes, again: bytes, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("prefix", "pattern"), [(b"[", b'{"key": "'), (b"A=1\n", b"#")])
+def test_oversized_element_or_line_aborts_the_conversion(
+    prefix: bytes, pattern: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(json_exports, "MAX_ELEMENT_CHARACTERS", 10_000)
     monkeypatch.setattr(csv_env, "MAX_LINE_BYTES", 10_000)
-    file = Endless(beginning, again)
+    file = InfiniteFile(prefix, pattern)
     with pytest.raises(ImportFormatError):
         list(read_source(file, 1000).chunks)  # type: ignore[arg-type]
     assert file.bytes_read < 50_000
@@ -199,11 +201,11 @@ NONE=""
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
-def test_variables_become_lines_where_all_read_the_same_in_them(encoding: str, end: str) -> None:
+def test_env_file_is_converted_without_quotes_or_export(encoding: str, end: str) -> None:
     text = VARIABLES.decode().replace(" \\\n", " \n").replace("\n", end)
-    lines = made_of(text.encode(encoding))
+    lines = convert(text.encode(encoding))
     assert lines.count(b"\n") == text.count("\n")
-    assert meant(lines) == {
+    assert parse_lines(lines) == {
         "HOST": "a b", "PORT": "8001", "URL": "http://h/?a=1&b=2#c",
         "NAME": 'it costs $5 \\ "x"', "EMPTY": "", "NONE": "",
     }  # fmt: skip
@@ -227,45 +229,45 @@ def test_variables_become_lines_where_all_read_the_same_in_them(encoding: str, e
         *("B=1\rC=2", 'B="1\rC=2"', "B='1\rC=2'"),  # classic Mac line endings
     ],
 )
-def test_a_variable_that_may_be_read_in_two_ways_is_left_to_be_refused(line: str) -> None:
+def test_ambiguous_env_line_is_passed_through(line: str) -> None:
     """The node then rejects it with its line number and a hint."""
-    assert made_of(f"A=1\n{line}\n".encode()).split(b"\n")[1:-1] == [line.encode()]
+    assert convert(f"A=1\n{line}\n".encode()).split(b"\n")[1:-1] == [line.encode()]
 
 
 @pytest.mark.parametrize("separator", [",", ";", "\t"])
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
-def test_a_table_becomes_lines_as_spreadsheets_mean_it(
+def test_csv_quoting_is_parsed_and_line_numbers_are_preserved(
     separator: str, end: str, encoding: str
 ) -> None:
     rows = ["key|value", 'a|"x|y"', '"b"|"say ""hi"""', '"c|d"|"two\nlines"', "", "ä|ö"]
     text = "".join(row.replace("|", separator) + end for row in rows)
-    lines = made_of(text.encode(encoding))
+    lines = convert(text.encode(encoding))
     assert lines.count(b"\n") == text.count("\n")
     assert lines.splitlines()[-1] == '{"key": "ä", "value": "ö"}'.encode()
-    assert meant(lines) == {
+    assert parse_lines(lines) == {
         "a": f"x{separator}y", "b": 'say "hi"', f"c{separator}d": "two\nlines", "ä": "ö",
     }  # fmt: skip
 
 
 @pytest.mark.parametrize("separator", [",", ";", "\t"])
-def test_what_spreadsheets_leave_in_a_table_does_not_matter(separator: str) -> None:
+def test_csv_separator_line_and_empty_cells_are_ignored(separator: str) -> None:
     rows = [f"sep={separator}", "key|value||", "a|1||", "|||", "b|2||", "|||"]
     text = "".join(row.replace("|", separator) + "\r\n" for row in rows)
-    lines = made_of(text.encode("utf-8-sig"))
+    lines = convert(text.encode("utf-8-sig"))
     assert lines.count(b"\n") == len(rows)
-    assert meant(lines) == {"a": "1", "b": "2"}
+    assert parse_lines(lines) == {"a": "1", "b": "2"}
 
 
 @pytest.mark.parametrize("row", [b"b,2,3", b"b", b'"b,2', b"b,\xe4", b'"b"c,2'])
-def test_a_row_that_is_none_is_left_to_be_refused(row: bytes) -> None:
-    assert made_of(b"key,value\na,1\n" + row + b"\n").splitlines()[2:] == [row]
+def test_invalid_csv_row_is_passed_through(row: bytes) -> None:
+    assert convert(b"key,value\na,1\n" + row + b"\n").splitlines()[2:] == [row]
 
 
-def test_import_takes_an_export_of_consul() -> None:
+def test_import_reads_a_consul_export_from_stdin() -> None:
     with FakeNode(lambda _: json_reply({"lines_done": 3, "deleted": 0})) as node:
         content = FILES["Consul"].encode()
-        done = run("import", "-", "--endpoints", node.endpoint, stdin=content)
+        result = run("import", "-", "--endpoints", node.endpoint, stdin=content)
         (seen,) = node.seen
-    assert (done.returncode, done.stdout) == (0, b"3 elements are done\n")
-    assert meant(seen.body) == TEXTS
+    assert (result.returncode, result.stdout) == (0, b"3 elements are done\n")
+    assert parse_lines(seen.body) == TEXTS

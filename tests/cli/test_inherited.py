@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 # Each of these variables would break a node or change its behavior.
-OF_OTHER_PROGRAMS = {
+LIBRARY_VARIABLES = {
     "WEB_CONCURRENCY": "auto",
     "GUNICORN_PID": "1",
     "LISTEN_FDS": "",
@@ -30,16 +30,16 @@ OF_OTHER_PROGRAMS = {
 }
 
 
-def test_a_node_minds_nothing_that_it_inherits(tmp_path: Path) -> None:
+def test_node_starts_and_stops_despite_hostile_inherited_state(tmp_path: Path) -> None:
     """Library variables, a deleted working directory, closed streams and blocked signals."""
     port, http_port = free_ports(2)
     node = NodeProcess("a", (port, http_port), tmp_path / "a", [])
-    gone = tmp_path / "gone"
-    gone.mkdir()
+    deleted = tmp_path / "gone"
+    deleted.mkdir()
 
     def inherit() -> None:
-        os.chdir(gone)
-        gone.rmdir()
+        os.chdir(deleted)
+        deleted.rmdir()
         for stream in (0, 1, 2):
             os.close(stream)
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
@@ -48,11 +48,11 @@ def test_a_node_minds_nothing_that_it_inherits(tmp_path: Path) -> None:
     flags = ("--id=a", f"--dir={node.directory}", f"--port={port}", f"--http-port={http_port}")
     process = subprocess.Popen(
         [*COMMAND, *flags],
-        env=environment(**OF_OTHER_PROGRAMS),
+        env=environment(**LIBRARY_VARIABLES),
         preexec_fn=inherit,  # noqa: PLW1509 - no thread has been started here
     )
     try:
-        eventually("it is ready", lambda: process.poll() is not None or answers(node))
+        eventually("it is ready", lambda: process.poll() is not None or is_ready(node))
         process.terminate()
         assert process.wait(20) == 0
     finally:
@@ -60,7 +60,7 @@ def test_a_node_minds_nothing_that_it_inherits(tmp_path: Path) -> None:
         process.wait()
 
 
-def answers(node: NodeProcess) -> bool:
+def is_ready(node: NodeProcess) -> bool:
     """Return whether the node is ready."""
     try:
         return node.request("GET", "/readyz")[0] == 200
@@ -72,23 +72,25 @@ def answers(node: NodeProcess) -> bool:
     ("closed", "expected"),
     [((0,), f"anchor {VERSION}\n".encode()), ((1, 2), b""), ((0, 1, 2), b"")],
 )
-def test_a_verb_minds_no_closed_stream(closed: tuple[int, ...], expected: bytes) -> None:
+def test_subcommand_succeeds_with_closed_standard_streams(
+    closed: tuple[int, ...], expected: bytes
+) -> None:
 
     def close() -> None:
         for stream in closed:
             os.close(stream)
 
-    done = subprocess.run(
+    result = subprocess.run(
         [*COMMAND, "--version"],
         env=environment(),
         capture_output=True,
         check=False,
         preexec_fn=close,
     )
-    assert (done.returncode, done.stdout) == (0, expected)
+    assert (result.returncode, result.stdout) == (0, expected)
 
 
-def test_what_is_printed_to_a_closed_stream_ends_up_in_no_file(tmp_path: Path) -> None:
+def test_output_to_a_closed_stream_does_not_reach_the_next_opened_file(tmp_path: Path) -> None:
     program = (
         "import os, sys; os.close(1); os.close(2); sys.stdout = sys.stderr = None\n"
         "from anchor.cli.process import sanitize; sanitize.reset_streams_and_signals()\n"
@@ -100,7 +102,7 @@ def test_what_is_printed_to_a_closed_stream_ends_up_in_no_file(tmp_path: Path) -
     assert (tmp_path / "file").read_bytes() == b"data"
 
 
-def test_ctrl_c_ends_a_start_without_a_word() -> None:
+def test_ctrl_c_during_start_up_exits_silently() -> None:
     program = (
         "import os, signal; from anchor.__main__ import main; from anchor.cli import parse\n"
         "parse.parse_command_line = lambda *_: os.kill(os.getpid(), signal.SIGINT)\n"

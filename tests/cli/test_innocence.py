@@ -47,13 +47,13 @@ def plan(line: str, **environ: str) -> Plan:
 
 def node(line: str, **environ: str) -> Settings:
     """Parse a command line that must be a valid node without warnings."""
-    made = plan(line, **environ)
-    assert isinstance(made, RunNode), made
-    assert made.warnings == ()
-    return made.settings
+    parsed = plan(line, **environ)
+    assert isinstance(parsed, RunNode), parsed
+    assert parsed.warnings == ()
+    return parsed.settings
 
 
-def test_a_kubernetes_service_that_is_called_anchor_is_no_setting() -> None:
+def test_kubernetes_service_variables_are_ignored_silently() -> None:
     assert node("--id a", **SERVICE_LINKS) == node("--id a")
     assert node("--id a --port 5", **SERVICE_LINKS) == node("--id a --port 5")
     assert plan("get k", **SERVICE_LINKS) == plan("get k")
@@ -63,15 +63,15 @@ def test_a_kubernetes_service_that_is_called_anchor_is_no_setting() -> None:
     assert restored == plan("snapshot restore f --id a")
 
 
-def test_only_what_a_service_sets_is_passed_over() -> None:
-    made = plan("--id a", ANCHOR_PORT="http://10.0.0.1:8001")
-    assert isinstance(made, UsageErrors)
-    made = plan("--id a", ANCHOR_PORTS="tcp://10.0.0.1:8001", ANCHOR_HOST_PORT="5")
-    assert isinstance(made, RunNode)
-    assert len(made.warnings) == 2
+def test_variables_that_only_resemble_service_variables_are_reported() -> None:
+    parsed = plan("--id a", ANCHOR_PORT="http://10.0.0.1:8001")
+    assert isinstance(parsed, UsageErrors)
+    parsed = plan("--id a", ANCHOR_PORTS="tcp://10.0.0.1:8001", ANCHOR_HOST_PORT="5")
+    assert isinstance(parsed, RunNode)
+    assert len(parsed.warnings) == 2
 
 
-def test_what_a_flag_or_a_variable_overrides_may_be_as_wrong_as_it_likes(tmp_path: Path) -> None:
+def test_invalid_value_is_ignored_when_overridden(tmp_path: Path) -> None:
     path = tmp_path / "a.toml"
     path.write_text('port = "x"\nheartbeat = true\nrequest-timeout = 30\n')
     flags = f"--id a --config {path} --port 5 --heartbeat 50ms"
@@ -80,9 +80,9 @@ def test_what_a_flag_or_a_variable_overrides_may_be_as_wrong_as_it_likes(tmp_pat
     assert (settings.port, settings.heartbeat_ms, settings.request_timeout_ms) == (5, 50, 2000)
 
 
-def test_verbs_pass_over_what_a_flag_overrides_too() -> None:
-    made = plan("get k --timeout 3 --endpoints h:1", ANCHOR_TIMEOUT="x", ANCHOR_ENDPOINTS="y")
-    assert isinstance(made, RunSubcommand)
+def test_subcommands_ignore_overridden_or_unused_invalid_variables() -> None:
+    parsed = plan("get k --timeout 3 --endpoints h:1", ANCHOR_TIMEOUT="x", ANCHOR_ENDPOINTS="y")
+    assert isinstance(parsed, RunSubcommand)
     for line, environ in (
         ("dashboard --theme dark", {"ANCHOR_THEME": "pink"}),
         ("snapshot save f --timeout 3", {"ANCHOR_TIMEOUT": "x"}),
@@ -93,12 +93,12 @@ def test_verbs_pass_over_what_a_flag_overrides_too() -> None:
 
 
 @pytest.mark.parametrize("nothing", ["", " ", "\r", '""', "''"])
-def test_a_variable_that_holds_nothing_is_not_set(nothing: str) -> None:
+def test_blank_or_empty_quoted_variable_counts_as_unset(nothing: str) -> None:
     environ = dict.fromkeys(("ANCHOR_PORT", "ANCHOR_PEERS", "ANCHOR_LEARNER"), nothing)
     assert node("--id a", **environ) == node("--id a")
 
 
-def test_blanks_and_quotes_around_a_value_mean_nothing() -> None:
+def test_whitespace_and_quotes_around_a_value_are_stripped() -> None:
     """``docker --env-file`` keeps quotes and Windows line endings."""
     settings = node("", ANCHOR_ID='"n1"', ANCHOR_PORT="5 ", ANCHOR_PEERS="'[::1]:1,localhost:2'\r")
     assert (settings.node_id, settings.port, settings.peers) == (
@@ -109,12 +109,12 @@ def test_blanks_and_quotes_around_a_value_mean_nothing() -> None:
     assert node("--id=a\n --log-level=info ").node_id == "a"
 
 
-def test_the_data_directory_is_taken_as_it_is_written() -> None:
+def test_data_directory_is_not_stripped_but_warns() -> None:
     """Data may already exist at the literal path."""
-    made = plan("--id a", ANCHOR_DIR="/data\r")
-    assert isinstance(made, RunNode)
-    assert made.settings.directory == Path("/data\r")
-    (warning,) = made.warnings
+    parsed = plan("--id a", ANCHOR_DIR="/data\r")
+    assert isinstance(parsed, RunNode)
+    assert parsed.settings.directory == Path("/data\r")
+    (warning,) = parsed.warnings
     assert warning.startswith(r"ANCHOR_DIR=/data\r: the surrounding spaces or quotes are part of")
 
 
@@ -130,7 +130,7 @@ def test_the_data_directory_is_taken_as_it_is_written() -> None:
     ],
     ids=["byte order mark", "latin-1", "capitals", "variables", "twice the same", "empty"],
 )
-def test_a_file_may_be_written_in_other_ways(tmp_path: Path, content: bytes) -> None:
+def test_config_file_tolerates_unambiguous_variations(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "a.toml"
     path.write_bytes(content)
     assert node(f"--config {path}") == node("--id a --port 5")
@@ -145,45 +145,45 @@ def test_a_file_may_be_written_in_other_ways(tmp_path: Path, content: bytes) -> 
         ("HTTP_PROT = 5", "HTTP_PROT: unknown setting; did you mean http-port?"),
     ],
 )
-def test_what_is_not_clear_in_a_file_is_told(tmp_path: Path, content: str, expected: str) -> None:
+def test_ambiguous_config_file_is_an_error(tmp_path: Path, content: str, expected: str) -> None:
     path = tmp_path / "a.toml"
     path.write_text(content)
-    made = plan(f"--id a --config {path}")
-    assert isinstance(made, UsageErrors)
-    assert expected in made.lines[0]
+    parsed = plan(f"--id a --config {path}")
+    assert isinstance(parsed, UsageErrors)
+    assert expected in parsed.lines[0]
 
 
-def test_a_flag_may_be_repeated_as_long_as_it_says_the_same() -> None:
+def test_flag_may_be_repeated_with_the_same_value() -> None:
     """A wrapper script may add a flag that the user also passed."""
     assert node("--id a --port 5 --port 5 --learner=no --learner=no") == node("--id a --port 5")
 
 
-def test_a_verb_asks_a_node_of_a_file_whatever_else_stands_there(tmp_path: Path) -> None:
+def test_subcommand_ignores_unrelated_invalid_settings_in_the_node_config(tmp_path: Path) -> None:
     """The node's flags may override them."""
     path = tmp_path / "a.toml"
     path.write_text('heartbeat = "soon"\nhttp-port = 5\n')
-    made = plan(f"status --config {path}")
-    assert isinstance(made, RunSubcommand)
-    assert made.endpoints == ("localhost:5",)
+    parsed = plan(f"status --config {path}")
+    assert isinstance(parsed, RunSubcommand)
+    assert parsed.endpoints == ("localhost:5",)
 
 
 @pytest.mark.parametrize("flag", ["--bootstrap-expect=3", "--learner", "--replace"])
-def test_a_node_that_has_nobody_to_join_founds_no_cluster_by_mistake(flag: str) -> None:
+def test_join_options_with_empty_peers_are_an_error(flag: str) -> None:
     """``--peers $PEERS`` with an empty variable must not bootstrap a cluster."""
-    made = plan(f"--id a --peers= {flag}")
-    assert isinstance(made, UsageErrors)
-    assert "requires --peers" in made.lines[0]
+    parsed = plan(f"--id a --peers= {flag}")
+    assert isinstance(parsed, UsageErrors)
+    assert "requires --peers" in parsed.lines[0]
 
 
-def test_a_restored_node_is_what_it_would_be(tmp_path: Path) -> None:
+def test_restore_warns_about_the_config_file_and_ignores_its_join_options(tmp_path: Path) -> None:
     path = tmp_path / "a.toml"
     path.write_text('id = "a"\nrequest-timeout = 30\npeers = "nonsense"\nreplace-lost = true\n')
-    made = plan(f"snapshot restore f --config {path}")
-    assert isinstance(made, RunSnapshot)
-    assert len(made.warnings) == 1
+    parsed = plan(f"snapshot restore f --config {path}")
+    assert isinstance(parsed, RunSnapshot)
+    assert len(parsed.warnings) == 1
 
 
-def test_the_example_unit_never_gives_a_node_up() -> None:
+def test_example_unit_restarts_indefinitely() -> None:
     """By default systemd gives up after five quick failures."""
     unit = configparser.ConfigParser(interpolation=None)
     unit.read(ROOT / "examples" / "anchor.service")

@@ -47,7 +47,7 @@ def json_lines(stream: io.StringIO) -> list[dict[str, object]]:
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
-def test_journald_gets_the_same_lines_with_their_levels(tmp_path: Path) -> None:
+def test_priority_prefixes_are_added_to_every_line_only_for_journald(tmp_path: Path) -> None:
     written = {}
     for name in ("journal", "elsewhere"):
         with (tmp_path / name).open("w+") as stream:
@@ -62,12 +62,14 @@ def test_journald_gets_the_same_lines_with_their_levels(tmp_path: Path) -> None:
     levels = [line[:3] for line in written["journal"]]
     assert levels == ["<7>", "<6>", "<4>", "<2>", *["<3>"] * (len(levels) - 4)]
     assert len(levels) > 5
-    said, same = ([line[-8:] for line in written[name]] for name in ("journal", "elsewhere"))
-    assert said == same
+    journal_ends, plain_ends = (
+        [line[-8:] for line in written[name]] for name in ("journal", "elsewhere")
+    )
+    assert journal_ends == plain_ends
     assert not any(line.startswith("<") for line in written["elsewhere"])
 
 
-def test_what_keeps_a_node_from_starting_is_an_error_in_the_journal(tmp_path: Path) -> None:
+def test_start_errors_and_warnings_have_journal_priorities(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "anchor", "--id", "a", "--port", "0"]
     with (tmp_path / "journal").open("w") as stream:
         status = os.fstat(stream.fileno())
@@ -78,7 +80,7 @@ def test_what_keeps_a_node_from_starting_is_an_error_in_the_journal(tmp_path: Pa
     assert error.startswith("<3>anchor: --port 0")
 
 
-def test_a_terminal_gets_one_readable_line() -> None:
+def test_terminal_gets_text_lines() -> None:
     stream = Terminal()
     logs.configure("node1", stream=stream, environ={"NO_COLOR": "1"})
     logging.getLogger("anchor.raft").info("became leader of term %d", 3)
@@ -86,13 +88,13 @@ def test_a_terminal_gets_one_readable_line() -> None:
     assert re.fullmatch(pattern, stream.getvalue())
 
 
-def test_anything_else_gets_json_lines() -> None:
+def test_other_streams_get_json_lines_with_extra_fields() -> None:
     stream = io.StringIO()
     logs.configure("node1", stream=stream, environ={})
     logging.getLogger("anchor.raft").warning("lost %s", "node2", extra={"term": 3, "key": b"\xff"})
     (line,) = json_lines(stream)
-    moment = dt.datetime.fromisoformat(str(line.pop("time")))
-    assert abs((dt.datetime.now(dt.UTC) - moment).total_seconds()) < 60
+    timestamp = dt.datetime.fromisoformat(str(line.pop("time")))
+    assert abs((dt.datetime.now(dt.UTC) - timestamp).total_seconds()) < 60
     assert line == {
         "level": "warning", "node": "node1", "logger": "anchor.raft", "message": "lost node2",
         "term": 3, "key": "\\xff",
@@ -110,7 +112,7 @@ def test_anything_else_gets_json_lines() -> None:
         ({"ANCHOR_SUPERVISED": "plain"}, False, False),
     ],
 )
-def test_levels_are_coloured_where_that_is_welcome(
+def test_levels_are_colored_on_a_terminal_or_when_the_supervisor_allows(
     environ: dict[str, str], *, terminal: bool, coloured: bool
 ) -> None:
     stream = Terminal() if terminal else io.StringIO()
@@ -119,7 +121,7 @@ def test_levels_are_coloured_where_that_is_welcome(
     assert ("\x1b[31mERROR\x1b[0m" in stream.getvalue()) is coloured
 
 
-def test_the_node_is_not_named_twice_under_a_supervisor() -> None:
+def test_node_id_is_omitted_under_a_supervisor() -> None:
     """The supervisor's prefix already names the node."""
     stream = io.StringIO()
     environ = {"ANCHOR_SUPERVISED": "plain"}
@@ -128,7 +130,7 @@ def test_the_node_is_not_named_twice_under_a_supervisor() -> None:
     assert "node1" not in stream.getvalue()
 
 
-def test_an_exception_is_a_field_in_json_and_indented_lines_in_text() -> None:
+def test_traceback_is_a_json_field_or_indented_text() -> None:
     for log_format in ("json", "text"):
         stream = io.StringIO()
         logs.configure("n", log_format=log_format, stream=stream, environ={})
@@ -160,7 +162,7 @@ def test_no_message_can_forge_a_line(message: str, extra: str) -> None:
             assert json.loads(line)["message"] == message
 
 
-def test_levels_below_the_one_asked_for_are_silent() -> None:
+def test_log_level_applies_and_libraries_log_only_warnings() -> None:
     stream = io.StringIO()
     logs.configure("n", "warning", "json", stream, {})
     logging.getLogger("anchor.x").info("no")
@@ -172,7 +174,7 @@ def test_levels_below_the_one_asked_for_are_silent() -> None:
     assert [line["message"] for line in json_lines(stream)] == ["yes", "yes too", "library"]
 
 
-def test_warnings_of_python_are_log_lines() -> None:
+def test_python_warnings_are_logged() -> None:
     stream = io.StringIO()
     logs.configure("n", log_format="json", stream=stream, environ={})
     with warnings.catch_warnings():
@@ -185,21 +187,21 @@ def test_warnings_of_python_are_log_lines() -> None:
     assert "careful" in str(line["message"])
 
 
-def test_a_log_call_that_is_wrong_hurts_nobody() -> None:
+def test_invalid_log_call_does_not_raise() -> None:
     stream = io.StringIO()
     logs.configure("n", log_format="json", stream=stream, environ={})
     logging.getLogger("anchor.x").error("%d", "x")
     assert "unformattable" in stream.getvalue()
 
 
-def test_a_closed_stream_hurts_nobody() -> None:
+def test_closed_stream_does_not_raise() -> None:
     stream = io.StringIO()
     logs.configure("n", stream=stream, environ={})
     stream.close()
     logging.getLogger("anchor.x").error("lost")
 
 
-def test_standard_error_is_the_default(capsys: pytest.CaptureFixture[str]) -> None:
+def test_logs_go_to_standard_error_by_default(capsys: pytest.CaptureFixture[str]) -> None:
     logs.configure("n", environ={})
     logging.getLogger("anchor.x").error("e")
     captured = capsys.readouterr()
@@ -208,7 +210,7 @@ def test_standard_error_is_the_default(capsys: pytest.CaptureFixture[str]) -> No
     assert sys.stderr is not None
 
 
-def test_reserved_names_are_not_overwritten_by_extras() -> None:
+def test_extra_field_with_a_reserved_name_gets_an_underscore() -> None:
     record = logging.makeLogRecord({"msg": "m", "level": "x", "node": "y"})
     line = json.loads(logs.JsonFormatter("n").format(record))
     assert (line["level_"], line["node_"], line["node"]) == ("x", "y", "n")

@@ -33,79 +33,83 @@ def loaded_by(*arguments: str) -> set[str]:
         "loaded = [n for n, module in sys.modules.items() if not isinstance(module, _Later)]\n"
         "print(json.dumps(loaded), file=stdout)"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program],
         capture_output=True,
         check=True,
         cwd=ROOT,
         env=environment(),
     )
-    return set(json.loads(done.stdout))
+    return set(json.loads(result.stdout))
 
 
 @pytest.mark.parametrize(
     "arguments",
     [("--version",), ("--help",), ("--port", "x"), ("get", "k", "--timeout=10ms"), ("status",)],
 )
-def test_only_a_node_loads_what_a_node_needs(arguments: tuple[str, ...]) -> None:
+def test_only_a_node_imports_the_heavy_libraries(arguments: tuple[str, ...]) -> None:
     assert not loaded_by(*arguments) & HEAVY
 
 
-def test_version_and_help_load_no_network_either() -> None:
+def test_version_imports_no_networking_modules() -> None:
     assert not loaded_by("--version") & {"ssl", "http.client", "logging", "subprocess"}
 
 
-def test_version_is_one_word_after_the_name() -> None:
-    done = run("--version")
-    assert (done.returncode, done.stdout, done.stderr) == (0, f"anchor {VERSION}\n".encode(), b"")
+def test_version_prints_the_name_and_version() -> None:
+    result = run("--version")
+    assert (result.returncode, result.stdout, result.stderr) == (
+        0,
+        f"anchor {VERSION}\n".encode(),
+        b"",
+    )
 
 
-def test_help_goes_to_standard_output() -> None:
-    done = run("--help", PYTHONIOENCODING="ascii")
-    assert done.returncode == 0
-    assert done.stdout.startswith(b"anchor: a small")
+def test_help_goes_to_standard_output_even_in_ascii() -> None:
+    result = run("--help", PYTHONIOENCODING="ascii")
+    assert result.returncode == 0
+    assert result.stdout.startswith(b"anchor: a small")
 
 
-def test_nothing_at_all_says_where_to_begin() -> None:
-    done = run()
-    assert done.returncode == 2
-    assert b"--id: is required" in done.stderr
-    assert b"--cluster 3" in done.stderr
+def test_no_arguments_suggests_a_local_cluster() -> None:
+    result = run()
+    assert result.returncode == 2
+    assert b"--id: is required" in result.stderr
+    assert b"--cluster 3" in result.stderr
 
 
-def test_mistakes_are_told_one_to_a_line_with_exit_code_2() -> None:
-    done = run("--port", "x", "--heartbeat", "y", ANCHOR_ID="?")
-    assert done.returncode == 2
-    assert [line.split(b":")[1] for line in done.stderr.splitlines()[:3]] == [
+def test_usage_errors_are_one_per_line_and_exit_with_2() -> None:
+    result = run("--port", "x", "--heartbeat", "y", ANCHOR_ID="?")
+    assert result.returncode == 2
+    assert [line.split(b":")[1] for line in result.stderr.splitlines()[:3]] == [
         b" --port x", b" --heartbeat y", b" ANCHOR_ID=?",
     ]  # fmt: skip
 
 
 @pytest.mark.parametrize("which", ["--port", "--http-port"])
-def test_a_port_in_use_is_one_line_and_exit_code_1(tmp_path: Path, which: str) -> None:
+def test_port_in_use_prints_one_line_and_exits_with_1(tmp_path: Path, which: str) -> None:
     other = {"--port": "--http-port", "--http-port": "--port"}[which]
     with socket.create_server(("127.0.0.1", 0)) as taken, socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         port, free_port = taken.getsockname()[1], free.getsockname()[1]
         free.close()
-        done = run("--id=a", f"--dir={tmp_path}", f"{which}={port}", f"{other}={free_port}")
-    assert done.returncode == 1
-    assert done.stderr.decode() == (
+        result = run("--id=a", f"--dir={tmp_path}", f"{which}={port}", f"{other}={free_port}")
+    assert result.returncode == 1
+    assert result.stderr.decode() == (
         f"anchor: 127.0.0.1:{port}: the port is in use. "
         f"Stop the process using it, or choose another {which}.\n"
     )
 
 
-def test_a_directory_that_is_none_is_one_line_and_exit_code_1(tmp_path: Path) -> None:
+def test_file_as_data_directory_prints_one_line_and_exits_with_1(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("")
-    done = run("--id=a", f"--dir={path}")
-    assert done.returncode == 1
-    said = f"anchor: --dir {path}: is not a directory. Choose another --dir.\n"
-    assert done.stderr.decode() == said
+    result = run("--id=a", f"--dir={path}")
+    assert result.returncode == 1
+    message = f"anchor: --dir {path}: is not a directory. Choose another --dir.\n"
+    assert result.stderr.decode() == message
 
 
-def test_the_program_is_named_as_it_can_be_typed(
+def test_program_name_is_a_command_that_can_be_typed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -26,7 +26,7 @@ class Clock:
         return self.now
 
 
-def test_a_bar_shows_share_size_and_rate_and_is_gone_at_the_end() -> None:
+def test_bar_shows_percentage_size_and_rate_and_is_erased_at_the_end() -> None:
     terminal, clock = Terminal(), Clock()
     with Progress("restoring", 4 << 20, stream=terminal, clock=clock) as progress:
         clock.now = 2.0
@@ -36,7 +36,7 @@ def test_a_bar_shows_share_size_and_rate_and_is_gone_at_the_end() -> None:
     assert terminal.getvalue().endswith("\r" + " " * len(shown) + "\r")
 
 
-def test_without_a_whole_there_is_size_and_rate() -> None:
+def test_unknown_total_shows_size_and_rate_without_a_bar() -> None:
     terminal, clock = Terminal(), Clock()
     progress = Progress("saving", stream=terminal, clock=clock)
     clock.now = 1.0
@@ -44,7 +44,7 @@ def test_without_a_whole_there_is_size_and_rate() -> None:
     assert terminal.getvalue() == "\rsaving  2.0 KiB  2.0 KiB/s"
 
 
-def test_a_shorter_line_leaves_nothing_of_a_longer_one() -> None:
+def test_shorter_line_is_padded_to_overwrite_the_previous_one() -> None:
     terminal, clock = Terminal(), Clock()
     progress = Progress("saving", stream=terminal, clock=clock)
     for now, size_bytes in ((1.0, 1_000_000), (100.0, 48_576)):
@@ -54,7 +54,7 @@ def test_a_shorter_line_leaves_nothing_of_a_longer_one() -> None:
     assert len(second) == len(first)
 
 
-def test_it_is_not_drawn_more_often_than_anybody_can_see() -> None:
+def test_short_transfer_draws_nothing() -> None:
     terminal, clock = Terminal(), Clock()
     with Progress("saving", stream=terminal, clock=clock) as progress:
         for _ in range(1000):
@@ -63,7 +63,7 @@ def test_it_is_not_drawn_more_often_than_anybody_can_see() -> None:
     assert terminal.getvalue() == ""
 
 
-def test_a_pipe_gets_nothing() -> None:
+def test_nothing_is_written_to_a_pipe() -> None:
     pipe, clock = io.StringIO(), Clock()
     with Progress("saving", stream=pipe, clock=clock) as progress:
         clock.now = 5.0
@@ -81,5 +81,5 @@ def test_a_pipe_gets_nothing() -> None:
         (1 << 60, "1048576.0 TiB"),
     ],
 )
-def test_sizes_are_written_for_people(size_bytes: int, text: str) -> None:
+def test_format_size_picks_the_unit(size_bytes: int, text: str) -> None:
     assert format_size(size_bytes) == text

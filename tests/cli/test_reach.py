@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 
 def warnings(line: str) -> tuple[str, ...]:
     """Return the warnings for a valid node command line."""
-    made = parse_command_line(["--id", "a", *line.split()], {}, "anchor")
-    assert isinstance(made, RunNode), made
-    return made.warnings
+    parsed = parse_command_line(["--id", "a", *line.split()], {}, "anchor")
+    assert isinstance(parsed, RunNode), parsed
+    return parsed.warnings
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         ("--host 0.0.0.0 --advertise 127.0.0.1", "--advertise 127.0.0.1: other machines cannot"),
         ("--host 10.0.0.1 --advertise localhost:5", "--advertise localhost:5: other machines"),
@@ -46,9 +46,11 @@ def warnings(line: str) -> tuple[str, ...]:
         ),
     ],
 )
-def test_an_address_at_which_others_cannot_reach_a_node_is_told(line: str, said: str) -> None:
+def test_unreachable_address_gives_one_warning_that_names_its_flag(
+    line: str, expected: str
+) -> None:
     (warning,) = warnings(line)
-    assert warning.startswith(said)
+    assert warning.startswith(expected)
 
 
 @pytest.mark.parametrize(
@@ -62,27 +64,27 @@ def test_an_address_at_which_others_cannot_reach_a_node_is_told(line: str, said:
         "--host 127.0.0.1 --advertise node1.example",  # the running node warns about this one
     ],
 )
-def test_nothing_is_said_where_it_makes_sense(line: str) -> None:
+def test_reachable_or_all_local_addresses_give_no_warning(line: str) -> None:
     assert warnings(line) == ()
 
 
-def test_a_cluster_on_one_machine_is_where_it_says() -> None:
-    made = parse_command_line(["--cluster", "3", "--host", "0.0.0.0"], {}, "anchor")  # noqa: S104 - not bound
-    assert isinstance(made, RunCluster)
-    assert made.warnings == ()
+def test_local_cluster_gives_no_warning_on_a_wildcard_host() -> None:
+    parsed = parse_command_line(["--cluster", "3", "--host", "0.0.0.0"], {}, "anchor")  # noqa: S104 - not bound
+    assert isinstance(parsed, RunCluster)
+    assert parsed.warnings == ()
 
 
-def test_a_restored_node_is_told_of_its_address_too() -> None:
+def test_restore_warns_about_an_unreachable_address() -> None:
     """The address becomes part of the new cluster's configuration."""
     line = "snapshot restore f --id a --host :: --advertise localhost"
-    made = parse_command_line(line.split(), {}, "anchor")
-    assert isinstance(made, RunSnapshot)
-    assert len(made.warnings) == 1
+    parsed = parse_command_line(line.split(), {}, "anchor")
+    assert isinstance(parsed, RunSnapshot)
+    assert len(parsed.warnings) == 1
 
 
-def test_a_name_that_means_loopback_on_its_own_host_is_seen(tmp_path: Path) -> None:
+def test_listening_on_loopback_while_advertising_another_address_warns(tmp_path: Path) -> None:
     """Debian's /etc/hosts maps the machine's own name to 127.0.1.1."""
-    for listens_on, address, said in (
+    for bound_host, address, expected in (
         ("127.0.1.1", "node1:7001", True),
         ("::1", "10.0.0.1:7001", True),
         ("10.0.0.1", "node1:7001", False),
@@ -90,14 +92,14 @@ def test_a_name_that_means_loopback_on_its_own_host_is_seen(tmp_path: Path) -> N
         ("127.0.0.1", "localhost:7001", False),
     ):
         settings = Settings("a", 7001, tmp_path, advertise=address)
-        assert bool(address_checks.listen_warning(listens_on, settings)) == said
+        assert bool(address_checks.listen_warning(bound_host, settings)) == expected
 
 
-def test_a_node_that_is_open_to_others_says_what_that_means(tmp_path: Path) -> None:
+def test_exposed_node_without_authentication_warns(tmp_path: Path) -> None:
     settings = Settings("a", 7001, tmp_path, http_port=8001)
-    for listens_on in ("0.0.0.0", "10.0.0.1", "::"):  # noqa: S104 - not bound
-        danger = address_checks.open_access_warning(listens_on, settings)
-        assert danger.startswith("authentication is disabled: anyone who can reach port 8001 or")
+    for bound_host in ("0.0.0.0", "10.0.0.1", "::"):  # noqa: S104 - not bound
+        warning = address_checks.open_access_warning(bound_host, settings)
+        assert warning.startswith("authentication is disabled: anyone who can reach port 8001 or")
     assert not address_checks.open_access_warning("127.0.0.1", settings)
     files = CredentialFiles(tmp_path, tmp_path, tmp_path)
     assert not address_checks.open_access_warning(
@@ -105,7 +107,7 @@ def test_a_node_that_is_open_to_others_says_what_that_means(tmp_path: Path) -> N
     )
 
 
-def test_a_running_node_says_that_it_listens_for_itself_alone(tmp_path: Path) -> None:
+def test_running_node_logs_the_loopback_warning_first(tmp_path: Path) -> None:
     port, http_port = free_ports(2)
     flags = ("--id=a", f"--dir={tmp_path}", f"--port={port}", f"--http-port={http_port}")
     command = [*COMMAND, *flags, "--advertise=192.0.2.1", "--log-format=json"]

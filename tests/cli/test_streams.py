@@ -19,7 +19,7 @@ LINES = b'{"key":"a","value":"1"}\n'
 
 
 @pytest.mark.parametrize("before", [b"old", None])
-def test_a_symbolic_link_stays_and_leads_to_the_new_content(
+def test_symbolic_links_are_kept_and_their_target_is_replaced(
     tmp_path: Path, before: bytes | None
 ) -> None:
     (tmp_path / "far").mkdir()
@@ -37,7 +37,7 @@ def test_a_symbolic_link_stays_and_leads_to_the_new_content(
     assert sorted(each.name for each in (tmp_path / "far").iterdir()) == ["file", "link"]
 
 
-def test_a_link_stays_as_it_was_if_there_is_no_whole_file(tmp_path: Path) -> None:
+def test_failed_write_leaves_the_link_and_its_target_unchanged(tmp_path: Path) -> None:
     file, link = tmp_path / "file", tmp_path / "link"
     file.write_bytes(b"old")
     link.symlink_to(file)
@@ -48,15 +48,15 @@ def test_a_link_stays_as_it_was_if_there_is_no_whole_file(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("verb", "sent"), [(("export",), LINES), (("snapshot", "save"), written(RECORDS))]
+    ("subcommand", "sent"), [(("export",), LINES), (("snapshot", "save"), written(RECORDS))]
 )
-def test_standard_output_by_its_other_name_is_written_to(
-    tmp_path: Path, verb: tuple[str, ...], sent: bytes
+def test_dev_stdout_is_appended_to_and_gets_only_the_data(
+    tmp_path: Path, subcommand: tuple[str, ...], sent: bytes
 ) -> None:
     collected = tmp_path / "collected"
     collected.write_bytes(b"before\n")
     with FakeNode(Reply(200, sent)) as node, collected.open("ab") as file:
-        command = [*COMMAND, *verb, "/dev/stdout", "--endpoints", node.endpoint]
+        command = [*COMMAND, *subcommand, "/dev/stdout", "--endpoints", node.endpoint]
         subprocess.run(command, stdout=file, stderr=subprocess.PIPE, env=environment(), check=False)
     assert collected.read_bytes() == b"before\n" + sent
     assert list(tmp_path.iterdir()) == [collected]

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.parametrize(
-    ("written", "cure"),
+    ("written", "hint"),
     [
         ("id = n1", 'write id = "n1"'),
         ("id=n1  # the first", 'write id = "n1"'),
@@ -35,22 +35,22 @@ if TYPE_CHECKING:
     ],
 )
 @pytest.mark.parametrize("before", ["", '# settings\r\nhost = "::1"\r\n'])
-def test_what_is_no_toml_says_how_to_write_it(
-    tmp_path: Path, written: str, cure: str, before: str
+def test_invalid_line_gets_a_hint_after_the_parser_error(
+    tmp_path: Path, written: str, hint: str, before: str
 ) -> None:
-    assert complaint_of(tmp_path, (before + written + "\r\n").encode()).endswith(f"; {cure}")
+    assert error_for(tmp_path, (before + written + "\r\n").encode()).endswith(f"; {hint}")
 
 
-def test_another_kind_of_file_is_named(tmp_path: Path) -> None:
-    said = complaint_of(tmp_path, 'id = "n1"\r\n'.encode("utf-16"))
-    assert said.endswith("; the file is UTF-16; save it as UTF-8")
-    said = complaint_of(tmp_path, b'id = "n1"\rport = 7001\r')
-    assert said.endswith("; save it with the line ends of Unix or Windows")
-    said = complaint_of(tmp_path, b'{"id": "n1"}')
-    assert said.endswith('; the file is JSON; write one setting per line, such as id = "node1"')
+def test_utf_16_old_mac_and_json_files_are_recognized(tmp_path: Path) -> None:
+    message = error_for(tmp_path, 'id = "n1"\r\n'.encode("utf-16"))
+    assert message.endswith("; the file is UTF-16; save it as UTF-8")
+    message = error_for(tmp_path, b'id = "n1"\rport = 7001\r')
+    assert message.endswith("; save it with the line ends of Unix or Windows")
+    message = error_for(tmp_path, b'{"id": "n1"}')
+    assert message.endswith('; the file is JSON; write one setting per line, such as id = "node1"')
 
 
-def complaint_of(directory: Path, content: bytes) -> str:
+def error_for(directory: Path, content: bytes) -> str:
     """Return the one error for an invalid configuration file."""
     file = directory / "anchor.toml"
     file.write_bytes(content)

@@ -22,7 +22,7 @@ GIB = 1 << 30
         (8, GIB, 1, 2), (8, GIB // 4, 1, 0), (16, GIB, 2, 1),
     ],
 )  # fmt: skip
-def test_half_as_many_as_cores(
+def test_default_is_half_the_cores_limited_by_memory(
     monkeypatch: pytest.MonkeyPatch, cores: int, memory_bytes: int, nodes: int, expected: int
 ) -> None:
     monkeypatch.setattr(default_workers, "core_count", lambda: cores)
@@ -32,10 +32,12 @@ def test_half_as_many_as_cores(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="front-end processes require Linux")
-def test_nodes_of_a_cluster_on_one_machine_share_its_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_local_cluster_divides_the_cores_unless_workers_is_given(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(default_workers, "core_count", lambda: 12)
     monkeypatch.setattr(default_workers, "memory_bytes", lambda: 64 * GIB)
-    for words, flag in ([], "--workers=2"), (["--workers=1"], "--workers=1"):
-        made = parse_command_line(["--cluster", "3", *words], {}, "anchor")
-        assert isinstance(made, RunCluster)
-        assert flag in node_arguments(made.nodes[0], [node.address for node in made.nodes[1:]])
+    for arguments, flag in ([], "--workers=2"), (["--workers=1"], "--workers=1"):
+        parsed = parse_command_line(["--cluster", "3", *arguments], {}, "anchor")
+        assert isinstance(parsed, RunCluster)
+        assert flag in node_arguments(parsed.nodes[0], [node.address for node in parsed.nodes[1:]])

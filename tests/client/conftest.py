@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.client.waiting import pytest_generate_tests, waits
+from tests.client.waiting import client_kind, pytest_generate_tests
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-__all__ = ["pytest_generate_tests", "waits"]
+__all__ = ["client_kind", "pytest_generate_tests"]
 
 
-class Naps:
+class RecordedSleep:
     """Records a client's backoff sleeps, and passes them to a replacement ``sleep``."""
 
     def __init__(self, sleep: Callable[[float], None]) -> None:
@@ -30,12 +30,12 @@ class Naps:
 
 
 @pytest.fixture
-def naps() -> Naps:
+def short_sleep() -> RecordedSleep:
     """A sleep function that records each sleep and shortens it to 1 ms."""
-    return Naps(lambda seconds: time.sleep(min(seconds, 0.001)))
+    return RecordedSleep(lambda seconds: time.sleep(min(seconds, 0.001)))
 
 
-class SleepingMachine:
+class SuspendableMachine:
     """Simulates system suspend by advancing only CLOCK_BOOTTIME."""
 
     def __init__(self) -> None:
@@ -52,23 +52,23 @@ class SleepingMachine:
 
 
 @pytest.fixture
-def machine(monkeypatch: pytest.MonkeyPatch) -> SleepingMachine:
+def machine(monkeypatch: pytest.MonkeyPatch) -> SuspendableMachine:
     """Patch the clock so that the test can simulate a suspend."""
     if not hasattr(time, "CLOCK_BOOTTIME"):
         pytest.skip("requires CLOCK_BOOTTIME")
-    machine = SleepingMachine()
+    machine = SuspendableMachine()
     monkeypatch.setattr(time, "clock_gettime", machine.clock_gettime)
     return machine
 
 
 @pytest.fixture
-def leaps(machine: SleepingMachine) -> Naps:
+def virtual_sleep(machine: SuspendableMachine) -> RecordedSleep:
     """A sleep function that only advances the clock, so that deadlines pass at once."""
-    return Naps(machine.sleep)
+    return RecordedSleep(machine.sleep)
 
 
 @pytest.fixture
-def nowhere() -> Iterator[str]:
+def closed_endpoint() -> Iterator[str]:
     """An endpoint that refuses connections: bound, which reserves the port, but not listening."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
@@ -76,7 +76,7 @@ def nowhere() -> Iterator[str]:
 
 
 @pytest.fixture
-def deaf() -> Iterator[tuple[str, int]]:
+def hanging_address() -> Iterator[tuple[str, int]]:
     """An address at which connection attempts hang."""
     with socket.socket() as listening, contextlib.ExitStack() as waiting:
         listening.bind(("127.0.0.1", 0))

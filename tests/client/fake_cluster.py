@@ -12,9 +12,9 @@ import threading
 from dataclasses import dataclass, field, replace
 from urllib.parse import unquote_to_bytes
 
-from tests.client.replies import Reply, Seen, json_reply, problem
+from tests.client.replies import ReceivedRequest, Reply, json_reply, problem
 
-ANSWERS_KEPT = 32
+MAX_CACHED_RESPONSES = 32
 
 
 @dataclass(frozen=True)
@@ -35,7 +35,7 @@ class FakeSession:
     highest: int = 0
     acked: int = 0
     ended: bool = False
-    answers: dict[int, tuple[tuple[str, str, bytes], Reply]] = field(default_factory=dict)
+    responses: dict[int, tuple[tuple[str, str, bytes], Reply]] = field(default_factory=dict)
 
 
 class FakeCluster:
@@ -54,12 +54,12 @@ class FakeCluster:
         self.applied = 0  # counts a duplicated write twice
         self._lock = threading.Lock()
 
-    def end_sessions(self) -> None:
+    def expire_sessions(self) -> None:
         """Expire all sessions."""
         for session in self.sessions.values():
             session.ended = True
 
-    def answer(self, seen: Seen, node_id: str) -> Reply:
+    def handle(self, seen: ReceivedRequest, node_id: str) -> Reply:
         """Handle a request atomically."""
         with self._lock:
             if seen.target == "/status":
@@ -89,7 +89,7 @@ class FakeCluster:
             }
         )
 
-    def _sessions(self, seen: Seen) -> Reply:
+    def _sessions(self, seen: ReceivedRequest) -> Reply:
         if self.protocol_version < 2:
             return problem(404, "not_found")
         if self.protocol_version < 3:
@@ -100,15 +100,15 @@ class FakeCluster:
                 return problem(404, "session_unknown")
             session.ended = True
             return Reply()
-        asked = json.loads(seen.body or b"{}")
+        body = json.loads(seen.body or b"{}")
         assert seen.target == "/sessions"
-        assert asked.keys() <= {"ttl_seconds"}
+        assert body.keys() <= {"ttl_seconds"}
         session_id = f"{len(self.sessions) + 1:032x}"
-        self.sessions[session_id] = FakeSession(asked.get("ttl_seconds", 60))
-        told = {"session": session_id, "ttl_seconds": self.sessions[session_id].ttl_seconds}
-        return json_reply(told, 201)
+        self.sessions[session_id] = FakeSession(body.get("ttl_seconds", 60))
+        fields = {"session": session_id, "ttl_seconds": self.sessions[session_id].ttl_seconds}
+        return json_reply(fields, 201)
 
-    def _read(self, seen: Seen) -> Reply:
+    def _read(self, seen: ReceivedRequest) -> Reply:
         entry = self.entries.get(seen.target)
         if entry is None:
             return problem(404, "not_found")
@@ -117,7 +117,7 @@ class FakeCluster:
             return Reply(200, entry.value, headers)
         key, key_encoding = _text(unquote_to_bytes(seen.target.removeprefix("/kv/")))
         value, encoding = _text(entry.value)
-        told = {
+        fields = {
             "key": key,
             "key_encoding": key_encoding,
             "value": value,
@@ -126,16 +126,16 @@ class FakeCluster:
             "mod_index": entry.mod_index,
             "version": entry.version,
         }
-        return replace(json_reply(told), headers={**headers, "Content-Type": "application/json"})
+        return replace(json_reply(fields), headers={**headers, "Content-Type": "application/json"})
 
     # ----------------------------------------------------------------- writes
 
-    def _write(self, seen: Seen) -> Reply:
-        marked = seen.headers.keys() & {"X-Session", "Idempotency-Key"}
+    def _write(self, seen: ReceivedRequest) -> Reply:
+        is_deduplicated = seen.headers.keys() & {"X-Session", "Idempotency-Key"}
         conditional = seen.headers.keys() & {"If-Match", "If-None-Match"}
         if self.protocol_version < 3 and conditional:
             return problem(503, "upgrade_in_progress", retryable=True)
-        if self.protocol_version < 3 and marked:
+        if self.protocol_version < 3 and is_deduplicated:
             return problem(503, "upgrade_in_progress", retryable=True)
         if "X-Session" in seen.headers:
             return self._in_session(seen)
@@ -147,7 +147,7 @@ class FakeCluster:
         self.keys[key] = self._apply(seen)
         return self.keys[key]
 
-    def _in_session(self, seen: Seen) -> Reply:
+    def _in_session(self, seen: ReceivedRequest) -> Reply:
         session = self.sessions.get(seen.headers["X-Session"])
         sequence, acked = int(seen.headers["X-Sequence"]), int(seen.headers["X-Acked"])
         assert 0 <= acked < sequence
@@ -159,20 +159,22 @@ class FakeCluster:
             return problem(409, "sequence_gap")
         request = (seen.method, seen.target, seen.body)
         if sequence <= session.highest:
-            if sequence not in session.answers:
+            if sequence not in session.responses:
                 return problem(409, "sequence_forgotten")
-            first, reply = session.answers[sequence]
+            first, reply = session.responses[sequence]
             return _replayed(reply) if first == request else problem(422, "sequence_reused")
         reply = self._apply(seen)
         session.highest = sequence
-        session.answers[sequence] = (request, reply)
-        for forgotten in [
-            each for each in session.answers if each <= max(acked, sequence - ANSWERS_KEPT)
+        session.responses[sequence] = (request, reply)
+        for evicted in [
+            each
+            for each in session.responses
+            if each <= max(acked, sequence - MAX_CACHED_RESPONSES)
         ]:
-            del session.answers[forgotten]
+            del session.responses[evicted]
         return reply
 
-    def _apply(self, seen: Seen) -> Reply:
+    def _apply(self, seen: ReceivedRequest) -> Reply:
         self.index += 1
         entry = self.entries.get(seen.target)
         etag = {} if entry is None else {"ETag": f'"{entry.mod_index}"'}

@@ -13,13 +13,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Self
 
 from tests.client.fake_cluster import FakeCluster
-from tests.client.replies import Reply, Seen, json_reply, problem
+from tests.client.replies import ReceivedRequest, Reply, json_reply, problem
 
 if TYPE_CHECKING:
     from io import BufferedIOBase
     from types import TracebackType
 
-__all__ = ["Act", "FakeCluster", "FakeNode", "Reply", "Seen", "json_reply", "problem"]
+__all__ = ["Act", "FakeCluster", "FakeNode", "ReceivedRequest", "Reply", "json_reply", "problem"]
 
 
 class Act(enum.Enum):
@@ -37,7 +37,7 @@ class Act(enum.Enum):
     FALL_SILENT = "send the head, then nothing until the test ends"
 
 
-BEGINNINGS: dict[Act, bytes] = {
+PARTIAL_RESPONSES: dict[Act, bytes] = {
     Act.CUT_HEAD: b"HTTP/1.1 200 OK\r\nContent-Le",
     Act.GARBAGE: b"\x00\x00\x12\x04\n",
     Act.DRIP_HEAD: b"HTTP/1.1 200 OK\r\nX-Long: ",
@@ -46,7 +46,7 @@ BEGINNINGS: dict[Act, bytes] = {
 }
 DRIP_SECONDS = 0.05
 
-Script = Callable[[Seen], Reply | Act]
+Script = Callable[[ReceivedRequest], Reply | Act]
 
 
 @dataclass
@@ -55,8 +55,8 @@ class _Sequence:
 
     replies: list[Reply | Act] = field(default_factory=list)
 
-    def __call__(self, seen: Seen) -> Reply | Act:
-        return Act.SERVE if _is_aside(seen) else self.replies.pop(0)
+    def __call__(self, seen: ReceivedRequest) -> Reply | Act:
+        return Act.SERVE if _is_background(seen) else self.replies.pop(0)
 
 
 class _Server(ThreadingHTTPServer):
@@ -93,11 +93,11 @@ class FakeNode:
         cluster: FakeCluster | None = None,
         node_id: str = "n1",
     ) -> None:
-        self.all_seen: list[Seen] = []
+        self.all_seen: list[ReceivedRequest] = []
         self.cluster = cluster or FakeCluster()
         self.node_id = node_id
         self.script: Script = _as_script(script)
-        self._over = threading.Event()
+        self._stopped = threading.Event()
         self._sockets: list[socket.socket] = []
         self._server = _Server(("127.0.0.1", 0), self._handler())
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.01,))
@@ -114,9 +114,9 @@ class FakeNode:
         return {target: entry.value for target, entry in self.cluster.entries.items()}
 
     @property
-    def seen(self) -> list[Seen]:
+    def seen(self) -> list[ReceivedRequest]:
         """The received requests, without background requests."""
-        return [seen for seen in self.all_seen if not _is_aside(seen)]
+        return [seen for seen in self.all_seen if not _is_background(seen)]
 
     @property
     def methods(self) -> list[str]:
@@ -124,7 +124,7 @@ class FakeNode:
         return [seen.method for seen in self.seen]
 
     @property
-    def numbers(self) -> list[tuple[str, str]]:
+    def sequences(self) -> list[tuple[str, str]]:
         """The session ID and sequence number of each received write."""
         return [
             (seen.headers["X-Session"], seen.headers["X-Sequence"])
@@ -134,7 +134,7 @@ class FakeNode:
 
     def stop(self) -> None:
         """Close the port and all connections, as when a process is killed."""
-        self._over.set()
+        self._stopped.set()
         self._server.shutdown()
         self._thread.join()
         self._server.server_close()
@@ -157,13 +157,13 @@ class FakeNode:
             self.stop()
         assert self._server.errors == []
 
-    def _reply(self, seen: Seen) -> Reply | Act:
+    def _reply(self, seen: ReceivedRequest) -> Reply | Act:
         reply = self.script(seen)
         if reply is Act.SERVE or reply is Act.LOSE:
-            answer = self.cluster.answer(seen, self.node_id)
-            return answer if reply is Act.SERVE else Act.CLOSE
+            response = self.cluster.handle(seen, self.node_id)
+            return response if reply is Act.SERVE else Act.CLOSE
         if reply is Act.HANG:
-            self._over.wait()
+            self._stopped.wait()
         return reply
 
     def _handler(self) -> type[BaseHTTPRequestHandler]:
@@ -184,22 +184,24 @@ class FakeNode:
 
             def _serve(self) -> None:
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-                seen = Seen(self.command, self.path, body, dict(self.headers), self.number)
+                seen = ReceivedRequest(
+                    self.command, self.path, body, dict(self.headers), self.number
+                )
                 fake.all_seen.append(seen)
                 reply = fake._reply(seen)
                 if isinstance(reply, Act):
-                    _begin(reply, self.wfile, fake._over)
+                    _send_partial(reply, self.wfile, fake._stopped)
                 if isinstance(reply, Act) and reply is not Act.TRUNCATE:
                     self.close_connection = True
                     return
                 truncated = isinstance(reply, Act)
-                answer = Reply(body=b"12") if isinstance(reply, Act) else reply
-                self.send_response(answer.status)
-                for name, value in answer.headers.items():
+                response = Reply(body=b"12") if isinstance(reply, Act) else reply
+                self.send_response(response.status)
+                for name, value in response.headers.items():
                     self.send_header(name, value)
-                self.send_header("Content-Length", str(len(answer.body) + 5 * truncated))
+                self.send_header("Content-Length", str(len(response.body) + 5 * truncated))
                 self.end_headers()
-                self.wfile.write(answer.body)
+                self.wfile.write(response.body)
                 self.close_connection = self.close_connection or truncated
 
             do_GET = do_PUT = do_POST = do_DELETE = _serve  # noqa: N815 - http.server's names
@@ -207,13 +209,13 @@ class FakeNode:
         return Handler
 
 
-def _begin(act: Act, answer: BufferedIOBase, over: threading.Event) -> None:
+def _send_partial(act: Act, output: BufferedIOBase, stopped: threading.Event) -> None:
     """Send the partial response for an Act."""
-    answer.write(BEGINNINGS.get(act, b""))
+    output.write(PARTIAL_RESPONSES.get(act, b""))
     if act is Act.FALL_SILENT:
-        over.wait()
-    while act in {Act.DRIP_HEAD, Act.DRIP_BODY} and not over.wait(DRIP_SECONDS):
-        answer.write(b"x")
+        stopped.wait()
+    while act in {Act.DRIP_HEAD, Act.DRIP_BODY} and not stopped.wait(DRIP_SECONDS):
+        output.write(b"x")
 
 
 def _as_script(script: Script | Sequence[Reply | Act] | Reply | Act | None) -> Script:
@@ -222,11 +224,11 @@ def _as_script(script: Script | Sequence[Reply | Act] | Reply | Act | None) -> S
         return lambda _: Act.SERVE
     if isinstance(script, Reply | Act):
         always = script
-        return lambda seen: Act.SERVE if _is_aside(seen) else always
+        return lambda seen: Act.SERVE if _is_background(seen) else always
     if isinstance(script, Sequence):
         return _Sequence(list(script))
     return script
 
 
-def _is_aside(seen: Seen) -> bool:
+def _is_background(seen: ReceivedRequest) -> bool:
     return seen.target == "/status" or seen.target.startswith("/sessions")

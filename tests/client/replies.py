@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True)
-class Seen:
+class ReceivedRequest:
     """A received request."""
 
     method: str

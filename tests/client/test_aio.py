@@ -15,18 +15,24 @@ import anchor.client
 from anchor.client import aio
 from anchor.client.aio import Client, Unreachable
 from anchor.client.aio import client as client_module
-from anchor.client.aio.framing import HEAD_BYTES_MAX, LINE_BYTES_MAX, Body, take_head, written
+from anchor.client.aio.framing import (
+    MAX_HEAD_BYTES,
+    MAX_LINE_BYTES,
+    Body,
+    serialize_request,
+    take_head,
+)
 from anchor.client.connections import Request
-from tests.client.fakes import Act, FakeNode, Reply, Seen
+from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from asyncio import StreamReader, StreamWriter
 
 
-def test_both_clients_have_the_same_names_and_arguments() -> None:
+def test_both_clients_have_the_same_methods_and_signatures() -> None:
     assert aio.__all__ == anchor.client.__all__
-    begins_later = {"watch", "lock", "election", "observe"}
+    not_coroutines = {"watch", "lock", "election", "observe"}
     for kind in ("Client", "Watch", "Lock", "Election"):
         one, other = getattr(anchor.client, kind), getattr(aio, kind)
         for name, method in inspect.getmembers(one, inspect.isfunction):
@@ -34,10 +40,10 @@ def test_both_clients_have_the_same_names_and_arguments() -> None:
                 continue
             same = getattr(other, name)
             assert inspect.signature(same) == inspect.signature(method), name
-            assert inspect.iscoroutinefunction(same) == (name not in begins_later)
+            assert inspect.iscoroutinefunction(same) == (name not in not_coroutines)
 
 
-def test_thousands_of_calls_at_once_are_all_done() -> None:
+def test_thousands_of_concurrent_calls_use_bounded_connections_and_sessions() -> None:
 
     async def call(node: FakeNode) -> None:
         async with Client(node.endpoint, timeout=120) as client:
@@ -49,15 +55,20 @@ def test_thousands_of_calls_at_once_are_all_done() -> None:
     with FakeNode() as node:
         asyncio.run(call(node))
         assert node.cluster.applied == 2000
-        assert len(node.cluster.sessions) <= client_module.CALLS_AT_ONCE
-        assert len({seen.connection for seen in node.all_seen}) <= 2 * client_module.CALLS_AT_ONCE
+        assert len(node.cluster.sessions) <= client_module.MAX_CONCURRENT_CALLS
+        assert (
+            len({seen.connection for seen in node.all_seen})
+            <= 2 * client_module.MAX_CONCURRENT_CALLS
+        )
     gc.collect()
 
 
-def test_to_wait_for_a_turn_takes_from_the_time_of_a_call(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client_module, "CALLS_AT_ONCE", 2)
+def test_queueing_counts_against_the_timeout_and_reads_bypass_queued_writes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(client_module, "MAX_CONCURRENT_CALLS", 2)
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         return Act.HANG if seen.method == "PUT" else Act.SERVE
 
     async def call(node: FakeNode) -> None:
@@ -76,7 +87,7 @@ def test_to_wait_for_a_turn_takes_from_the_time_of_a_call(monkeypatch: pytest.Mo
         asyncio.run(call(node))
 
 
-def test_a_client_outlives_an_event_loop() -> None:
+def test_client_can_be_used_from_successive_event_loops() -> None:
     with FakeNode() as node:
         client = Client(node.endpoint)
         for number in range(3):
@@ -86,7 +97,7 @@ def test_a_client_outlives_an_event_loop() -> None:
         assert {seen.connection for seen in node.seen} == {0}
 
 
-def test_a_watch_that_another_task_closes_ends() -> None:
+def test_closing_a_watch_from_another_task_ends_the_iteration() -> None:
 
     async def close(node: FakeNode) -> list[aio.Change]:
         async with Client(node.endpoint) as client, client.watch() as changes:
@@ -94,23 +105,23 @@ def test_a_watch_that_another_task_closes_ends() -> None:
                 0.1, lambda: tasks.append(asyncio.create_task(changes.close()))
             )
             tasks: list[asyncio.Task[None]] = []
-            found = [change async for change in changes]
+            received = [change async for change in changes]
             await tasks[0]
             closing.cancel()
-            return found
+            return received
 
     with FakeNode(Act.FALL_SILENT) as node:
         assert asyncio.run(close(node)) == []
     gc.collect()
 
 
-def test_an_endpoint_may_have_an_address_of_version_6() -> None:
-    asked = written("[::1]:8001", Request("GET", "/kv/k"))
-    assert b"\r\nHost: [::1]:8001\r\n" in asked
-    heard = []
+def test_ipv6_endpoint_is_bracketed_in_the_host_header() -> None:
+    serialized = serialize_request("[::1]:8001", Request("GET", "/kv/k"))
+    assert b"\r\nHost: [::1]:8001\r\n" in serialized
+    requests = []
 
     async def serve(reader: StreamReader, writer: StreamWriter) -> None:
-        heard.append(await reader.readuntil(b"\r\n\r\n"))
+        requests.append(await reader.readuntil(b"\r\n\r\n"))
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\nConnection: close\r\n\r\nv")
         writer.close()
 
@@ -119,11 +130,11 @@ def test_an_endpoint_may_have_an_address_of_version_6() -> None:
             port = server.sockets[0].getsockname()[1]
             async with Client(f"[::1]:{port}", sessions=False) as client:
                 assert await client.get("k") == b"v"
-            assert f"Host: [::1]:{port}".encode() in heard[0]
+            assert f"Host: [::1]:{port}".encode() in requests[0]
 
-    with socket.socket(socket.AF_INET6) as tried:
+    with socket.socket(socket.AF_INET6) as probe:
         try:
-            tried.bind(("::1", 0))
+            probe.bind(("::1", 0))
         except OSError:
             pytest.skip("this machine has no IPv6")
     asyncio.run(call())
@@ -135,18 +146,18 @@ HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nX-A: b\r\n\r\n"
 CHUNKS = b"5\r\nhello\r\n1;a=b\r\n \r\n00A\r\n0123456789\r\n0\r\nX-T: c\r\n\r\n"
 
 
-def test_an_answer_in_chunks_is_the_same_wherever_it_is_cut() -> None:
+def test_chunked_response_parses_at_every_split_point() -> None:
     for size in range(1, len(HEAD + CHUNKS) + 1):
-        received, body, taken = bytearray(), None, b""
-        for at in range(0, len(HEAD + CHUNKS), size):
-            received += (HEAD + CHUNKS)[at : at + size]
+        received, body, parsed = bytearray(), None, b""
+        for offset in range(0, len(HEAD + CHUNKS), size):
+            received += (HEAD + CHUNKS)[offset : offset + size]
             if body is None and (head := take_head(received, "GET", ended=False)) is not None:
                 assert (head.status, head.headers["X-A"]) == (200, "b")
                 body = Body(head)
             if body is not None:
-                taken += body.take(received)
+                parsed += body.take(received)
         assert body is not None
-        assert (taken, body.ended) == (b"hello 0123456789", True)
+        assert (parsed, body.ended) == (b"hello 0123456789", True)
         assert not received
 
 
@@ -156,13 +167,13 @@ def _body(head: bytes) -> Body:
     return Body(read)
 
 
-def test_a_body_that_ends_too_soon_is_none() -> None:
-    for head, some in (
+def test_truncated_body_is_an_error_unless_it_is_delimited_by_eof() -> None:
+    for head, partial in (
         (HEAD, CHUNKS[:-2]),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n", b"ab"),
     ):
         body = _body(head)
-        body.take(bytearray(some))
+        body.take(bytearray(partial))
         with pytest.raises(http.client.IncompleteRead):
             body.end()
     body = _body(b"HTTP/1.1 200 OK\r\n\r\n")
@@ -172,24 +183,24 @@ def test_a_body_that_ends_too_soon_is_none() -> None:
 
 
 @pytest.mark.parametrize(
-    "wrong",
+    "malformed",
     [
         b"\r\n",
         b"-1\r\n",
         b"0x5\r\n",
         b"5\r\nhello!\r\n",
-        b"1" * LINE_BYTES_MAX,
+        b"1" * MAX_LINE_BYTES,
         b"f" * 16 + b"\r\n",
     ],
 )
-def test_chunks_that_are_none_are_refused(wrong: bytes) -> None:
+def test_malformed_chunks_are_rejected(malformed: bytes) -> None:
     with pytest.raises((ValueError, http.client.HTTPException)):
-        _body(HEAD).take(bytearray(wrong))
+        _body(HEAD).take(bytearray(malformed))
 
 
-def test_a_head_has_a_limit_and_may_come_after_another() -> None:
+def test_head_size_is_limited_and_100_continue_is_skipped() -> None:
     with pytest.raises(http.client.LineTooLong):
-        take_head(bytearray(b"HTTP/1.1 200 OK\r\nX: " + b"x" * HEAD_BYTES_MAX), "GET", ended=False)
+        take_head(bytearray(b"HTTP/1.1 200 OK\r\nX: " + b"x" * MAX_HEAD_BYTES), "GET", ended=False)
     received = bytearray(b"HTTP/1.1 100 Continue\r\n\r\n")
     assert take_head(received, "GET", ended=False) is None
     received += HEAD

@@ -12,8 +12,8 @@ import pytest
 from anchor.client import connections
 from anchor.client.aio import Client
 from anchor.client.core import retry
-from tests.client.fakes import Act, FakeNode, Reply, Seen
-from tests.client.test_watching import line, put, told
+from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
+from tests.client.test_watching import line, put, watch_reply
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator
@@ -31,12 +31,12 @@ class CancelledAt:
         task = asyncio.current_task()
         assert task is not None
         step: Callable[[], Any] = lambda: self._coroutine.send(None)  # noqa: E731 - replaced by a throw on errors
-        for waits in count(1):
+        for suspension in count(1):
             try:
                 awaited = step()
             except StopIteration as end:
                 return end.value
-            if waits == self._number:
+            if suspension == self._number:
                 task.cancel()
             try:
                 yield awaited
@@ -75,7 +75,7 @@ CALLS: dict[str, Callable[[Client], Coroutine[Any, Any, Any]]] = {
     ("call", "is_fresh"),
     [("get", True), ("get", False), ("put", True), ("put", False), ("close", False)],
 )
-def test_a_call_that_is_cancelled_anywhere_leaves_the_next_one_alone(
+def test_canceled_call_does_not_affect_the_next_one(
     call: str,
     is_fresh: bool,  # noqa: FBT001
 ) -> None:
@@ -86,12 +86,12 @@ def test_a_call_that_is_cancelled_anywhere_leaves_the_next_one_alone(
             async with Client(node.endpoint) as client:
                 if not is_fresh:
                     await client.put("k", "0")
-                got_there = await was_cancelled(CALLS[call](client), number)
+                was_interrupted = await was_cancelled(CALLS[call](client), number)
                 for value in (f"{number}", f"{number} again"):
                     await client.put("k", value)
                     assert await client.get("k") == value.encode()
                 assert len(asyncio.all_tasks()) == 1
-            if not got_there:
+            if not was_interrupted:
                 return number
         raise AssertionError
 
@@ -105,12 +105,12 @@ def test_a_call_that_is_cancelled_anywhere_leaves_the_next_one_alone(
     gc.collect()  # a leaked socket would raise ResourceWarning
 
 
-def test_a_call_may_be_cancelled_while_it_looks_whether_a_node_is_there(
+def test_call_can_be_canceled_during_the_liveness_check(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The check uses a second connection."""
     monkeypatch.setattr(connections, "SILENCE_SECONDS", 0.01)
-    monkeypatch.setattr(retry, "ASK_SECONDS", 0.05)
+    monkeypatch.setattr(retry, "DISCOVERY_TIMEOUT_SECONDS", 0.05)
 
     async def cancel_everywhere(one: FakeNode, other: FakeNode) -> int:
         for number in count(1):
@@ -120,24 +120,24 @@ def test_a_call_may_be_cancelled_while_it_looks_whether_a_node_is_there(
                 assert len(asyncio.all_tasks()) == 1
         raise AssertionError
 
-    with FakeNode(lambda _: Act.HANG) as mute, FakeNode(Reply(200, b"v")) as node:
-        assert asyncio.run(cancel_everywhere(mute, node)) > 5
+    with FakeNode(lambda _: Act.HANG) as unresponsive, FakeNode(Reply(200, b"v")) as node:
+        assert asyncio.run(cancel_everywhere(unresponsive, node)) > 5
     gc.collect()
 
 
-def test_a_watch_that_is_cancelled_anywhere_gives_each_change_once() -> None:
+def test_canceled_watch_still_delivers_each_change_once() -> None:
     changes = [*range(2, 7), *range(8, 12)]
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         if not seen.target.startswith("/watch"):
             return Act.SERVE
         since = int(seen.target.partition("since=")[2])
         body = b"".join(
             line(each) if each == 7 else put(each, "k") for each in range(since + 1, 12)
         )
-        return told(body[:700], since)  # a few lines and a partial one
+        return watch_reply(body[:700], since)  # a few lines and a partial one
 
-    async def follow(node: FakeNode, number: int) -> tuple[list[int], int]:
+    async def read_changes(node: FakeNode, number: int) -> tuple[list[int], int]:
         seen: list[int] = []
         cancelled = 0
         async with Client(node.endpoint) as client:
@@ -155,15 +155,15 @@ def test_a_watch_that_is_cancelled_anywhere_gives_each_change_once() -> None:
 
     with FakeNode(script) as node:
         for number in range(1, 12):
-            seen, cancelled = asyncio.run(follow(node, number))
+            seen, cancelled = asyncio.run(read_changes(node, number))
             assert seen == changes
             assert cancelled or number > 6
     gc.collect()
 
 
-def test_a_short_wait_for_a_change_costs_no_connection() -> None:
+def test_canceled_wait_for_a_change_keeps_the_connection() -> None:
 
-    async def look(node: FakeNode) -> None:
+    async def poll(node: FakeNode) -> None:
         async with Client(node.endpoint) as client, client.watch() as changes:
             for _ in range(5):
                 with pytest.raises(TimeoutError):
@@ -171,5 +171,5 @@ def test_a_short_wait_for_a_change_costs_no_connection() -> None:
                         await anext(changes)
 
     with FakeNode(Act.FALL_SILENT) as node:
-        asyncio.run(look(node))
+        asyncio.run(poll(node))
         assert len(node.seen) == 1

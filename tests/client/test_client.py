@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from anchor.client import Client, ClientError, CommitUnknown, NoLeader, Refused, Unreachable
 from anchor.client.connections import Request
-from anchor.client.core.retry import BACKOFF_SECONDS, BACKOFF_SECONDS_MAX
+from anchor.client.core.retry import BACKOFF_SECONDS, MAX_BACKOFF_SECONDS
 from anchor.client.download import open_download
 from anchor.settings import split_address
 from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, json_reply, problem
@@ -24,7 +24,7 @@ from tests.stopwatch import Stopwatch
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.client.conftest import Naps
+    from tests.client.conftest import RecordedSleep
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 
@@ -32,7 +32,7 @@ NO_LEADER = problem(503, "no_leader", retryable=True)
 # --------------------------------------------------------------------- basic calls
 
 
-def test_what_was_put_is_got_until_it_is_deleted() -> None:
+def test_put_get_and_delete() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         assert client.get("k") is None
         client.put("k", "välue")
@@ -46,7 +46,7 @@ def test_what_was_put_is_got_until_it_is_deleted() -> None:
         assert client.get("k") is None
 
 
-def test_a_key_may_be_there_for_a_time() -> None:
+def test_ttl_is_sent_in_seconds() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         client.put("k", "v", ttl=15)
         client.put_if("l", "v", 0, ttl=0.5)
@@ -56,7 +56,7 @@ def test_a_key_may_be_there_for_a_time() -> None:
         ]
 
 
-def test_calls_share_one_connection() -> None:
+def test_calls_reuse_one_connection() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         for _ in range(3):
             client.put("k", b"v")
@@ -66,7 +66,7 @@ def test_calls_share_one_connection() -> None:
 
 
 @given(st.binary(min_size=1, max_size=40))
-def test_any_key_travels_byte_for_byte(key: bytes) -> None:
+def test_any_key_is_percent_encoded_losslessly(key: bytes) -> None:
     target = _target_of(key)
     assert unquote_to_bytes(target.removeprefix("/kv/")) == key
     assert target.isascii()
@@ -79,7 +79,7 @@ def _target_of(key: bytes) -> str:
     return _path(key)
 
 
-def test_dots_and_slashes_in_keys_are_left_as_they_are() -> None:
+def test_dots_and_slashes_in_keys_are_not_normalized() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         for key in ("../a", "a//b", "/", ".", "a/../b", "%2F"):
             client.put(key, key)
@@ -88,12 +88,12 @@ def test_dots_and_slashes_in_keys_are_left_as_they_are() -> None:
         ]  # fmt: skip
 
 
-def test_an_empty_key_never_leaves() -> None:
+def test_empty_key_raises_value_error() -> None:
     with pytest.raises(ValueError, match="at least one byte"):
         Client("a:1").get("")
 
 
-def test_consistency_is_asked_for_in_a_header() -> None:
+def test_consistency_header_is_sent_only_when_given() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         client.get("k", consistency="stale")
         client.get("k")
@@ -101,27 +101,29 @@ def test_consistency_is_asked_for_in_a_header() -> None:
         assert "X-Consistency" not in node.seen[1].headers
 
 
-def test_endpoints_are_checked_when_the_client_is_made() -> None:
+def test_endpoints_are_validated_by_the_constructor() -> None:
     assert Client("a:1, http://b:2/,a:1").endpoints == ("a:1", "b:2")
     assert Client(["[::1]:1"]).endpoints == ("[::1]:1",)
-    for wrong in ("", ",", "a", "a:b"):
+    for invalid in ("", ",", "a", "a:b"):
         with pytest.raises(ValueError, match=r"endpoint|port"):
-            Client(wrong)
+            Client(invalid)
 
 
 # --------------------------------------------------------------------- retries and failover
 
 
-def test_an_endpoint_that_is_down_is_passed_over(nowhere: str, naps: Naps) -> None:
-    with FakeNode() as node, Client([nowhere, node.endpoint], sleep=naps) as client:
+def test_unreachable_endpoint_is_skipped_without_backoff(
+    closed_endpoint: str, short_sleep: RecordedSleep
+) -> None:
+    with FakeNode() as node, Client([closed_endpoint, node.endpoint], sleep=short_sleep) as client:
         client.put("k", b"v")
         assert client.get("k") == b"v"
-        assert naps.seconds == []
+        assert short_sleep.seconds == []
         assert len(node.seen) == 2
 
 
 @pytest.mark.parametrize(
-    "passing",
+    "transient",
     [
         NO_LEADER,
         problem(503, "overloaded", retryable=True),
@@ -130,18 +132,20 @@ def test_an_endpoint_that_is_down_is_passed_over(nowhere: str, naps: Naps) -> No
         problem(408, "request_timeout"),
     ],
 )
-def test_an_answer_that_says_nothing_was_done_is_tried_again(passing: Reply, naps: Naps) -> None:
+def test_write_is_retried_after_an_error_without_effect(
+    transient: Reply, short_sleep: RecordedSleep
+) -> None:
     with (
-        FakeNode([passing, passing, Act.SERVE]) as node,
-        Client(node.endpoint, sleep=naps) as client,
+        FakeNode([transient, transient, Act.SERVE]) as node,
+        Client(node.endpoint, sleep=short_sleep) as client,
     ):
         client.put("k", b"v")
         assert node.methods == ["PUT"] * 3
-        assert len(naps.seconds) == 2
-        assert len(set(node.numbers)) == 1
+        assert len(short_sleep.seconds) == 2
+        assert len(set(node.sequences)) == 1
 
 
-def test_a_read_is_tried_again_after_anything_that_may_pass(naps: Naps) -> None:
+def test_read_is_retried_after_any_transient_failure(short_sleep: RecordedSleep) -> None:
     script: list[Reply | Act] = [
         Act.CLOSE,
         Act.CUT_HEAD,
@@ -150,57 +154,68 @@ def test_a_read_is_tried_again_after_anything_that_may_pass(naps: Naps) -> None:
         problem(504, "timeout", retryable=True),
         Reply(200, b"v"),
     ]
-    with FakeNode(script) as node, Client(node.endpoint, sleep=naps) as client:
+    with FakeNode(script) as node, Client(node.endpoint, sleep=short_sleep) as client:
         assert client.get("k") == b"v"
         assert len(node.seen) == 6
 
 
-def test_a_read_does_not_wait_for_one_mute_endpoint_alone() -> None:
+def test_read_fails_over_from_an_unresponsive_endpoint() -> None:
     with (
-        FakeNode(Act.HANG) as mute,
+        FakeNode(Act.HANG) as unresponsive,
         FakeNode(Reply(200, b"v")) as node,
-        Client([mute.endpoint, node.endpoint], timeout=3) as client,
+        Client([unresponsive.endpoint, node.endpoint], timeout=3) as client,
     ):
         assert client.get("k") == b"v"
 
 
-def test_pauses_are_random_below_a_bound_that_doubles(nowhere: str, leaps: Naps) -> None:
-    client = Client(nowhere, timeout=20, sleep=leaps)
+def test_backoff_uses_full_jitter_with_a_doubling_bound(
+    closed_endpoint: str, virtual_sleep: RecordedSleep
+) -> None:
+    client = Client(closed_endpoint, timeout=20, sleep=virtual_sleep)
     with pytest.raises(Unreachable):
         client.get("k")
-    bounds = [min(BACKOFF_SECONDS_MAX, BACKOFF_SECONDS * 2**n) for n in range(len(leaps.seconds))]
-    assert len(leaps.seconds) > 5
-    assert all(0 <= nap <= bound for nap, bound in zip(leaps.seconds, bounds, strict=True))
-    assert len(set(leaps.seconds)) == len(leaps.seconds)
+    bounds = [
+        min(MAX_BACKOFF_SECONDS, BACKOFF_SECONDS * 2**n) for n in range(len(virtual_sleep.seconds))
+    ]
+    assert len(virtual_sleep.seconds) > 5
+    assert all(
+        0 <= delay <= bound for delay, bound in zip(virtual_sleep.seconds, bounds, strict=True)
+    )
+    assert len(set(virtual_sleep.seconds)) == len(virtual_sleep.seconds)
 
 
 # --------------------------------------------------------------------- deadlines
 
 
-def test_nobody_there_is_unreachable_once_the_time_is_up(nowhere: str) -> None:
-    began = time.monotonic()
+def test_unreachable_is_raised_at_the_deadline(closed_endpoint: str) -> None:
+    started_at = time.monotonic()
     with Stopwatch() as watch, pytest.raises(Unreachable, match="connection refused"):
-        Client(nowhere, timeout=0.2).put("k", b"v")
-    assert time.monotonic() - began > 0.15
+        Client(closed_endpoint, timeout=0.2).put("k", b"v")
+    assert time.monotonic() - started_at > 0.15
     assert watch.seconds < 2
 
 
-def test_patience_ends_a_call_early_where_nobody_is_there(nowhere: str) -> None:
+def test_patience_ends_a_call_early_if_no_endpoint_connects(closed_endpoint: str) -> None:
     with Stopwatch() as watch, pytest.raises(Unreachable):
-        Client(nowhere, timeout=30, patience=0.1).get("k")
+        Client(closed_endpoint, timeout=30, patience=0.1).get("k")
     assert watch.seconds < 5
 
 
-def test_patience_does_not_cut_short_what_a_node_is_at_work_on(naps: Naps) -> None:
+def test_patience_does_not_apply_once_a_node_responds(short_sleep: RecordedSleep) -> None:
     script = [NO_LEADER] * 20 + [Reply(200, b"v")]
-    with FakeNode(script) as node, Client(node.endpoint, patience=0.001, sleep=naps) as client:
+    with (
+        FakeNode(script) as node,
+        Client(node.endpoint, patience=0.001, sleep=short_sleep) as client,
+    ):
         assert client.get("k") == b"v"
 
 
-def test_a_leaderless_cluster_is_told_from_an_absent_one(nowhere: str, leaps: Naps) -> None:
+def test_no_leader_is_reported_in_preference_to_an_unreachable_endpoint(
+    closed_endpoint: str, virtual_sleep: RecordedSleep
+) -> None:
     with (
         FakeNode(NO_LEADER) as node,
-        Client([node.endpoint, nowhere], timeout=20, sleep=leaps) as client,
+        Client([node.endpoint, closed_endpoint], timeout=20, sleep=virtual_sleep) as client,
     ):
         with pytest.raises(NoLeader, match="why"):
             client.get("k")
@@ -208,7 +223,7 @@ def test_a_leaderless_cluster_is_told_from_an_absent_one(nowhere: str, leaps: Na
             client.put("k", b"v")
 
 
-def test_a_mute_endpoint_makes_a_read_unreachable() -> None:
+def test_unresponsive_endpoint_raises_unreachable_after_the_call_timeout() -> None:
     with (
         FakeNode(Act.HANG) as node,
         Client(node.endpoint) as client,
@@ -218,7 +233,7 @@ def test_a_mute_endpoint_makes_a_read_unreachable() -> None:
 
 
 @pytest.mark.parametrize("dripping", [Act.DRIP_HEAD, Act.DRIP_BODY])
-def test_an_answer_that_comes_byte_by_byte_does_not_outlast_the_deadline(dripping: Act) -> None:
+def test_trickled_response_does_not_extend_the_deadline(dripping: Act) -> None:
     with FakeNode(lambda _: dripping) as node, Client(node.endpoint, timeout=0.3) as client:
         calls: list[tuple[type[ClientError], Callable[[], object]]] = [
             (Unreachable, lambda: client.get("k")),
@@ -231,7 +246,7 @@ def test_an_answer_that_comes_byte_by_byte_does_not_outlast_the_deadline(drippin
             assert watch.seconds < 2
 
 
-def test_a_download_has_to_begin_in_time_and_may_go_on_for_long() -> None:
+def test_download_timeout_applies_to_the_head_and_to_each_chunk() -> None:
     request = Request("GET", "/snapshot")
     with FakeNode(lambda _: Act.DRIP_HEAD) as node, Client(node.endpoint, timeout=0.3) as client:
         with Stopwatch() as watch, pytest.raises(Unreachable, match="in time"):
@@ -239,46 +254,46 @@ def test_a_download_has_to_begin_in_time_and_may_go_on_for_long() -> None:
         assert watch.seconds < 2
         node.script = lambda _: Act.DRIP_BODY
         with open_download(client, request) as download:
-            began = time.monotonic()
-            while time.monotonic() < began + 0.5:
+            started_at = time.monotonic()
+            while time.monotonic() < started_at + 0.5:
                 assert set(download.read(1 << 16)) == set(b"x")
 
 
-def _let_names_mean(monkeypatch: pytest.MonkeyPatch, *addresses: tuple[str, int]) -> None:
-    found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address) for address in addresses]
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: list(found))
+def _resolve_all_names_to(monkeypatch: pytest.MonkeyPatch, *addresses: tuple[str, int]) -> None:
+    entries = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address) for address in addresses]
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: list(entries))
 
 
-def test_a_name_of_many_addresses_has_one_deadline(
-    deaf: tuple[str, int], monkeypatch: pytest.MonkeyPatch
+def test_all_addresses_of_a_host_share_one_deadline(
+    hanging_address: tuple[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with Client("name:1", timeout=0.4) as client:
-        _let_names_mean(monkeypatch, *[deaf] * 8)
+        _resolve_all_names_to(monkeypatch, *[hanging_address] * 8)
         with Stopwatch() as watch, pytest.raises(Unreachable, match="in time"):
             client.get("k")
         assert watch.seconds < 1.5
 
 
-def test_an_address_that_is_deaf_leaves_time_for_the_others(
-    deaf: tuple[str, int], nowhere: str, monkeypatch: pytest.MonkeyPatch
+def test_hanging_address_leaves_time_for_the_next_one(
+    hanging_address: tuple[str, int], closed_endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For example, a host name may have an unroutable IPv6 address."""
     with FakeNode(Reply(200, b"v")) as node, Client("name:1", timeout=1) as client:
-        there = [split_address(each) for each in (nowhere, node.endpoint)]
-        _let_names_mean(monkeypatch, deaf, *there)
+        addresses = [split_address(each) for each in (closed_endpoint, node.endpoint)]
+        _resolve_all_names_to(monkeypatch, hanging_address, *addresses)
         assert client.get("k") == b"v"
 
 
 # --------------------------------------------------------------------- responses
 
 
-def test_an_idle_connection_that_has_ended_is_not_written_to() -> None:
+def test_closed_idle_connection_is_not_reused() -> None:
     """Otherwise the first write after a node's restart would have an unknown outcome."""
     closing = Reply(200, b"v")
 
     with FakeNode([closing, Act.SERVE]) as node, Client(node.endpoint) as client:
         client.get("k")
-        ((_, connection),) = client._asking._connections._idle[node.endpoint]
+        ((_, connection),) = client._operations._connections._idle[node.endpoint]
         with socket.socket(fileno=os.dup(connection.fileno())) as sock:
             sock.shutdown(socket.SHUT_WR)  # the node sees EOF and closes its side
             select.select([sock], [], [])
@@ -300,23 +315,23 @@ def test_an_idle_connection_that_has_ended_is_not_written_to() -> None:
         (Reply(400, b"[" * 5000, {"Content-Type": "application/json"}), "http_400"),
     ],
 )
-def test_other_errors_are_refusals_with_the_nodes_code(reply: Reply, code: str) -> None:
+def test_permanent_error_raises_refused_without_a_retry(reply: Reply, code: str) -> None:
     with FakeNode(reply) as node, Client(node.endpoint) as client:
         for call in (lambda: client.put("k", b"v"), lambda: client.get("k")):
             node.all_seen.clear()
-            with pytest.raises(Refused) as refusal:
+            with pytest.raises(Refused) as caught:
                 call()
-            assert (refusal.value.code, refusal.value.status) == (code, reply.status)
+            assert (caught.value.code, caught.value.status) == (code, reply.status)
             assert len(node.seen) == 1
 
 
 @pytest.mark.parametrize("code", ["removed", "disk_full", "wrong_cluster"])
-def test_what_one_node_will_not_do_another_may(code: str) -> None:
-    refusing = problem(507, code, retryable=code != "removed")
+def test_node_specific_error_fails_over_and_tries_each_node_once(code: str) -> None:
+    rejection = problem(507, code, retryable=code != "removed")
     cluster = FakeCluster()
     with (
-        FakeNode(refusing, cluster=cluster) as one,
-        FakeNode(refusing, cluster=cluster, node_id="n2") as other,
+        FakeNode(rejection, cluster=cluster) as one,
+        FakeNode(rejection, cluster=cluster, node_id="n2") as other,
     ):
         with Client([one.endpoint, other.endpoint]) as client, pytest.raises(Refused, match=code):
             client.put("k", b"v")
@@ -347,14 +362,14 @@ STATUS = {
 }  # fmt: skip
 
 
-def test_members_are_the_peers_and_the_node_itself_with_their_lag() -> None:
+def test_members_include_the_node_itself_and_the_lag() -> None:
     with FakeNode(lambda _: json_reply(STATUS)) as node, Client(node.endpoint) as client:
-        itself, other = client.members()
-        assert (itself["id"], itself["role"], itself["match_index"]) == ("n1", "leader", 9)
+        own, other = client.members()
+        assert (own["id"], own["role"], own["match_index"]) == ("n1", "leader", 9)
         assert (other["id"], other["lag"], other["match_index"]) == ("n2", 2, 7)
 
 
-def test_members_are_asked_of_the_leader_where_it_can_be_found() -> None:
+def test_members_are_fetched_from_the_leader() -> None:
     with FakeNode(lambda _: json_reply(STATUS)) as leader:
         peers = [{"id": "n1", "role": "leader", "http_address": leader.endpoint}]
         follower_status = {"node_id": "n2", "leader_id": "n1", "role": "follower", "peers": peers}
@@ -365,14 +380,14 @@ def test_members_are_asked_of_the_leader_where_it_can_be_found() -> None:
             assert client.members()[1]["lag"] == 2
 
 
-def test_members_of_a_follower_do_without_a_leader_that_is_away(nowhere: str) -> None:
-    peers = [{"id": "n1", "role": "leader", "http_address": nowhere}]
+def test_members_fall_back_to_a_follower_if_the_leader_is_unreachable(closed_endpoint: str) -> None:
+    peers = [{"id": "n1", "role": "leader", "http_address": closed_endpoint}]
     status = {"node_id": "n2", "leader_id": "n1", "role": "follower", "peers": peers}
     with FakeNode(lambda _: json_reply(status)) as follower, Client(follower.endpoint) as client:
         assert [member["id"] for member in client.members()] == ["n2", "n1"]
 
 
-ALONE = json_reply(
+WRONG_CLUSTER = json_reply(
     {
         "node_id": "n1", "role": "leader", "leader_id": "n1", "cluster_id": "c0", "peers": [],
         "wrong_cluster": "n2 misses it",
@@ -380,22 +395,22 @@ ALONE = json_reply(
 )  # fmt: skip
 
 
-def test_a_node_in_the_wrong_cluster_does_not_say_who_the_members_are(nowhere: str) -> None:
+def test_status_of_a_node_in_the_wrong_cluster_is_used_last(closed_endpoint: str) -> None:
     cluster = FakeCluster()
     with (
-        FakeNode(lambda _: ALONE) as alone,
+        FakeNode(lambda _: WRONG_CLUSTER) as misplaced,
         FakeNode(cluster=cluster, node_id="n2") as good,
-        Client([alone.endpoint, good.endpoint]) as client,
+        Client([misplaced.endpoint, good.endpoint]) as client,
     ):
-        cluster.addresses["n1"] = nowhere
+        cluster.addresses["n1"] = closed_endpoint
         assert [member["id"] for member in client.members()] == ["n2", "n1"]
         assert client.status()["node_id"] == "n2"
         cluster.leader_id = ""  # a leaderless status is still preferred
         assert client.status()["node_id"] == "n2"
 
 
-def test_members_of_the_wrong_cluster_are_not_told_of() -> None:
-    with FakeNode(lambda _: ALONE) as alone, Client(alone.endpoint) as client:
+def test_members_raises_if_only_a_node_in_the_wrong_cluster_responds() -> None:
+    with FakeNode(lambda _: WRONG_CLUSTER) as misplaced, Client(misplaced.endpoint) as client:
         assert client.status()["node_id"] == "n1"
         with pytest.raises(Refused, match="wrong_cluster: n2 misses it"):
             client.members()
@@ -404,7 +419,7 @@ def test_members_of_the_wrong_cluster_are_not_told_of() -> None:
 @pytest.mark.parametrize(
     "reply", [Reply(200, b"hello"), Reply(200, b"[1]"), Reply(200, b"[" * 9999)]
 )
-def test_a_status_that_is_none_is_refused(reply: Reply) -> None:
+def test_status_that_is_not_a_json_object_raises_refused(reply: Reply) -> None:
     with FakeNode(lambda _: reply) as node, Client(node.endpoint) as client:
         with pytest.raises(Refused, match="is this the HTTP port"):
             client.status()
@@ -412,14 +427,14 @@ def test_a_status_that_is_none_is_refused(reply: Reply) -> None:
             client.status(node.endpoint)
 
 
-def test_one_endpoint_can_be_asked_by_name(nowhere: str) -> None:
+def test_status_of_a_given_endpoint_does_not_fail_over(closed_endpoint: str) -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         assert client.status(node.endpoint)["node_id"] == "n1"
         with pytest.raises(Unreachable):
-            client.status(nowhere, timeout=0.2)
+            client.status(closed_endpoint, timeout=0.2)
 
 
-def test_a_closed_client_keeps_no_connection() -> None:
+def test_closed_client_works_without_pooling_connections() -> None:
     with FakeNode() as node:
         client = Client(node.endpoint)
         client.get("k")

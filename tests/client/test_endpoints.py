@@ -8,38 +8,46 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.client import Client, Unreachable
-from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, Seen, json_reply, problem
+from tests.client.fakes import (
+    Act,
+    FakeCluster,
+    FakeNode,
+    ReceivedRequest,
+    Reply,
+    json_reply,
+    problem,
+)
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.client.connections import Answer, Request
-    from tests.client.conftest import Naps
+    from anchor.client.connections import Request, Response
+    from tests.client.conftest import RecordedSleep
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 
 
-def test_members_that_were_not_named_take_over_from_one_that_dies() -> None:
+def test_client_fails_over_to_discovered_members() -> None:
     cluster = FakeCluster()
     with (
-        FakeNode(cluster=cluster) as named,
+        FakeNode(cluster=cluster) as configured,
         FakeNode(cluster=cluster, node_id="n2") as other,
         FakeNode(cluster=cluster, node_id="n3"),
-        Client(named.endpoint, timeout=5) as client,
+        Client(configured.endpoint, timeout=5) as client,
     ):
         client.put("k", b"1")
-        named.stop()
+        configured.stop()
         client.put("k", b"2")
         assert client.get("k") == b"2"
         assert other.methods == ["PUT", "GET"]
 
 
-def test_who_may_not_see_the_state_finds_the_members_all_the_same() -> None:
+def test_discovery_falls_back_to_members_when_status_is_forbidden() -> None:
     forbidden = problem(403, "forbidden")
 
-    def answer(node: FakeNode) -> Callable[[Seen], Reply | Act]:
-        def answer_to(seen: Seen) -> Reply | Act:
+    def script_for(node: FakeNode) -> Callable[[ReceivedRequest], Reply | Act]:
+        def respond(seen: ReceivedRequest) -> Reply | Act:
             if seen.target == "/status":
                 return forbidden
             return (
@@ -48,36 +56,40 @@ def test_who_may_not_see_the_state_finds_the_members_all_the_same() -> None:
                 else Act.SERVE
             )
 
-        return answer_to
+        return respond
 
     cluster = FakeCluster()
     with (
-        FakeNode(cluster=cluster) as named,
+        FakeNode(cluster=cluster) as configured,
         FakeNode(cluster=cluster, node_id="n2") as other,
-        Client(named.endpoint, timeout=5) as client,
+        Client(configured.endpoint, timeout=5) as client,
     ):
-        told = [{"id": node.node_id, "http_address": node.endpoint} for node in (named, other)]
-        members = {"cluster_id": "c1", "leader_id": "n1", "members": told}
-        named.script, other.script = answer(named), answer(other)
+        records = [
+            {"id": node.node_id, "http_address": node.endpoint} for node in (configured, other)
+        ]
+        members = {"cluster_id": "c1", "leader_id": "n1", "members": records}
+        configured.script, other.script = script_for(configured), script_for(other)
         client.put("k", b"1")
-        named.stop()
+        configured.stop()
         client.put("k", b"2")
         assert client.get("k") == b"2"
-        assert [seen.target for seen in named.all_seen].count("/status") == 1
-        assert client.members() == told
+        assert [seen.target for seen in configured.all_seen].count("/status") == 1
+        assert client.members() == records
 
 
-def test_members_are_asked_for_where_those_that_are_named_cannot_help(naps: Naps) -> None:
+def test_read_only_client_discovers_members_when_its_endpoints_fail(
+    short_sleep: RecordedSleep,
+) -> None:
     cluster = FakeCluster()
     with (
         FakeNode(NO_LEADER, cluster=cluster) as cut_off,
         FakeNode(cluster=cluster, node_id="n2"),
-        Client(cut_off.endpoint, sleep=naps, sessions=False) as client,
+        Client(cut_off.endpoint, sleep=short_sleep, sessions=False) as client,
     ):
         assert client.get("k") is None
 
 
-def test_calls_stay_with_the_endpoint_that_answered_last() -> None:
+def test_calls_stay_with_the_last_successful_endpoint() -> None:
     cluster = FakeCluster()
     with (
         FakeNode([Act.SERVE, NO_LEADER], cluster=cluster) as first,
@@ -89,28 +101,30 @@ def test_calls_stay_with_the_endpoint_that_answered_last() -> None:
         assert (len(first.seen), len(second.seen)) == (2, 3)
 
 
-def test_a_retry_prefers_the_leader(naps: Naps) -> None:
+def test_retry_prefers_the_leader(short_sleep: RecordedSleep) -> None:
     cluster = FakeCluster()
     cluster.leader_id = "n3"
     with (
         FakeNode([Act.SERVE, Act.LOSE], cluster=cluster) as first,
         FakeNode(cluster=cluster, node_id="n2") as second,
         FakeNode(cluster=cluster, node_id="n3") as third,
-        Client([first.endpoint, second.endpoint, third.endpoint], sleep=naps) as client,
+        Client([first.endpoint, second.endpoint, third.endpoint], sleep=short_sleep) as client,
     ):
         client.put("k", b"1")
         client.put("k", b"2")
         assert (second.methods, third.methods) == ([], ["PUT"])
 
 
-def test_a_retry_prefers_a_leader_that_was_not_named(naps: Naps) -> None:
+def test_retry_prefers_a_discovered_leader_to_configured_followers(
+    short_sleep: RecordedSleep,
+) -> None:
     cluster = FakeCluster()
     cluster.leader_id = "n3"
     with (
         FakeNode([Act.SERVE, Act.LOSE], cluster=cluster) as first,
         FakeNode(cluster=cluster, node_id="n2") as second,
         FakeNode(cluster=cluster, node_id="n3") as third,
-        Client([first.endpoint, second.endpoint], sleep=naps) as client,
+        Client([first.endpoint, second.endpoint], sleep=short_sleep) as client,
     ):
         client.put("k", b"1")
         client.put("k", b"2")
@@ -118,38 +132,38 @@ def test_a_retry_prefers_a_leader_that_was_not_named(naps: Naps) -> None:
 
 
 @pytest.mark.parametrize("stranger_is", ["another cluster", "another member", "no node"])
-def test_a_stranger_at_an_advertised_address_is_not_talked_to(
-    stranger_is: str, leaps: Naps
+def test_discovered_endpoint_with_the_wrong_identity_is_not_used(
+    stranger_is: str, virtual_sleep: RecordedSleep
 ) -> None:
     """An advertised address such as 127.0.0.1 may lead elsewhere from the client."""
     foreign = FakeCluster()
     foreign.cluster_id = "c1" if stranger_is == "another member" else "c2"
     foreign.addresses["n2"] = "h:1"
 
-    def garbled(_: Seen) -> Reply:
+    def garbled(_: ReceivedRequest) -> Reply:
         return json_reply([])
 
     script = garbled if stranger_is == "no node" else None
     node_id = "n9" if stranger_is == "another member" else "n2"
     with (
-        FakeNode() as named,
-        FakeNode(script, cluster=foreign, node_id=node_id) as stranger,
-        Client(named.endpoint, timeout=20, sleep=leaps) as client,
+        FakeNode() as configured,
+        FakeNode(script, cluster=foreign, node_id=node_id) as impostor,
+        Client(configured.endpoint, timeout=20, sleep=virtual_sleep) as client,
     ):
-        named.cluster.addresses["n2"] = stranger.endpoint
+        configured.cluster.addresses["n2"] = impostor.endpoint
         client.put("k", b"1")
-        named.stop()
+        configured.stop()
         with pytest.raises(Unreachable):
             client.get("k")
         with pytest.raises(Unreachable):
             client.put("k", b"2")
-        assert stranger.all_seen
-        assert stranger.seen == []
+        assert impostor.all_seen
+        assert impostor.seen == []
 
 
-def test_nonsense_about_members_is_passed_over() -> None:
+def test_malformed_member_records_are_ignored() -> None:
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         if seen.target != "/status":
             return Act.SERVE
         peers = [1, {"id": 1}, {"id": "a", "http_address": "?"}, {"id": "b", "http_address": 7}]
@@ -157,17 +171,17 @@ def test_nonsense_about_members_is_passed_over() -> None:
 
     with FakeNode(script) as node, Client(node.endpoint) as client:
         client.put("k", b"1")
-        assert client._asking._calls._endpoints.all() == [node.endpoint]
+        assert client._operations._caller._endpoints.all() == [node.endpoint]
 
 
-def test_members_are_asked_for_once_and_not_by_each_call() -> None:
+def test_discovery_runs_once_a_minute_and_not_for_short_lived_clients() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         for _ in range(5):
             client.put("k", b"1")
             client.get("k")
-        asked = [seen.target for seen in node.all_seen]
-        assert asked.count("/status") == 1
-        client._asking._calls._endpoints.told_at -= 61
+        targets = [seen.target for seen in node.all_seen]
+        assert targets.count("/status") == 1
+        client._operations._caller._endpoints.discovered_at -= 61
         client.get("k")
         assert [seen.target for seen in node.all_seen].count("/status") == 2
     with FakeNode() as node, Client(node.endpoint, sessions=False) as client:
@@ -175,9 +189,9 @@ def test_members_are_asked_for_once_and_not_by_each_call() -> None:
         assert [seen.target for seen in node.all_seen] == ["/kv/k"]
 
 
-def test_members_that_do_not_tell_cost_little() -> None:
+def test_hanging_discovery_does_not_fail_the_call() -> None:
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         return Act.HANG if seen.target == "/status" else Act.SERVE
 
     with FakeNode(script) as node, Client(node.endpoint) as client:
@@ -188,65 +202,73 @@ def test_members_that_do_not_tell_cost_little() -> None:
         assert client.get("k") == b"2"
 
 
-def test_seeing_who_an_endpoint_is_takes_from_the_time_of_the_call(
+def test_identity_check_counts_against_the_call_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = FakeCluster()
     with (
-        FakeNode(cluster=cluster) as named,
-        FakeNode(cluster=cluster, node_id="n2") as found,
-        Client(named.endpoint) as client,
+        FakeNode(cluster=cluster) as configured,
+        FakeNode(cluster=cluster, node_id="n2") as discovered,
+        Client(configured.endpoint) as client,
     ):
         client.get("k")
-        named.stop()
+        configured.stop()
 
-        def slow(seen: Seen) -> Reply | Act:
+        def slow(seen: ReceivedRequest) -> Reply | Act:
             time.sleep(0.1)
             return Act.SERVE if seen.target == "/status" else Reply()
 
-        found.script = slow
-        exchange, limits = client._asking._connections.exchange, []
+        discovered.script = slow
+        exchange, limits = client._operations._connections.exchange, []
 
-        async def noting(endpoint: str, request: Request, seconds: float, *rest: Any) -> Answer:
+        async def recording_exchange(
+            endpoint: str, request: Request, seconds: float, *rest: Any
+        ) -> Response:
             limits.append((request.path, seconds))
             return await exchange(endpoint, request, seconds, *rest)
 
-        monkeypatch.setattr(client._asking._connections, "exchange", noting)
+        monkeypatch.setattr(client._operations._connections, "exchange", recording_exchange)
         client.remove("n9", timeout=1)
         assert [path for path, _ in limits] == ["/remove", "/status", "/remove"]
         assert limits[-1][1] <= 0.9
 
 
-def test_the_members_are_those_of_now() -> None:
+def test_discovery_replaces_removed_members() -> None:
     cluster = FakeCluster()
     with (
-        FakeNode(cluster=cluster) as named,
+        FakeNode(cluster=cluster) as configured,
         FakeNode(cluster=cluster, node_id="n2") as leaving,
-        FakeNode(cluster=cluster, node_id="n3") as coming,
-        Client(named.endpoint) as client,
+        FakeNode(cluster=cluster, node_id="n3") as joining,
+        Client(configured.endpoint) as client,
     ):
         del cluster.addresses["n3"]
         client.put("k", b"1")
-        assert client._asking._calls._endpoints.all() == [named.endpoint, leaving.endpoint]
-        cluster.addresses["n3"] = coming.endpoint
+        assert client._operations._caller._endpoints.all() == [
+            configured.endpoint,
+            leaving.endpoint,
+        ]
+        cluster.addresses["n3"] = joining.endpoint
         del cluster.addresses["n2"]
-        client._asking._calls._endpoints.told_at -= 61
+        client._operations._caller._endpoints.discovered_at -= 61
         client.get("k")
-        assert client._asking._calls._endpoints.all() == [named.endpoint, coming.endpoint]
+        assert client._operations._caller._endpoints.all() == [
+            configured.endpoint,
+            joining.endpoint,
+        ]
 
 
-def test_a_cluster_that_was_restored_is_another_one() -> None:
+def test_new_cluster_id_at_a_configured_endpoint_resets_the_members() -> None:
     cluster = FakeCluster()
     with (
-        FakeNode(cluster=cluster) as named,
+        FakeNode(cluster=cluster) as configured,
         FakeNode(cluster=cluster, node_id="n2"),
-        Client(named.endpoint) as client,
+        Client(configured.endpoint) as client,
     ):
         client.put("k", b"1")
         cluster.cluster_id = "c2"
         cluster.sessions.clear()
         del cluster.addresses["n2"]
-        client._asking._calls._endpoints.told_at -= 61
+        client._operations._caller._endpoints.discovered_at -= 61
         client.put("k", b"2")
-        assert client._asking._calls._endpoints.all() == [named.endpoint]
-        assert named.numbers[-1][1] == "1"
+        assert client._operations._caller._endpoints.all() == [configured.endpoint]
+        assert configured.sequences[-1][1] == "1"

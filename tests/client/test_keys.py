@@ -17,7 +17,7 @@ PAGE = {
 }
 
 
-def test_a_page_of_keys_is_read_as_it_is_written() -> None:
+def test_page_with_binary_keys_and_prefix_groups_is_parsed() -> None:
     with FakeNode(json_reply(PAGE)) as node, Client(node.endpoint) as client:
         page = client.keys("a +/", after=b"a\xff", limit=2, delimiter="/", consistency="stale")
     listed = ListedKey(b"a b", mod_index=5, version=2, size_bytes=9)
@@ -27,9 +27,9 @@ def test_a_page_of_keys_is_read_as_it_is_written() -> None:
     assert seen.headers["X-Consistency"] == "stale"
 
 
-def test_what_is_no_page_is_not_taken_for_one() -> None:
+def test_malformed_page_raises_refused() -> None:
     entry = {"key": "a", "key_encoding": "utf-8", "mod_index": 5, "version": 2, "size_bytes": 9}
-    for answer in (
+    for body in (
         {},
         {"entries": [{"key": 1}], "next": None},
         {"entries": [], "next": "a"},
@@ -37,7 +37,7 @@ def test_what_is_no_page_is_not_taken_for_one() -> None:
         {"entries": [{**entry, "ends": ["seconds_left"]}], "next": None},
     ):
         with (
-            FakeNode(json_reply(answer)) as node,
+            FakeNode(json_reply(body)) as node,
             Client(node.endpoint) as client,
             pytest.raises(Refused, match="not_anchor"),
         ):

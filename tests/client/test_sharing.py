@@ -13,17 +13,17 @@ from pathlib import Path
 import pytest
 
 from anchor.client import Client, CommitUnknown, PreconditionFailed
-from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, Seen, problem
+from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
-def test_no_answer_goes_to_the_wrong_thread() -> None:
-    together = threading.Barrier(8)
+def test_each_thread_gets_its_own_responses() -> None:
+    barrier = threading.Barrier(8)
     with FakeNode() as node, Client(node.endpoint) as client:
 
         def work(number: int) -> list[bytes | None]:
-            together.wait()
+            barrier.wait()
             key = f"k{number}"
             client.put(key, key)
             return [client.get(key) for _ in range(10)]
@@ -42,14 +42,14 @@ class Unreliable:
         self._cluster = cluster
         self._lock = threading.Lock()
 
-    def __call__(self, seen: Seen) -> Reply | Act:
+    def __call__(self, seen: ReceivedRequest) -> Reply | Act:
         """Choose the fault for a request."""
         with self._lock:
             chance = self._rng.random()
         if not seen.target.startswith("/kv/"):
             return Act.SERVE
         if chance < 0.01:
-            self._cluster.end_sessions()
+            self._cluster.expire_sessions()
         if chance < 0.1:
             return problem(503, "no_leader", retryable=True)
         if chance < 0.3:
@@ -60,7 +60,7 @@ class Unreliable:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_threads_count_exactly_whatever_becomes_of_answers(seed: int) -> None:
+def test_concurrent_compare_and_swap_increments_are_applied_exactly_once(seed: int) -> None:
     cluster = FakeCluster()
     with (
         FakeNode(Unreliable(seed, cluster), cluster=cluster) as one,
@@ -69,25 +69,25 @@ def test_threads_count_exactly_whatever_becomes_of_answers(seed: int) -> None:
     ):
 
         def increment(number: int) -> tuple[int, int]:
-            done = unknown = 0
+            succeeded = unknown = 0
             for _ in range(15):
                 try:
                     _increment(client, f"counter{number % 2}")
-                    done += 1
+                    succeeded += 1
                 except CommitUnknown:  # the session expired while the response was lost
                     unknown += 1
-            return done, unknown
+            return succeeded, unknown
 
         with ThreadPoolExecutor(8) as pool:
             counts = list(pool.map(increment, range(8)))
         counted = sum(int(entry.value) for entry in cluster.entries.values())
-        done, unknown = (sum(each) for each in zip(*counts, strict=True))
-        assert done <= counted <= done + unknown
+        succeeded, unknown = (sum(each) for each in zip(*counts, strict=True))
+        assert succeeded <= counted <= succeeded + unknown
         assert cluster.applied == counted
-        assert done > 60
+        assert succeeded > 60
     for node in (one, other):
         by_session: dict[str, list[int]] = {}
-        for session, number in node.numbers:
+        for session, number in node.sequences:
             by_session.setdefault(session, []).append(int(number))
         # A session has one write in flight, so its sequence numbers never decrease.
         assert all(a <= b for each in by_session.values() for a, b in pairwise(each))
@@ -161,7 +161,7 @@ def test_greenlets_share_a_client(start: str) -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_a_fork_takes_neither_connections_nor_sessions_along() -> None:
+def test_forked_child_uses_its_own_connections_and_sessions() -> None:
     """Two processes that shared a session's sequence numbers would lose writes."""
     program = IMPORT + (
         "import os, sys\n"
@@ -181,7 +181,7 @@ def test_a_fork_takes_neither_connections_nor_sessions_along() -> None:
         assert first in {second, third}
 
 
-def test_a_watch_goes_on_on_both_sides_of_a_fork() -> None:
+def test_watch_continues_in_both_parent_and_child() -> None:
     program = IMPORT + (
         "import os, sys\n"
         "watch = Client(sys.argv[1]).watch()\n"
@@ -192,12 +192,12 @@ def test_a_watch_goes_on_on_both_sides_of_a_fork() -> None:
         "watch.close()\n"
     )
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         if not seen.target.startswith("/watch"):
             return Act.SERVE
         since = int(seen.target.partition("since=")[2] or 1)
-        told = b'{"revision":%d,"type":"delete","key":"k"}\n' % (since + 1)
-        return Reply(200, told, {"X-Revision": str(since)})
+        body = b'{"revision":%d,"type":"delete","key":"k"}\n' % (since + 1)
+        return Reply(200, body, {"X-Revision": str(since)})
 
     with FakeNode(script) as node:
         subprocess.run([sys.executable, "-c", program, node.endpoint], check=True, timeout=60)

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, Compacted, Entry, Key, Outcome, Refused, Result
-from tests.client.fakes import Act, FakeNode, Reply, Seen, json_reply, problem
+from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
 
 if TYPE_CHECKING:
-    from tests.client.conftest import Naps
+    from tests.client.conftest import RecordedSleep
 
 ENTRY = {
     "value": "/w==", "encoding": "base64", "create_index": 1, "mod_index": 2, "version": 3,
     "create_revision": 4, "mod_revision": 5,
 }  # fmt: skip
-ANSWER = {
+RESPONSE = {
     "succeeded": True,
     "revision": 6,
     "results": [
@@ -29,7 +29,9 @@ ANSWER = {
 }
 
 
-def test_a_node_of_an_older_version_is_known_by_what_it_does_not_know(leaps: Naps) -> None:
+def test_older_node_without_the_feature_reports_upgrade_in_progress(
+    virtual_sleep: RecordedSleep,
+) -> None:
     """``not_found`` would suggest a mistake in the request."""
     unknown, method = problem(404, "not_found"), problem(405, "method_not_allowed")
     for reply, call in (
@@ -40,16 +42,16 @@ def test_a_node_of_an_older_version_is_known_by_what_it_does_not_know(leaps: Nap
         with (
             FakeNode(reply) as node,
             # it retries until the deadline
-            Client(node.endpoint, timeout=20, sleep=leaps) as client,
+            Client(node.endpoint, timeout=20, sleep=virtual_sleep) as client,
             pytest.raises(Refused) as caught,
         ):
             call(client)
         assert caught.value.code == "upgrade_in_progress"
 
 
-def test_conditions_and_operations_are_written_as_the_cluster_takes_them() -> None:
+def test_conditions_and_operations_are_encoded_and_results_parsed() -> None:
     a, b = Key("a"), Key(b"\xff")
-    with FakeNode(json_reply(ANSWER)) as node, Client(node.endpoint) as client:
+    with FakeNode(json_reply(RESPONSE)) as node, Client(node.endpoint) as client:
         outcome = client.txn(
             if_=[a.version == 0, a.mod_index != 1, b.mod_revision > 2, b.create_revision < 3,
                  a.value == "é", b.value > b"\xfe"],
@@ -82,7 +84,7 @@ def test_conditions_and_operations_are_written_as_the_cluster_takes_them() -> No
     assert outcome == Outcome(succeeded=True, revision=6, results=results)
 
 
-def test_a_condition_is_not_decided_by_this_program() -> None:
+def test_condition_has_no_truth_value_and_checks_its_types() -> None:
     a = Key("a")
     with pytest.raises(TypeError, match="no truth value"):
         assert a.version == 0
@@ -91,25 +93,25 @@ def test_a_condition_is_not_decided_by_this_program() -> None:
             compared == other  # noqa: B015 - the comparison must raise
 
 
-def test_a_transaction_whose_answer_was_lost_is_sent_again_as_the_same() -> None:
-    with FakeNode([Act.CLOSE, json_reply(ANSWER)]) as node, Client(node.endpoint) as client:
+def test_transaction_is_retried_with_the_same_sequence_number() -> None:
+    with FakeNode([Act.CLOSE, json_reply(RESPONSE)]) as node, Client(node.endpoint) as client:
         assert client.txn(then=[Key("a").put("1")]).succeeded
-        first, second = node.numbers
+        first, second = node.sequences
         assert first == second
 
 
 @pytest.mark.parametrize("first", [{"rename": "a"}, 5, None])
-def test_no_result_is_passed_over(first: object) -> None:
+def test_unknown_result_type_raises_refused(first: object) -> None:
     results = [first, {"put": "b", "version": 1}]
     with (
-        FakeNode(json_reply({**ANSWER, "results": results})) as node,
+        FakeNode(json_reply({**RESPONSE, "results": results})) as node,
         Client(node.endpoint) as client,
         pytest.raises(Refused, match="not_anchor"),
     ):
         client.txn(then=[Key("a").get(), Key("b").put("1")])
 
 
-def test_all_that_begin_so_are_deleted_a_part_at_a_time() -> None:
+def test_delete_prefix_repeats_until_nothing_is_left() -> None:
     parts = [
         json_reply({"deleted": 10_000, "revision": 2, "next": "a/x", "next_encoding": "utf-8"}),
         json_reply({"deleted": 7, "revision": 3, "next": None, "next_encoding": None}),
@@ -118,21 +120,21 @@ def test_all_that_begin_so_are_deleted_a_part_at_a_time() -> None:
         assert client.delete_prefix("a/") == 10_007
         assert [seen.target for seen in node.seen] == ["/kv?prefix=a%2F"] * 2
         assert node.methods == ["DELETE"] * 2
-        assert len(set(node.numbers)) == 2
+        assert len(set(node.sequences)) == 2
         with pytest.raises(ValueError, match="all keys"):
             client.delete_prefix("")
 
 
-def test_what_was_is_read_at_its_revision() -> None:
-    asked: list[str] = []
+def test_reads_at_a_revision_and_compacted_error() -> None:
+    targets: list[str] = []
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         if not seen.target.startswith("/kv"):
             return Act.SERVE
-        asked.append(seen.target)
+        targets.append(seen.target)
         if "revision=3" in seen.target:
-            told = {"code": "compacted", "detail": "it is gone", "oldest_revision": 4}
-            return json_reply(told, 410)
+            body = {"code": "compacted", "detail": "it is gone", "oldest_revision": 4}
+            return json_reply(body, 410)
         page = json_reply({"entries": [], "next": None})
         return Reply(200, page.body, {"X-Revision": "9"})
 
@@ -143,6 +145,6 @@ def test_what_was_is_read_at_its_revision() -> None:
             client.entry("a", revision=3)
     assert compacted.value.oldest_revision == 4
     assert isinstance(compacted.value, Refused)
-    assert asked == [
+    assert targets == [
         "/kv/a%3F?revision=4", "/kv?prefix=a&limit=1000&revision=4", "/kv/a?revision=3",
     ]  # fmt: skip

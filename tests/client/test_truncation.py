@@ -12,13 +12,13 @@ import pytest
 
 from anchor.client import Client, Unreachable
 from anchor.security.credentials import load
-from tests.security.folders import files_in, made_in
+from tests.security.folders import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from tests.client.conftest import Naps
+    from tests.client.conftest import RecordedSleep
 
 IGNORE_EOF = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", ssl.Options(0))
 # A proxy may send a body that only the end of the connection delimits (RFC 9112 §6.3).
@@ -34,7 +34,7 @@ TRUNCATED = {
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Create a CA and a node certificate."""
-    return made_in(tmp_path_factory.mktemp("secure") / "s", "node1")
+    return create_pki(tmp_path_factory.mktemp("secure") / "s", "node1")
 
 
 @pytest.fixture(autouse=True)
@@ -84,11 +84,13 @@ def responding(certificates: Path, response: bytes, *, close_notify: bool) -> It
 
 
 @pytest.mark.parametrize("framing", TRUNCATED)
-def test_a_truncated_response_is_an_error(certificates: Path, framing: str, leaps: Naps) -> None:
+def test_a_truncated_response_is_an_error(
+    certificates: Path, framing: str, virtual_sleep: RecordedSleep
+) -> None:
     """Anyone on the network can end a TCP connection, but only the server can end TLS."""
     with (
         responding(certificates, TRUNCATED[framing], close_notify=False) as endpoint,
-        Client(endpoint, ca=certificates / "ca.crt", timeout=10, sleep=leaps) as client,
+        Client(endpoint, ca=certificates / "ca.crt", timeout=10, sleep=virtual_sleep) as client,
         pytest.raises(Unreachable, match="dropped the connection: closed without"),
     ):
         client.get("k")

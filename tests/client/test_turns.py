@@ -18,7 +18,15 @@ from anchor.client.connections import Request
 from anchor.client.core import retry
 from anchor.client.download import open_download
 from tests.client.fake_cluster import FakeEntry
-from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, Seen, json_reply, problem
+from tests.client.fakes import (
+    Act,
+    FakeCluster,
+    FakeNode,
+    ReceivedRequest,
+    Reply,
+    json_reply,
+    problem,
+)
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
@@ -40,12 +48,12 @@ def downloaded(client: Client) -> bytes:
         return body.read(10)
 
 
-def mute(_: Seen) -> Act:
+def unresponsive(_: ReceivedRequest) -> Act:
     """Accept requests and never respond, like a stopped process."""
     return Act.HANG
 
 
-def not_joined(seen: Seen) -> Reply:
+def not_joined(seen: ReceivedRequest) -> Reply:
     """Respond like a node that has not joined a cluster yet."""
     if seen.target == "/status":
         return json_reply({"node_id": "n9", "cluster_id": "", "leader_id": None, "peers": []})
@@ -56,26 +64,28 @@ CALLS["export"] = downloaded
 
 
 @pytest.fixture(params=["switched off", "unresolvable", "mute", "not joined"])
-def useless(
-    request: pytest.FixtureRequest, deaf: tuple[str, int], monkeypatch: pytest.MonkeyPatch
+def broken_endpoints(
+    request: pytest.FixtureRequest,
+    hanging_address: tuple[str, int],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[list[str]]:
     """Two endpoints with the same fault."""
     if request.param == "switched off":
-        yield [f"127.0.0.1:{deaf[1]}", f"localhost:{deaf[1]}"]
+        yield [f"127.0.0.1:{hanging_address[1]}", f"localhost:{hanging_address[1]}"]
     elif request.param == "unresolvable":
-        look_up, over = socket.getaddrinfo, threading.Event()
+        getaddrinfo, finished = socket.getaddrinfo, threading.Event()
 
         def wait(host: str, *rest: object, **named: object) -> object:
             if host.endswith(".invalid"):
-                over.wait()
+                finished.wait()
                 raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-            return look_up(host, *rest, **named)  # type: ignore[arg-type]
+            return getaddrinfo(host, *rest, **named)  # type: ignore[arg-type]
 
         monkeypatch.setattr(socket, "getaddrinfo", wait)
         yield ["a.invalid:8001", "b.invalid:8001"]
-        over.set()
+        finished.set()
     else:
-        script = mute if request.param == "mute" else not_joined
+        script = unresponsive if request.param == "mute" else not_joined
         with FakeNode(script) as one, FakeNode(script) as other:
             yield [one.endpoint, other.endpoint]
 
@@ -91,51 +101,56 @@ def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("short_timeouts")
 @pytest.mark.parametrize("call", CALLS)
-def test_two_useless_endpoints_cost_no_call(useless: list[str], call: str) -> None:
+def test_call_succeeds_after_two_broken_endpoints(broken_endpoints: list[str], call: str) -> None:
     """This holds even if ``patience`` expires while the first one is tried."""
     cluster = FakeCluster()
     with FakeNode(cluster=cluster) as node:
-        client = Client([*useless, node.endpoint], timeout=5, patience=0.3, sessions=call == "put")
+        client = Client(
+            [*broken_endpoints, node.endpoint], timeout=5, patience=0.3, sessions=call == "put"
+        )
         with client:
             cluster.entries["/kv/k"] = FakeEntry(b"value", 1, 1, 1)
-            answer = CALLS[call](client)
+            result = CALLS[call](client)
         if call in {"members", "status"}:
-            assert "n1" in str(answer)
+            assert "n1" in str(result)
         elif call in {"get", "export"}:
-            assert answer == b"value"
+            assert result == b"value"
 
 
-def test_a_node_without_a_cluster_is_heard_if_nobody_knows_more(nowhere: str) -> None:
-    with FakeNode(not_joined) as node, Client([nowhere, node.endpoint], timeout=5) as client:
+def test_status_of_an_unjoined_node_is_the_last_resort(closed_endpoint: str) -> None:
+    with (
+        FakeNode(not_joined) as node,
+        Client([closed_endpoint, node.endpoint], timeout=5) as client,
+    ):
         assert client.status()["node_id"] == "n9"
 
 
-def test_a_name_that_is_not_resolved_does_not_outlast_the_deadline(
+def test_name_resolution_respects_the_deadline(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    over = threading.Event()
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: over.wait())
+    finished = threading.Event()
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: finished.wait())
     with Client("name.invalid:8001", timeout=0.3) as client:
         with Stopwatch() as watch, pytest.raises(Unreachable, match="in time"):
             client.get("k")
         assert watch.seconds < 2
-    over.set()
+    finished.set()
 
 
-@pytest.mark.parametrize("verb", [["status"], ["get", "k"], ["members"], ["put", "k", "v"]])
-def test_ctrl_c_ends_a_verb_at_once(verb: list[str]) -> None:
-    asked = threading.Event()
+@pytest.mark.parametrize("subcommand", [["status"], ["get", "k"], ["members"], ["put", "k", "v"]])
+def test_ctrl_c_interrupts_a_waiting_subcommand(subcommand: list[str]) -> None:
+    requested = threading.Event()
 
-    def hang(_: Seen) -> Act:
-        asked.set()
+    def hang(_: ReceivedRequest) -> Act:
+        requested.set()
         return Act.HANG
 
     with FakeNode(hang) as node:
-        command = [sys.executable, "-m", "anchor", *verb, "--endpoints", node.endpoint]
+        command = [sys.executable, "-m", "anchor", *subcommand, "--endpoints", node.endpoint]
         with subprocess.Popen(
             [*command, "--timeout", "60"], cwd=ROOT, stderr=subprocess.PIPE
         ) as process:
-            assert asked.wait(20)
+            assert requested.wait(20)
             process.send_signal(signal.SIGINT)
             assert process.wait(5) == 130
             assert process.stderr is not None
@@ -143,12 +158,12 @@ def test_ctrl_c_ends_a_verb_at_once(verb: list[str]) -> None:
 
 
 @pytest.mark.blocking
-def test_a_child_works_whatever_other_threads_were_doing() -> None:
+def test_forked_child_is_not_blocked_by_locks_of_other_threads() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
-        over = threading.Event()
+        finished = threading.Event()
 
         def work(number: int) -> None:
-            while not over.is_set():
+            while not finished.is_set():
                 client.put(f"k{number}", "v")
 
         threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
@@ -163,6 +178,6 @@ def test_a_child_works_whatever_other_threads_were_doing() -> None:
                     os._exit(0)
                 assert os.waitpid(child, 0)[1] == 0
         finally:
-            over.set()
+            finished.set()
             for thread in threads:
                 thread.join()

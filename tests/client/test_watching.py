@@ -13,7 +13,7 @@ import pytest
 
 from anchor.client import Change, Client, ClientError, Compacted, Entry, Refused, Unreachable
 from anchor.client.core import watch_resume as watching_module
-from tests.client.fakes import Act, FakeNode, Reply, Seen, json_reply, problem
+from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
 
 NUMBERS = {
     "create_index": 1, "mod_index": 2, "version": 2, "create_revision": 2, "mod_revision": 3,
@@ -27,11 +27,11 @@ def line(revision: int, **fields: object) -> bytes:
 
 def put(revision: int, key: str, *, more: bool = False) -> bytes:
     """Return the line for a put."""
-    told = {"type": "put", "key": key, "value": str(revision), **NUMBERS}
-    return line(revision, **told, **({"more": True} if more else {}))
+    fields = {"type": "put", "key": key, "value": str(revision), **NUMBERS}
+    return line(revision, **fields, **({"more": True} if more else {}))
 
 
-def told(body: bytes, since: int = 1) -> Reply:
+def watch_reply(body: bytes, since: int = 1) -> Reply:
     """Return a watch response that ends after this body."""
     headers = {"Content-Type": "application/x-ndjson", "X-Revision": str(since)}
     return Reply(200, body, headers)
@@ -49,7 +49,7 @@ class History:
             for number in range(self._rng.choice([0, 1, 1, 3]))
         ]
 
-    def __call__(self, seen: Seen) -> Reply | Act:
+    def __call__(self, seen: ReceivedRequest) -> Reply | Act:
         """Respond to a request."""
         if not seen.target.startswith("/watch"):
             return Act.SERVE
@@ -63,7 +63,7 @@ class History:
             if chance < 0.4:
                 body = body[: body.rfind(b"\n") + 1]
                 body += line(0, error="stopping", detail="it stops", retryable=True)
-            return told(body, since)
+            return watch_reply(body, since)
 
     def _after(self, since: int) -> bytes:
         lines, last = [], self.keys[-1][0]
@@ -76,7 +76,7 @@ class History:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_each_change_comes_once_wherever_answers_end(seed: int) -> None:
+def test_each_change_is_delivered_once_wherever_responses_are_cut(seed: int) -> None:
     history = History(seed, 30)
     with (
         FakeNode(history) as one,
@@ -89,10 +89,10 @@ def test_each_change_comes_once_wherever_answers_end(seed: int) -> None:
         assert watch.revision == history.keys[-1][0]
 
 
-def test_a_revision_is_seen_once_its_last_change_was_given_out() -> None:
+def test_revision_advances_only_after_its_last_change() -> None:
     body = line(4) + put(5, "a", more=True) + put(5, "b") + put(6, "c", more=True)
     with (
-        FakeNode([told(body), Act.FALL_SILENT]) as node,
+        FakeNode([watch_reply(body), Act.FALL_SILENT]) as node,
         Client(node.endpoint) as client,
         client.watch(prefix="é/", previous=True) as watch,
     ):
@@ -107,14 +107,24 @@ def test_a_revision_is_seen_once_its_last_change_was_given_out() -> None:
     ]
 
 
-def test_a_change_says_what_a_key_became_and_what_it_was() -> None:
-    was = {"value": "/w==", "encoding": "base64", **NUMBERS}
+def test_change_has_the_new_and_previous_entry() -> None:
+    previous_fields = {"value": "/w==", "encoding": "base64", **NUMBERS}
     body = line(
-        3, type="put", key="/w==", key_encoding="base64", value="é", **NUMBERS, previous=was
+        3,
+        type="put",
+        key="/w==",
+        key_encoding="base64",
+        value="é",
+        **NUMBERS,
+        previous=previous_fields,
     )
-    body += line(4, type="delete", key="k", previous={**was, "version": 9})
+    body += line(4, type="delete", key="k", previous={**previous_fields, "version": 9})
     body += line(5, type="expire", key="k")
-    with FakeNode(told(body)) as node, Client(node.endpoint) as client, client.watch() as watch:
+    with (
+        FakeNode(watch_reply(body)) as node,
+        Client(node.endpoint) as client,
+        client.watch() as watch,
+    ):
         changes = [next(watch) for _ in range(3)]
     entry = Entry(b"\xff", "é".encode(), 1, 2, 2, 2, 3)
     previous = replace(entry, value=b"\xff")
@@ -127,18 +137,18 @@ def test_a_change_says_what_a_key_became_and_what_it_was() -> None:
     assert (entry.create_revision, entry.mod_revision) == (2, 3)
 
 
-def test_what_is_forgotten_is_an_error_and_no_gap() -> None:
+def test_compaction_raises_at_the_start_or_on_resume_and_ends_the_watch() -> None:
     fields = {"code": "compacted", "detail": "it is gone", "oldest_revision": 70}
-    refused = json_reply(fields, 410)
+    rejection = json_reply(fields, 410)
     ended = line(0, error="compacted", detail="it is gone", retryable=False, oldest_revision=70)
     with (
-        FakeNode(refused) as node,
+        FakeNode(rejection) as node,
         Client(node.endpoint) as client,
         pytest.raises(Compacted, match="it is gone"),
     ):
         client.watch("k", since=3)
     with (
-        FakeNode([told(put(4, "k") + ended), refused]) as node,
+        FakeNode([watch_reply(put(4, "k") + ended), rejection]) as node,
         Client(node.endpoint) as client,
         client.watch("k", since=3) as watch,
     ):
@@ -149,7 +159,7 @@ def test_what_is_forgotten_is_an_error_and_no_gap() -> None:
         assert list(watch) == []
 
 
-def test_who_refuses_at_first_is_heard_at_once() -> None:
+def test_initial_rejection_is_raised_immediately() -> None:
     upgrading = problem(503, "upgrade_in_progress", retryable=True)
     for reply in (problem(404, "not_found"), upgrading, Reply(200, b"hello")):
         with FakeNode(reply) as node, Client(node.endpoint) as client, pytest.raises(Refused):
@@ -158,25 +168,27 @@ def test_who_refuses_at_first_is_heard_at_once() -> None:
         Client("h:1").watch("k", "p")
 
 
-def test_a_node_that_says_nothing_any_more_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watching_module, "SILENCE_SECONDS_MAX", 0.1)
+def test_silent_node_is_abandoned_and_the_silence_limit_doubles(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(watching_module, "MAX_SILENCE_SECONDS", 0.1)
     silent = [Act.FALL_SILENT] * 2
     with (
-        FakeNode([*silent, told(put(4, "k"))]) as node,
+        FakeNode([*silent, watch_reply(put(4, "k"))]) as node,
         Client(node.endpoint) as client,
         client.watch("k") as watch,
     ):
         assert next(watch).revision == 4
-        assert watch._following._silence_seconds >= 0.4
+        assert watch._watch._silence_seconds >= 0.4
 
 
-def test_after_a_silence_another_node_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_node_is_tried_after_a_silence(monkeypatch: pytest.MonkeyPatch) -> None:
     """The silent nodes still accept connections and report their status."""
-    monkeypatch.setattr(watching_module, "SILENCE_SECONDS_MAX", 0.1)
+    monkeypatch.setattr(watching_module, "MAX_SILENCE_SECONDS", 0.1)
     with (
         FakeNode(Act.FALL_SILENT) as one,
         FakeNode(Act.FALL_SILENT, cluster=one.cluster, node_id="n2") as other,
-        FakeNode(told(put(4, "k")), cluster=one.cluster, node_id="n3") as third,
+        FakeNode(watch_reply(put(4, "k")), cluster=one.cluster, node_id="n3") as third,
         Client([one.endpoint, other.endpoint, third.endpoint]) as client,
         client.watch("k") as watch,
     ):
@@ -184,45 +196,53 @@ def test_after_a_silence_another_node_is_asked(monkeypatch: pytest.MonkeyPatch) 
         assert [len(node.seen) for node in (one, other, third)] == [1, 1, 1]
 
 
-def test_white_space_is_a_sign_of_life() -> None:
+def test_whitespace_keepalives_are_ignored() -> None:
     with (
-        FakeNode([told(b"  " + put(4, "k") + b" "), told(b" \t" + put(5, "k"))]) as node,
+        FakeNode(
+            [watch_reply(b"  " + put(4, "k") + b" "), watch_reply(b" \t" + put(5, "k"))]
+        ) as node,
         Client(node.endpoint) as client,
         client.watch("k") as watch,
     ):
         assert [next(watch).revision, next(watch).revision] == [4, 5]
 
 
-def test_who_wants_to_know_is_told_up_to_where_nothing_is_missing() -> None:
-    given: list[object] = []
+def test_on_quiet_gets_progress_revisions_in_order_with_the_changes() -> None:
+    events: list[object] = []
     with (
-        FakeNode(told(line(3) + put(4, "k") + line(7) + put(8, "k"))) as node,
+        FakeNode(watch_reply(line(3) + put(4, "k") + line(7) + put(8, "k"))) as node,
         Client(node.endpoint) as client,
-        client.watch("k", on_quiet=given.append) as watch,
+        client.watch("k", on_quiet=events.append) as watch,
     ):
-        given += [next(watch).key]
-        given += [next(watch).key]
-    assert given == [3, b"k", 7, b"k"]
+        events += [next(watch).key]
+        events += [next(watch).key]
+    assert events == [3, b"k", 7, b"k"]
 
 
-def test_who_has_missed_changes_may_begin_anew_however_long_that_takes() -> None:
+def test_begin_anew_waits_out_an_outage_and_does_not_reopen_a_closed_watch() -> None:
     lost: list[float] = []
-    gone = json_reply({"code": "compacted", "detail": "gone", "oldest_revision": 70}, 410)
+    compacted_reply = json_reply(
+        {"code": "compacted", "detail": "gone", "oldest_revision": 70}, 410
+    )
 
-    def answer(seen: Seen) -> Reply | Act:
+    def respond(seen: ReceivedRequest) -> Reply | Act:
         if not seen.target.startswith("/watch"):
             return Act.SERVE
         if "since=70" in seen.target:
-            return told(put(71, "k"))
+            return watch_reply(put(71, "k"))
         if "since=" in seen.target:
-            return gone
+            return compacted_reply
         if len(node.seen) == 1:
-            return told(put(4, "k"))
-        is_well = lost and time.monotonic() > lost[0] + 0.8  # after several failed calls
-        return told(line(70), 70) if is_well else problem(503, "no_leader", retryable=True)
+            return watch_reply(put(4, "k"))
+        has_recovered = lost and time.monotonic() > lost[0] + 0.8  # after several failed calls
+        return (
+            watch_reply(line(70), 70)
+            if has_recovered
+            else problem(503, "no_leader", retryable=True)
+        )
 
     with (
-        FakeNode(answer) as node,
+        FakeNode(respond) as node,
         Client(node.endpoint, timeout=0.4) as client,
         client.watch("k", on_lost=lambda _: lost.append(time.monotonic())) as watch,
     ):
@@ -238,10 +258,10 @@ def test_who_has_missed_changes_may_begin_anew_however_long_that_takes() -> None
         assert list(watch) == []
 
 
-def test_a_cluster_that_is_away_is_waited_for_and_told_of_once(nowhere: str) -> None:
+def test_on_lost_is_called_once_per_outage(closed_endpoint: str) -> None:
     lost: list[ClientError] = []
-    with FakeNode([told(put(4, "k"))]) as node:
-        client = Client([node.endpoint, nowhere], timeout=0.4)
+    with FakeNode([watch_reply(put(4, "k"))]) as node:
+        client = Client([node.endpoint, closed_endpoint], timeout=0.4)
         watch = client.watch("k", on_lost=lost.append)
         assert next(watch).revision == 4
         node.stop()
@@ -252,7 +272,7 @@ def test_a_cluster_that_is_away_is_waited_for_and_told_of_once(nowhere: str) -> 
 
 
 @pytest.mark.parametrize("revision", ["", "x", "-1", "\u00b2"])
-def test_who_does_not_say_where_a_watch_begins_is_no_node(revision: str) -> None:
+def test_invalid_x_revision_header_raises_refused(revision: str) -> None:
     with (
         FakeNode(Reply(200, b"", {"X-Revision": revision})) as node,
         Client(node.endpoint) as client,

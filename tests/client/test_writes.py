@@ -11,13 +11,13 @@ import pytest
 
 from anchor.client import Client, CommitUnknown, NoLeader, PreconditionFailed, Refused, Unreachable
 from anchor.client.core import retry as retrying_module
-from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, Seen, problem
+from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.client.conftest import Naps, SleepingMachine
+    from tests.client.conftest import RecordedSleep, SuspendableMachine
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 UNKNOWN = problem(504, "commit_unknown")
@@ -25,7 +25,7 @@ ENTRY = (
     b'{"key":"k","key_encoding":"utf-8","value":"%b","encoding":"%b",'
     b'"create_index":1,"mod_index":1,"version":1}'
 )
-OPEN_FATES = [
+UNKNOWN_OUTCOMES = [
     Act.LOSE, Act.CLOSE, Act.CUT_HEAD, Act.TRUNCATE, Act.GARBAGE,
     UNKNOWN, Reply(500), Reply(502), Reply(503), Reply(504), problem(500, "internal"),
 ]  # fmt: skip
@@ -34,7 +34,7 @@ OPEN_FATES = [
 # --------------------------------------------------------------------- conditions and indexes
 
 
-def test_a_write_returns_the_index_that_the_next_one_may_expect() -> None:
+def test_write_returns_the_mod_index_for_the_next_conditional_write() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         first = client.put("k", "1")
         second = client.put_if("k", "2", mod_index=first)
@@ -46,7 +46,7 @@ def test_a_write_returns_the_index_that_the_next_one_may_expect() -> None:
         assert client.entry("k") is None
 
 
-def test_an_entry_has_bytes_whatever_they_are() -> None:
+def test_entry_supports_binary_keys_and_values() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         client.put(b"\xff/k", b"\x00\xfe")
         entry = client.entry(b"\xff/k")
@@ -55,7 +55,7 @@ def test_an_entry_has_bytes_whatever_they_are() -> None:
 
 
 @pytest.mark.parametrize("sessions", [True, False])
-def test_a_write_that_expects_something_else_changes_nothing(sessions: bool) -> None:  # noqa: FBT001
+def test_failed_precondition_changes_nothing_and_reports_the_mod_index(sessions: bool) -> None:  # noqa: FBT001
     with FakeNode() as node, Client(node.endpoint, sessions=sessions) as client:
         with pytest.raises(PreconditionFailed) as failed:
             client.put_if("k", "1", mod_index=7)
@@ -74,14 +74,14 @@ def test_a_write_that_expects_something_else_changes_nothing(sessions: bool) -> 
         assert client.get("k") == b"1"
 
 
-def test_an_index_that_cannot_be_never_leaves() -> None:
+def test_invalid_mod_index_raises_value_error() -> None:
     client = Client("a:1")
-    for wrong in (lambda: client.put_if("k", "", -1), lambda: client.delete_if("k", 0)):
+    for invalid_call in (lambda: client.put_if("k", "", -1), lambda: client.delete_if("k", 0)):
         with pytest.raises(ValueError, match="at least 1"):
-            wrong()
+            invalid_call()
 
 
-def test_an_answer_without_an_index_is_not_taken_for_done() -> None:
+def test_put_response_without_an_etag_is_not_a_success() -> None:
     with FakeNode(Reply()) as node, Client(node.endpoint) as client:
         with pytest.raises(CommitUnknown, match="ETag"):
             client.put("k", "v")
@@ -92,7 +92,7 @@ def test_an_answer_without_an_index_is_not_taken_for_done() -> None:
                 call()
 
 
-def test_an_index_may_be_weakened_on_the_way() -> None:
+def test_weak_etag_is_accepted() -> None:
     """Compressing proxies weaken ETags."""
     with FakeNode(Reply(headers={"ETag": 'W/"7"'})) as node, Client(node.endpoint) as client:
         assert client.put("k", "v") == 7
@@ -108,7 +108,7 @@ def test_an_index_may_be_weakened_on_the_way() -> None:
         ENTRY % (b"v", b"latin-1"),
     ],
 )
-def test_an_entry_that_is_none_is_refused(body: bytes) -> None:
+def test_malformed_entry_raises_refused(body: bytes) -> None:
     """An older node responds with the bare value."""
     with (
         FakeNode(Reply(200, body)) as node,
@@ -122,41 +122,41 @@ def test_an_entry_that_is_none_is_refused(body: bytes) -> None:
 
 
 @pytest.mark.parametrize("sessions", [True, False])
-@pytest.mark.parametrize("lost", OPEN_FATES)
-def test_a_write_without_a_clear_answer_is_sent_again_and_done_once(
+@pytest.mark.parametrize("lost", UNKNOWN_OUTCOMES)
+def test_write_with_an_unknown_outcome_is_retried_and_applied_once(
     lost: Act | Reply,
     sessions: bool,  # noqa: FBT001
-    naps: Naps,
+    short_sleep: RecordedSleep,
 ) -> None:
     cluster = FakeCluster()
     with (
         FakeNode([lost, Act.LOSE, lost, Act.SERVE, Act.SERVE], cluster=cluster) as node,
-        Client(node.endpoint, sleep=naps, sessions=sessions) as client,
+        Client(node.endpoint, sleep=short_sleep, sessions=sessions) as client,
     ):
         assert client.put_if("k", b"v", mod_index=0) == 1
         assert cluster.applied == 1
-        mark = "X-Sequence" if sessions else "Idempotency-Key"
-        assert len({seen.headers[mark] for seen in node.seen}) == 1
+        header = "X-Sequence" if sessions else "Idempotency-Key"
+        assert len({seen.headers[header] for seen in node.seen}) == 1
         client.put("k", b"w")
-        assert len({seen.headers[mark] for seen in node.seen}) == 2
+        assert len({seen.headers[header] for seen in node.seen}) == 2
         assert cluster.entries["/kv/k"].value == b"w"
 
 
-def test_a_lost_refusal_is_told_again(naps: Naps) -> None:
+def test_lost_precondition_failure_is_replayed(short_sleep: RecordedSleep) -> None:
     """A 412 consumes its sequence number, like a success."""
     with (
         FakeNode([Act.SERVE, Act.LOSE, Act.SERVE, Act.SERVE]) as node,
-        Client(node.endpoint, sleep=naps) as client,
+        Client(node.endpoint, sleep=short_sleep) as client,
     ):
         first = client.put("k", b"1")
         with pytest.raises(PreconditionFailed) as failed:
             client.put_if("k", b"2", mod_index=first + 5)
         assert failed.value.mod_index == first
         client.put("k", b"3")
-        assert [number for _, number in node.numbers] == ["1", "2", "2", "3"]
+        assert [number for _, number in node.sequences] == ["1", "2", "2", "3"]
 
 
-def test_what_was_answered_is_acknowledged_with_the_next_write() -> None:
+def test_next_write_acknowledges_the_previous_response() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         for _ in range(3):
             client.put("k", b"v")
@@ -164,48 +164,54 @@ def test_what_was_answered_is_acknowledged_with_the_next_write() -> None:
         assert len(node.cluster.sessions) == 1
 
 
-def test_a_paused_endpoint_does_not_eat_the_deadline_of_a_write() -> None:
+def test_write_fails_over_from_a_paused_endpoint_with_the_same_sequence_number() -> None:
     cluster = FakeCluster()
     with (
-        FakeNode([Act.SERVE, Act.HANG], cluster=cluster) as mute,
+        FakeNode([Act.SERVE, Act.HANG], cluster=cluster) as unresponsive,
         FakeNode(cluster=cluster, node_id="n2") as node,
-        Client([mute.endpoint, node.endpoint], timeout=3) as client,
+        Client([unresponsive.endpoint, node.endpoint], timeout=3) as client,
     ):
         client.put("k", b"1")
         client.put("k", b"2")
-        assert mute.numbers[1] == node.numbers[0]
+        assert unresponsive.sequences[1] == node.sequences[0]
         assert cluster.applied == 2
 
 
-def test_a_write_is_unknown_only_once_the_time_is_up(naps: Naps) -> None:
+def test_commit_unknown_is_raised_only_at_the_deadline_and_abandons_the_session(
+    short_sleep: RecordedSleep,
+) -> None:
     with (
         FakeNode([Act.SERVE, *[UNKNOWN] * 5000]) as node,
-        Client(node.endpoint, sleep=naps) as client,
+        Client(node.endpoint, sleep=short_sleep) as client,
     ):
         client.put("k", b"1")
-        began = time.monotonic()
+        started_at = time.monotonic()
         with pytest.raises(CommitUnknown, match="why"):
             client.put("k", b"2", timeout=1)
-        assert time.monotonic() - began >= 1
+        assert time.monotonic() - started_at >= 1
         assert len(node.seen) > 3
         node.script = lambda _: Act.SERVE
         client.put("k", b"3")
-        assert len({session for session, _ in node.numbers}) == 2
-        assert node.numbers[-1][1] == "1"
+        assert len({session for session, _ in node.sequences}) == 2
+        assert node.sequences[-1][1] == "1"
 
 
 @pytest.mark.parametrize(
     "other",
     [NO_LEADER, problem(413, "value_too_large"), problem(507, "disk_full"), Reply(404, b"?")],
 )
-def test_once_the_fate_is_open_no_other_answer_settles_it(other: Reply, naps: Naps) -> None:
+def test_errors_of_later_attempts_do_not_resolve_an_unknown_outcome(
+    other: Reply, short_sleep: RecordedSleep
+) -> None:
     for ending in (Act.SERVE, other):
         script: list[Act | Reply] = [Act.LOSE, other, other, other]
         script += [ending] * 20_000
         cluster = FakeCluster()
         with (
             FakeNode(script, cluster=cluster) as node,
-            Client(node.endpoint, sleep=naps, timeout=30 if ending is Act.SERVE else 1) as client,
+            Client(
+                node.endpoint, sleep=short_sleep, timeout=30 if ending is Act.SERVE else 1
+            ) as client,
         ):
             if ending is Act.SERVE:
                 assert client.put("k", b"v") == 1
@@ -215,22 +221,24 @@ def test_once_the_fate_is_open_no_other_answer_settles_it(other: Reply, naps: Na
         assert cluster.applied == 1
 
 
-def test_once_the_fate_is_open_every_endpoint_is_asked_again(naps: Naps) -> None:
+def test_unknown_outcome_retries_endpoints_that_rejected_the_write_before(
+    short_sleep: RecordedSleep,
+) -> None:
     cluster = FakeCluster()
     full = problem(507, "disk_full", retryable=True)
     with (
         FakeNode([full, Act.SERVE], cluster=cluster) as one,
         FakeNode([Act.LOSE, *[NO_LEADER] * 9999], cluster=cluster, node_id="n2") as other,
-        Client([one.endpoint, other.endpoint], sleep=naps) as client,
+        Client([one.endpoint, other.endpoint], sleep=short_sleep) as client,
     ):
         assert client.put("k", b"v") == 1
         assert cluster.applied == 1
 
 
-def test_once_the_fate_is_open_all_of_the_time_is_used(naps: Naps) -> None:
+def test_unknown_outcome_is_retried_until_the_very_deadline(short_sleep: RecordedSleep) -> None:
     """An interrupted attempt can no longer make the outcome less certain."""
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         if not seen.target.startswith("/kv/"):
             return Act.SERVE
         if len(node.seen) > 1:
@@ -238,14 +246,14 @@ def test_once_the_fate_is_open_all_of_the_time_is_used(naps: Naps) -> None:
         time.sleep(0.2)
         return NO_LEADER
 
-    with FakeNode(script) as node, Client(node.endpoint, sleep=naps, timeout=1.5) as client:
-        began = time.monotonic()
+    with FakeNode(script) as node, Client(node.endpoint, sleep=short_sleep, timeout=1.5) as client:
+        started_at = time.monotonic()
         with pytest.raises(CommitUnknown):
             client.put("k", b"v")
-        assert time.monotonic() - began >= 1.5
+        assert time.monotonic() - started_at >= 1.5
 
 
-def test_a_write_that_was_refused_leaves_its_number_to_the_next() -> None:
+def test_rejected_write_does_not_consume_its_sequence_number() -> None:
     script: list[Reply | Act]
     script = [problem(413, "value_too_large"), Act.SERVE, Reply(413), Act.SERVE]
     with FakeNode(script) as node, Client(node.endpoint) as client:
@@ -255,14 +263,14 @@ def test_a_write_that_was_refused_leaves_its_number_to_the_next() -> None:
         with pytest.raises(Refused):
             client.put("k", b"3")  # a proxy's error: the outcome is uncertain
         client.put("k", b"4")
-        sessions = [session for session, _ in node.numbers]
-        assert [number for _, number in node.numbers] == ["1", "1", "2", "1"]
+        sessions = [session for session, _ in node.sequences]
+        assert [number for _, number in node.sequences] == ["1", "1", "2", "1"]
         assert sessions[0] == sessions[1] == sessions[2] != sessions[3]
 
 
-def test_a_leaderless_cluster_is_said_to_be_one_while_there_is_time_for_an_answer() -> None:
+def test_slow_no_leader_response_is_not_retried_into_an_unknown_outcome() -> None:
 
-    def slow_no_leader(seen: Seen) -> Reply | Act:
+    def slow_no_leader(seen: ReceivedRequest) -> Reply | Act:
         if not seen.target.startswith("/kv/"):
             return Act.SERVE
         time.sleep(1)
@@ -278,27 +286,29 @@ def test_a_leaderless_cluster_is_said_to_be_one_while_there_is_time_for_an_answe
             assert len(node.seen) == 1
 
 
-def test_a_write_that_had_no_effect_leaves_its_number_to_the_next(naps: Naps) -> None:
-    with FakeNode(NO_LEADER) as node, Client(node.endpoint, sleep=naps, timeout=1) as client:
+def test_write_without_effect_keeps_its_session_and_sequence_number(
+    short_sleep: RecordedSleep,
+) -> None:
+    with FakeNode(NO_LEADER) as node, Client(node.endpoint, sleep=short_sleep, timeout=1) as client:
         for _ in range(2):
             with pytest.raises(NoLeader):
                 client.put("k", b"v")
         assert len(node.seen) >= 2
-        assert len(set(node.numbers)) == 1
+        assert len(set(node.sequences)) == 1
 
 
-def test_a_session_that_cannot_be_opened_leaves_no_doubt(leaps: Naps) -> None:
+def test_failure_to_open_a_session_is_never_commit_unknown(virtual_sleep: RecordedSleep) -> None:
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         return UNKNOWN if seen.target == "/sessions" else Act.SERVE
 
-    with FakeNode(script) as node, Client(node.endpoint, timeout=20, sleep=leaps) as client:
+    with FakeNode(script) as node, Client(node.endpoint, timeout=20, sleep=virtual_sleep) as client:
         with pytest.raises(NoLeader):
             client.put("k", b"v")
         assert node.seen == []
     with (
         FakeNode(lambda _: Act.CLOSE) as node,
-        Client(node.endpoint, timeout=20, sleep=leaps) as client,
+        Client(node.endpoint, timeout=20, sleep=virtual_sleep) as client,
         pytest.raises(Unreachable),
     ):
         client.put("k", b"v")
@@ -318,73 +328,75 @@ def test_a_session_that_cannot_be_opened_leaves_no_doubt(leaps: Naps) -> None:
         problem(422, "sequence_reused"),
     ],
 )
-def test_a_session_that_is_lost_is_replaced_unless_the_write_may_have_been_done(
-    lost: Reply, naps: Naps
+def test_lost_session_is_replaced_unless_the_write_may_have_been_applied(
+    lost: Reply, short_sleep: RecordedSleep
 ) -> None:
     script: list[Reply | Act]
     script = [Act.SERVE, lost, Act.SERVE, NO_LEADER, lost, Act.SERVE, UNKNOWN, lost, Act.SERVE]
-    with FakeNode(script) as node, Client(node.endpoint, sleep=naps) as client:
+    with FakeNode(script) as node, Client(node.endpoint, sleep=short_sleep) as client:
         client.put("k", b"1")
         client.put("k", b"2")
         client.put("k", b"3")
-        assert [number for _, number in node.numbers] == ["1", "2", "1", "2", "2", "1"]
+        assert [number for _, number in node.sequences] == ["1", "2", "1", "2", "2", "1"]
         with pytest.raises(CommitUnknown, match="earlier attempt"):
             client.put("k", b"4")
         client.put("k", b"5")
-        assert node.numbers[-1] == (f"{4:032x}", "1")
+        assert node.sequences[-1] == (f"{4:032x}", "1")
         assert len(node.cluster.sessions) == 4
 
 
-def test_sessions_that_end_one_after_the_other_end_the_call_in_time(leaps: Naps) -> None:
+def test_repeatedly_expiring_sessions_fail_the_call_without_effect(
+    virtual_sleep: RecordedSleep,
+) -> None:
     with (
         FakeNode(problem(410, "session_expired")) as node,
-        Client(node.endpoint, sleep=leaps, timeout=20) as client,
+        Client(node.endpoint, sleep=virtual_sleep, timeout=20) as client,
     ):
         with pytest.raises((Refused, Unreachable), match=r"session_expired|time"):
             client.put("k", b"v")
-        assert leaps.seconds
+        assert virtual_sleep.seconds
 
 
-def test_a_session_that_was_idle_is_replaced_rather_than_trusted() -> None:
+def test_idle_session_is_replaced_before_it_can_expire() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         client.put("k", b"1")
-        assert client._asking._sessions is not None
-        (session,) = client._asking._sessions._idle
+        assert client._operations._sessions is not None
+        (session,) = client._operations._sessions._idle
         for _ in range(2):
             session.used_at -= 20
             client.put("k", b"2")
         session.used_at -= 31
         client.put("k", b"3")
-        assert [number for _, number in node.numbers] == ["1", "2", "3", "1"]
+        assert [number for _, number in node.sequences] == ["1", "2", "3", "1"]
 
 
-def test_a_session_ages_while_the_machine_sleeps(machine: SleepingMachine) -> None:
+def test_session_ages_during_system_suspend(machine: SuspendableMachine) -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         client.put("k", b"1")
         machine.sleep(31)
         client.put("k", b"2")
-        assert [number for _, number in node.numbers] == ["1", "1"]
+        assert [number for _, number in node.sequences] == ["1", "1"]
 
 
-def test_sessions_of_a_burst_are_forgotten_when_they_are_too_old() -> None:
+def test_stale_pooled_sessions_are_dropped_without_delete_requests() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
-        together = threading.Barrier(5)
+        barrier = threading.Barrier(5)
 
-        def script(seen: Seen) -> Act:
+        def script(seen: ReceivedRequest) -> Act:
             if seen.method == "PUT":
-                together.wait(10)
+                barrier.wait(10)
             return Act.SERVE
 
         node.script = script
         with ThreadPoolExecutor(5) as pool:
             list(pool.map(lambda number: client.put(f"k{number}", b"v"), range(5)))
         node.script = lambda _: Act.SERVE
-        assert client._asking._sessions is not None
-        *old, recent, fresh = client._asking._sessions._idle
+        assert client._operations._sessions is not None
+        *old, recent, fresh = client._operations._sessions._idle
         for session in old:
             session.used_at -= 31
         client.put("k", b"v")
-        assert client._asking._sessions._idle == [recent, fresh]
+        assert client._operations._sessions._idle == [recent, fresh]
         recent.used_at -= 31
         client.close()
         assert [each.target for each in node.all_seen if each.method == "DELETE"] == [
@@ -392,7 +404,7 @@ def test_sessions_of_a_burst_are_forgotten_when_they_are_too_old() -> None:
         ]
 
 
-def test_a_session_outlives_the_longest_call() -> None:
+def test_session_ttl_grows_with_the_timeout() -> None:
     for timeout, ttl_seconds in ((5, 60.0), (100, 400.0), (1e6, 86_400.0)):
         with FakeNode() as node, Client(node.endpoint, timeout=timeout) as client:
             client.put("k", b"v")
@@ -400,7 +412,7 @@ def test_a_session_outlives_the_longest_call() -> None:
             assert session.ttl_seconds == ttl_seconds
 
 
-def test_closing_deletes_the_sessions() -> None:
+def test_close_deletes_the_sessions_and_later_writes_use_keys() -> None:
     with FakeNode() as node:
         client = Client(node.endpoint)
         client.put("k", b"1")
@@ -411,9 +423,9 @@ def test_closing_deletes_the_sessions() -> None:
         assert len(node.cluster.sessions) == 1
 
 
-def test_closing_does_not_wait_for_long() -> None:
+def test_close_has_a_short_timeout() -> None:
 
-    def script(seen: Seen) -> Reply | Act:
+    def script(seen: ReceivedRequest) -> Reply | Act:
         return Act.HANG if seen.method == "DELETE" else Act.SERVE
 
     with FakeNode(script) as node:
@@ -427,7 +439,7 @@ def test_closing_does_not_wait_for_long() -> None:
 # --------------------------------------------------------------------- idempotency keys
 
 
-def test_without_sessions_each_write_has_a_key_of_its_own() -> None:
+def test_each_write_without_sessions_has_its_own_idempotency_key() -> None:
     with FakeNode() as node, Client(node.endpoint, sessions=False) as client:
         client.put("k", b"1")
         client.delete("k")
@@ -438,13 +450,13 @@ def test_without_sessions_each_write_has_a_key_of_its_own() -> None:
         assert node.cluster.sessions == {}
 
 
-def test_a_write_is_not_sent_again_when_its_key_may_be_forgotten(
-    naps: Naps, monkeypatch: pytest.MonkeyPatch
+def test_write_is_not_retried_once_its_idempotency_key_may_have_expired(
+    short_sleep: RecordedSleep, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retrying_module, "KEY_SECONDS", 0.2)
+    monkeypatch.setattr(retrying_module, "KEY_RETRY_SECONDS", 0.2)
     with (
         FakeNode(UNKNOWN) as node,
-        Client(node.endpoint, sleep=naps, sessions=False, timeout=30) as client,
+        Client(node.endpoint, sleep=short_sleep, sessions=False, timeout=30) as client,
     ):
         with Stopwatch() as watch, pytest.raises(CommitUnknown):
             client.put("k", b"v")
@@ -452,9 +464,11 @@ def test_a_write_is_not_sent_again_when_its_key_may_be_forgotten(
         assert len(node.seen) > 1
 
 
-def test_a_key_ages_while_the_machine_sleeps(machine: SleepingMachine, naps: Naps) -> None:
+def test_idempotency_key_ages_during_system_suspend(
+    machine: SuspendableMachine, short_sleep: RecordedSleep
+) -> None:
 
-    def script(seen: Seen) -> Act:
+    def script(seen: ReceivedRequest) -> Act:
         if seen.method != "PUT" or len(node.seen) > 1:
             return Act.SERVE
         machine.sleep(600)
@@ -462,7 +476,7 @@ def test_a_key_ages_while_the_machine_sleeps(machine: SleepingMachine, naps: Nap
 
     with (
         FakeNode(script) as node,
-        Client(node.endpoint, sleep=naps, sessions=False, timeout=3600) as client,
+        Client(node.endpoint, sleep=short_sleep, sessions=False, timeout=3600) as client,
     ):
         with pytest.raises(CommitUnknown):
             client.put("k", b"v")
@@ -474,15 +488,15 @@ def test_a_key_ages_while_the_machine_sleeps(machine: SleepingMachine, naps: Nap
 
 @pytest.mark.parametrize("sessions", [True, False])
 @pytest.mark.parametrize("protocol_version", [1, 2])
-def test_a_cluster_that_is_being_upgraded_takes_writes(
+def test_write_to_an_older_cluster_is_retried_only_without_effect(
     protocol_version: int,
     sessions: bool,  # noqa: FBT001
-    naps: Naps,
+    short_sleep: RecordedSleep,
 ) -> None:
     cluster = FakeCluster(protocol_version=protocol_version)
     with (
         FakeNode([Act.SERVE, NO_LEADER, Act.SERVE, Act.LOSE], cluster=cluster) as node,
-        Client(node.endpoint, sleep=naps, sessions=sessions) as client,
+        Client(node.endpoint, sleep=short_sleep, sessions=sessions) as client,
     ):
         client.put("k", b"1")
         client.put("k", b"2")
@@ -492,43 +506,43 @@ def test_a_cluster_that_is_being_upgraded_takes_writes(
         assert not any(seen.headers.keys() & {"X-Session", "Idempotency-Key"} for seen in node.seen)
 
 
-def test_an_upgrade_with_a_node_down_is_no_hindrance(nowhere: str) -> None:
+def test_write_to_an_older_cluster_is_fast_with_a_node_down(closed_endpoint: str) -> None:
     cluster = FakeCluster(protocol_version=2)
-    with FakeNode(cluster=cluster) as node, Client([nowhere, node.endpoint]) as client:
+    with FakeNode(cluster=cluster) as node, Client([closed_endpoint, node.endpoint]) as client:
         with Stopwatch() as watch:
             client.put("k", b"1")
         assert watch.seconds < 5
 
 
 @pytest.mark.parametrize("sessions", [True, False])
-def test_a_node_that_does_not_know_yet_what_the_cluster_speaks_is_waited_for(
+def test_client_waits_for_a_restarted_node_instead_of_dropping_deduplication(
     sessions: bool,  # noqa: FBT001
-    naps: Naps,
+    short_sleep: RecordedSleep,
 ) -> None:
-    with FakeNode() as node, Client(node.endpoint, sleep=naps, sessions=sessions) as client:
+    with FakeNode() as node, Client(node.endpoint, sleep=short_sleep, sessions=sessions) as client:
         client.put("k", b"1")
-        _start_again(node)
+        _simulate_restart(node)
         client.put("k", b"2")
-        if client._asking._sessions is not None:
-            client._asking._sessions._idle.clear()
-        _start_again(node)
+        if client._operations._sessions is not None:
+            client._operations._sessions._idle.clear()
+        _simulate_restart(node)
         client.put("k", b"3")
-        mark = "X-Session" if sessions else "Idempotency-Key"
-        assert all(mark in seen.headers for seen in node.seen)
+        header = "X-Session" if sessions else "Idempotency-Key"
+        assert all(header in seen.headers for seen in node.seen)
         assert node.cluster.applied == 3
 
 
-def _start_again(node: FakeNode) -> None:
+def _simulate_restart(node: FakeNode) -> None:
     """Report an old protocol for three requests, like a node that is replaying its log."""
     node.cluster.protocol_version = 2
     node.script = _catching_up(node.cluster, 3)
 
 
-def _catching_up(cluster: FakeCluster, requests: int) -> Callable[[Seen], Act]:
+def _catching_up(cluster: FakeCluster, requests: int) -> Callable[[ReceivedRequest], Act]:
     """Return a script that switches to protocol 3 after this many requests."""
     counted = iter(range(requests))
 
-    def script(_: Seen) -> Act:
+    def script(_: ReceivedRequest) -> Act:
         if next(counted, None) is None:
             cluster.protocol_version = 3
         return Act.SERVE
@@ -536,22 +550,24 @@ def _catching_up(cluster: FakeCluster, requests: int) -> Callable[[Seen], Act]:
     return script
 
 
-def test_sessions_are_used_once_the_upgrade_is_done(
-    naps: Naps, monkeypatch: pytest.MonkeyPatch
+def test_sessions_are_probed_periodically_and_used_after_the_upgrade(
+    short_sleep: RecordedSleep, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = FakeCluster(protocol_version=2)
-    with FakeNode(cluster=cluster) as node, Client(node.endpoint, sleep=naps) as client:
+    with FakeNode(cluster=cluster) as node, Client(node.endpoint, sleep=short_sleep) as client:
         client.put("k", b"1")
         cluster.protocol_version = 3
         client.put("k", b"2")
-        assert node.numbers == []
-        monkeypatch.setattr(client._asking._writes, "_unmarked_until", 0.0)
+        assert node.sequences == []
+        monkeypatch.setattr(client._operations._writer, "_no_sessions_until", 0.0)
         client.put("k", b"3")
-        assert len(node.numbers) == 1
+        assert len(node.sequences) == 1
 
 
-def test_changes_of_the_members_are_not_sent_again_in_doubt(naps: Naps) -> None:
-    with FakeNode(Act.CLOSE) as node, Client(node.endpoint, sleep=naps) as client:
+def test_membership_change_with_an_unknown_outcome_is_not_retried(
+    short_sleep: RecordedSleep,
+) -> None:
+    with FakeNode(Act.CLOSE) as node, Client(node.endpoint, sleep=short_sleep) as client:
         with pytest.raises(CommitUnknown):
             client.remove("n9")
         assert len(node.seen) == 1

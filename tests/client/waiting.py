@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from anchor.client.aio.lock import Lock
 
 
-class Loop:
+class BackgroundLoop:
     """An event loop in a background thread, usable from any other thread."""
 
     def __init__(self) -> None:
@@ -31,47 +31,47 @@ class Loop:
         self._thread = threading.Thread(target=self._loop.run_forever)
         self._thread.start()
 
-    def wait_for(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+    def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """Run a coroutine in the loop, and return its result or raise its exception."""
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
 
     def close(self) -> None:
         """Stop the loop. Raises AssertionError if tasks are still running."""
-        left = self.wait_for(_others())
+        remaining = self.run(_other_tasks())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
-        assert left == []
+        assert remaining == []
 
 
-async def _others() -> list[asyncio.Task[Any]]:
+async def _other_tasks() -> list[asyncio.Task[Any]]:
     return [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
 
 
-class WaitingClient:
+class BlockingClient:
     """An asyncio client whose calls block the calling thread."""
 
     def __init__(
         self,
-        loop: Loop,
+        loop: BackgroundLoop,
         *arguments: Any,
         sleep: Callable[[float], None] | None = None,
-        **named: Any,
+        **keywords: Any,
     ) -> None:
         if sleep is not None:
 
-            async def slept(seconds: float) -> None:
+            async def async_sleep(seconds: float) -> None:
                 sleep(seconds)
 
-            named["sleep"] = slept
+            keywords["sleep"] = async_sleep
         self._loop = loop
-        self._operations = aio.Client(*arguments, **named)
+        self._operations = aio.Client(*arguments, **keywords)
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._operations, name)
-        if not inspect.iscoroutinefunction(found):
-            return found
-        return lambda *arguments, **named: self._loop.wait_for(found(*arguments, **named))
+        attribute = getattr(self._operations, name)
+        if not inspect.iscoroutinefunction(attribute):
+            return attribute
+        return lambda *arguments, **keywords: self._loop.run(attribute(*arguments, **keywords))
 
     def __enter__(self) -> Self:
         return self
@@ -79,23 +79,23 @@ class WaitingClient:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def watch(self, *arguments: Any, **named: Any) -> WaitingWatch:
+    def watch(self, *arguments: Any, **keywords: Any) -> BlockingWatch:
         """Start a watch immediately, as the blocking client does."""
-        return WaitingWatch(self._loop, self._operations.watch(*arguments, **named))
+        return BlockingWatch(self._loop, self._operations.watch(*arguments, **keywords))
 
-    def lock(self, *arguments: Any, **named: Any) -> WaitingLock:
+    def lock(self, *arguments: Any, **keywords: Any) -> BlockingLock:
         """Return a lock."""
-        return WaitingLock(self._loop, self._operations.lock(*arguments, **named))
+        return BlockingLock(self._loop, self._operations.lock(*arguments, **keywords))
 
-    def election(self, *arguments: Any, **named: Any) -> WaitingElection:
+    def election(self, *arguments: Any, **keywords: Any) -> BlockingElection:
         """Return an election."""
-        return WaitingElection(self._loop, self._operations.election(*arguments, **named))
+        return BlockingElection(self._loop, self._operations.election(*arguments, **keywords))
 
 
-class WaitingLock:
+class BlockingLock:
     """An asyncio lock with the blocking interface."""
 
-    def __init__(self, loop: Loop, lock: Lock) -> None:
+    def __init__(self, loop: BackgroundLoop, lock: Lock) -> None:
         self._loop = loop
         self._lock = lock
 
@@ -103,7 +103,7 @@ class WaitingLock:
         return getattr(self._lock, name)
 
     def __enter__(self) -> Self:
-        self._loop.wait_for(self._lock.__aenter__())
+        self._loop.run(self._lock.__aenter__())
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -111,45 +111,45 @@ class WaitingLock:
 
     def acquire(self) -> None:
         """Acquire the lock."""
-        self._loop.wait_for(self._lock.acquire())
+        self._loop.run(self._lock.acquire())
 
     def release(self) -> None:
         """Release the lock."""
-        self._loop.wait_for(self._lock.release())
+        self._loop.run(self._lock.release())
 
 
-class WaitingElection:
+class BlockingElection:
     """An asyncio election with the blocking interface."""
 
-    def __init__(self, loop: Loop, election: aio.Election) -> None:
+    def __init__(self, loop: BackgroundLoop, election: aio.Election) -> None:
         self._loop = loop
         self._election = election
 
-    def campaign(self, *arguments: Any, **named: Any) -> WaitingLock:
+    def campaign(self, *arguments: Any, **keywords: Any) -> BlockingLock:
         """Wait until elected."""
-        won = self._loop.wait_for(self._election.campaign(*arguments, **named))
-        return WaitingLock(self._loop, won)
+        won = self._loop.run(self._election.campaign(*arguments, **keywords))
+        return BlockingLock(self._loop, won)
 
     def resign(self) -> None:
         """Give up leadership."""
-        self._loop.wait_for(self._election.resign())
+        self._loop.run(self._election.resign())
 
     def leader(self) -> Any:
         """Return the current leader."""
-        return self._loop.wait_for(self._election.leader())
+        return self._loop.run(self._election.leader())
 
-    def observe(self) -> WaitingWatch:
+    def observe(self) -> BlockingWatch:
         """Return an iterator over the leaders."""
-        return WaitingWatch(self._loop, self._election.observe())
+        return BlockingWatch(self._loop, self._election.observe())
 
 
-class WaitingWatch:
+class BlockingWatch:
     """An asyncio watch or leader observer as a blocking iterator."""
 
-    def __init__(self, loop: Loop, watch: Any) -> None:
+    def __init__(self, loop: BackgroundLoop, watch: Any) -> None:
         self._loop = loop
         self._watch = watch
-        loop.wait_for(watch.__aenter__())
+        loop.run(watch.__aenter__())
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._watch, name)
@@ -165,25 +165,25 @@ class WaitingWatch:
 
     def __next__(self) -> Any:
         try:
-            change = self._loop.wait_for(self._watch.__anext__())
+            change = self._loop.run(self._watch.__anext__())
         except StopAsyncIteration:
             raise StopIteration from None
         return change
 
     def close(self) -> None:
         """Close the iterator."""
-        self._loop.wait_for(self._watch.close())
+        self._loop.run(self._watch.close())
 
     def begin_anew(self) -> None:
         """Restart after Compacted."""
-        self._loop.wait_for(self._watch.begin_anew())
+        self._loop.run(self._watch.begin_anew())
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run each test that uses ``Client`` with both clients, unless it is marked ``blocking``."""
-    is_ours = getattr(metafunc.module, "Client", None) is Client
-    makes_one = is_ours and "Client" in _names_in(metafunc.function.__code__)
-    if makes_one and metafunc.definition.get_closest_marker("blocking") is None:
+    uses_client = getattr(metafunc.module, "Client", None) is Client
+    creates_client = uses_client and "Client" in _names_in(metafunc.function.__code__)
+    if creates_client and metafunc.definition.get_closest_marker("blocking") is None:
         metafunc.fixturenames.append("client_kind")
         metafunc.parametrize("client_kind", ["blocking", "asyncio"], indirect=True)
 
@@ -195,12 +195,12 @@ def _names_in(code: CodeType) -> set[str]:
 
 
 @pytest.fixture
-def waits(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def client_kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Make the test module's ``Client`` the blocking or the wrapped asyncio client."""
     if request.param == "blocking":
         yield
         return
-    loop = Loop()
-    monkeypatch.setattr(request.module, "Client", partial(WaitingClient, loop))
+    loop = BackgroundLoop()
+    monkeypatch.setattr(request.module, "Client", partial(BlockingClient, loop))
     yield
     loop.close()

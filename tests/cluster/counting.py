@@ -96,7 +96,7 @@ class CounterClient(threading.Thread):
         self.stats = ClientStats()
         self._nodes = nodes
         self._node_index = number % len(nodes)
-        self._chance = random.Random(seed * 1000 + number)
+        self._rng = random.Random(seed * 1000 + number)
         self._counters = counters
         self._in_session = in_session
         self._pause_seconds = pause_seconds  # between increments
@@ -148,7 +148,7 @@ class CounterClient(threading.Thread):
                 self._pending = None  # the outcome stays unknown
 
     def _read_counter(self) -> Increment | None:
-        counter = self._chance.choice(self._counters)
+        counter = self._rng.choice(self._counters)
         response = self._request("GET", f"/kv/{counter}")
         if response is None or response.status != 200 or response.etag is None:
             return None
@@ -169,13 +169,13 @@ class CounterClient(threading.Thread):
             self.stats.conflicts += 1
         else:
             self.stats.violations.append(f"{self.name} got {response} for {increment}")
-        if self._in_session and self._chance.random() < RESEND_PROBABILITY:
+        if self._in_session and self._rng.random() < RESEND_PROBABILITY:
             self._resend(increment, response)
         return True
 
     def _resend(self, increment: Increment, first: Response) -> None:
         """Resend a completed write to a random node and check that the response is replayed."""
-        self._node_index = self._chance.randrange(len(self._nodes))
+        self._node_index = self._rng.randrange(len(self._nodes))
         self._disconnect()
         second = self._send(increment)
         if second is None or not second.is_final:
@@ -224,7 +224,7 @@ class CounterClient(threading.Thread):
         return result
 
     def _connect(self) -> http.client.HTTPConnection:
-        timeout = self._chance.choice(TIMEOUTS_SECONDS)
+        timeout = self._rng.choice(TIMEOUTS_SECONDS)
         port = self._nodes[self._node_index].http_port
         return http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
 

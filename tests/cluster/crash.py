@@ -48,7 +48,7 @@ class CrashCampaign:
     """Crashes the nodes of one cluster at failpoints."""
 
     cluster: Cluster
-    chance: random.Random
+    rng: random.Random
     acknowledged: int = 0
     rounds: int = 0
 
@@ -75,8 +75,8 @@ class CrashCampaign:
         ``min_hits`` gives it time to become leader.
         """
         followers = [node for node in self.cluster.nodes if node is not self.cluster.leader()]
-        victim = self.chance.choice(followers)
-        nth = min_hits + self.chance.randrange(200) if name.startswith(HOT_POINTS) else 1
+        victim = self.rng.choice(followers)
+        nth = min_hits + self.rng.randrange(200) if name.startswith(HOT_POINTS) else 1
         victim.kill()
         if name.startswith(SNAPSHOT_POINTS):
             self._leave_behind(victim)
@@ -139,7 +139,7 @@ class CrashCampaign:
         """Check a large sample of the writes on the victim, and a smaller one on the others."""
         for node in self.cluster.nodes:
             sample_size = SAMPLE_SIZE if node is victim else SAMPLE_SIZE // 5
-            keys = self.chance.sample(acknowledged, min(sample_size, len(acknowledged)))
+            keys = self.rng.sample(acknowledged, min(sample_size, len(acknowledged)))
             keys += acknowledged[-20:]
             lost = missing_keys(node, keys)
             assert not lost, f"{node.node_id} lost acknowledged writes: {lost[:5]}"

@@ -99,10 +99,10 @@ def kill_all_once(cluster: Cluster, run: str) -> list[str]:
 
 
 def check_no_loss(
-    cluster: Cluster, fresh: list[str], earlier: list[str], chance: random.Random
+    cluster: Cluster, fresh: list[str], earlier: list[str], rng: random.Random
 ) -> None:
     """Check on every node that no acknowledged write is missing."""
-    sample = fresh + chance.sample(earlier, min(SAMPLE_SIZE, len(earlier)))
+    sample = fresh + rng.sample(earlier, min(SAMPLE_SIZE, len(earlier)))
     for node in cluster.nodes:
         lost = missing_keys(node, sample)
         assert not lost, (
@@ -117,7 +117,7 @@ def main() -> int:
     parser.add_argument("--all", type=int, default=10)
     parser.add_argument("--clients", type=int, default=CLIENTS)
     arguments = parser.parse_args()
-    chance = random.Random(1)
+    rng = random.Random(1)
     rounds: list[Round] = []
     known: list[str] = []
     with (
@@ -126,7 +126,7 @@ def main() -> int:
     ):
         for number in range(arguments.leader):
             result = kill_leader_once(cluster, f"leader{number}", arguments.clients)
-            check_no_loss(cluster, result.acknowledged, known, chance)
+            check_no_loss(cluster, result.acknowledged, known, rng)
             known += result.acknowledged
             rounds.append(result)
             print(
@@ -138,7 +138,7 @@ def main() -> int:
                 print(cluster.logs(), flush=True)
         for number in range(arguments.all):
             fresh = kill_all_once(cluster, f"all{number}")
-            check_no_loss(cluster, fresh, known, chance)
+            check_no_loss(cluster, fresh, known, rng)
             known += fresh
             print(f"all {number + 1}: {len(known)} acknowledged, none missing", flush=True)
         lost = missing_keys(cluster.nodes[0], known)

@@ -46,7 +46,7 @@ class MembershipCampaign:
     """A cluster with a fixed number of node slots. ``voters`` is the expected membership."""
 
     def __init__(self, directory: Path, seed: int, *flags: str) -> None:
-        self.chance = random.Random(seed)
+        self.rng = random.Random(seed)
         self._directory = directory
         self._flags = flags
         self.cluster = Cluster(directory, 0)
@@ -84,7 +84,7 @@ class MembershipCampaign:
     def start_new_node(self, *flags: str) -> NodeProcess:
         """Start an empty node in a free slot."""
         free = [slot for slot, node in enumerate(self.cluster.nodes) if node not in self.voters]
-        slot = self.chance.choice(free)
+        slot = self.rng.choice(free)
         if self.cluster.nodes[slot].process is not None:
             self.cluster.nodes[slot].kill()
         peers = [node.address for node in self.voters]
@@ -127,7 +127,7 @@ class MembershipCampaign:
         deadline = time.monotonic() + READY_SECONDS
         last_error = ""
         while time.monotonic() < deadline:
-            node = self.chance.choice([node for node in self.voters if node.process is not None])
+            node = self.rng.choice([node for node in self.voters if node.process is not None])
             try:
                 code, _, response = node.request(
                     "POST", path, json.dumps(body).encode(), timeout=40.0
@@ -152,10 +152,10 @@ class MembershipCampaign:
             kinds += ["add", "add"]
         if size > VOTERS[0]:
             kinds += ["remove", "remove the leader", "remove one that is down"]
-        kind = self.chance.choice(kinds)
+        kind = self.rng.choice(kinds)
         # Three voters cannot tolerate two failures at once.
         killer = None
-        if kind != "remove one that is down" and self.chance.random() < 0.4:
+        if kind != "remove one that is down" and self.rng.random() < 0.4:
             killer = self._kill_soon()
             description = f"{kind}, with a kill"
         else:
@@ -168,8 +168,8 @@ class MembershipCampaign:
         return description
 
     def _kill_soon(self) -> threading.Thread:
-        victim = self.chance.choice([*self.voters, self.leader()])
-        pause = self.chance.uniform(0, 0.3)
+        victim = self.rng.choice([*self.voters, self.leader()])
+        pause = self.rng.uniform(0, 0.3)
 
         def kill() -> None:
             time.sleep(pause)
@@ -184,7 +184,7 @@ class MembershipCampaign:
         return thread
 
     def _add(self) -> None:
-        if self.chance.random() < 0.5:
+        if self.rng.random() < 0.5:
             self.voters.append(self.start_new_node())
             return  # it joins automatically
         node = self.start_new_node("--learner")
@@ -200,7 +200,7 @@ class MembershipCampaign:
         self.voters.append(node)
 
     def _remove(self) -> None:
-        self._remove_node(self.chance.choice(self.voters))
+        self._remove_node(self.rng.choice(self.voters))
 
     def _remove_the_leader(self) -> None:
         self._remove_node(self.leader())
@@ -211,7 +211,7 @@ class MembershipCampaign:
         self._await_removal([node])
 
     def _remove_one_that_is_down(self) -> None:
-        node = self.chance.choice(self.voters)
+        node = self.rng.choice(self.voters)
         node.kill()
         self.voters.remove(node)
         self.request_change("/remove", {"id": node.node_id})
@@ -219,7 +219,7 @@ class MembershipCampaign:
         self._await_removal([node])
 
     def _replace(self) -> None:
-        count = self.chance.choice([1, 2])
+        count = self.rng.choice([1, 2])
         new_nodes = []
         for _ in range(count):
             node = self.start_new_node("--learner")
@@ -228,7 +228,7 @@ class MembershipCampaign:
         for node in new_nodes:
             self.voters.remove(node)
             eventually("the node responds", lambda node=node: node.status(), READY_SECONDS)  # type: ignore[misc]
-        leaving = self.chance.sample(self.voters, count)
+        leaving = self.rng.sample(self.voters, count)
         staying = [node for node in self.voters if node not in leaving]
         target = [{"id": n.node_id, "addr": n.address} for n in (*staying, *new_nodes)]
         self.request_change("/members", target)
@@ -236,7 +236,7 @@ class MembershipCampaign:
         self._await_removal(leaving)
 
     def _transfer(self) -> None:
-        self.request_change("/leader", {"id": self.chance.choice(self.voters).node_id})
+        self.request_change("/leader", {"id": self.rng.choice(self.voters).node_id})
 
     def _await_removal(self, nodes: list[NodeProcess]) -> None:
         """Wait until the removed nodes report their removal, then kill them."""
@@ -305,7 +305,7 @@ def run(changes: int, seed: int, directory: Path, *flags: str) -> MembershipCamp
                 gap = campaign.gaps[-1][0]
                 acknowledged = writers.acknowledged
                 fresh, known = acknowledged[-SAMPLE_SIZE:], acknowledged
-                sample = fresh + campaign.chance.sample(known, min(SAMPLE_SIZE, len(known)))
+                sample = fresh + campaign.rng.sample(known, min(SAMPLE_SIZE, len(known)))
                 for node in campaign.voters:
                     lost = missing_keys(node, sample)
                     assert not lost, f"missing on {node.node_id}: {lost[:5]}"

@@ -34,7 +34,7 @@ class LeaderFaults:
         one_at_a_time: bool = False,
     ) -> None:
         self._cluster = cluster
-        self._chance = random.Random(seed)
+        self._rng = random.Random(seed)
         self._interval_seconds = interval_seconds
         self._one_at_a_time = one_at_a_time
         self._stop = threading.Event()
@@ -82,18 +82,18 @@ class LeaderFaults:
         return by_id[max(leaders)[1]]
 
     def _inject(self, node: NodeProcess) -> None:
-        if self._chance.random() < 0.5:
+        if self._rng.random() < 0.5:
             self.kills += 1
             self._record(f"kill {node.node_id}")
             node.kill()
-            self._recover_later(node, self._chance.uniform(0, MAX_DOWN_SECONDS), node.start)
+            self._recover_later(node, self._rng.uniform(0, MAX_DOWN_SECONDS), node.start)
         else:
             self.pauses += 1
             self._record(f"pause {node.node_id}")
             node.pause()
             if _status(node) is not None:
                 self.violations.append(f"{node.node_id} responded while paused")
-            self._recover_later(node, self._chance.uniform(*PAUSE_SECONDS), node.resume)
+            self._recover_later(node, self._rng.uniform(*PAUSE_SECONDS), node.resume)
 
     def _recover_later(self, node: NodeProcess, delay: float, recover: Callable[[], None]) -> None:
         def recover_later() -> None:

@@ -19,7 +19,7 @@ from anchor.client import Client, Compacted, Key, PreconditionFailed, Watch
 from anchor.client.connections import Request
 from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
-from tests.client.waiting import pytest_generate_tests, waits
+from tests.client.waiting import client_kind, pytest_generate_tests
 from tests.cluster.load import PAUSE_SECONDS
 from tests.cluster.processes import READY_SECONDS, eventually
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from tests.cluster.processes import Cluster, NodeProcess
 
 # run each test with the blocking and the asyncio client
-__all__ = ["pytest_generate_tests", "waits"]
+__all__ = ["client_kind", "pytest_generate_tests"]
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
@@ -102,11 +102,11 @@ class Program:
 
     def wait_for_line(self, prefix: str) -> str:
         """Wait for a line with this prefix and return the rest of it."""
-        line_found = eventually(
+        matching = eventually(
             f"a line {prefix!r}",
             lambda: next((line for line in self.lines if line.startswith(prefix)), None),
         )
-        return line_found.removeprefix(prefix)
+        return matching.removeprefix(prefix)
 
 
 # --------------------------------------------------------------------- the client
@@ -191,7 +191,7 @@ def test_watches_miss_and_repeat_nothing_while_leaders_fail(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Each client is given one endpoint, and watches transactions on two keys."""
-    monkeypatch.setattr(watching, "SILENCE_SECONDS_MAX", 2.0)  # events arrive continuously
+    monkeypatch.setattr(watching, "MAX_SILENCE_SECONDS", 2.0)  # events arrive continuously
     prefix = f"watched {fault.__name__}/"
     ann, bob, end = (Key(prefix + name) for name in ("ann", "bob", "end"))
     stopped = threading.Event()

@@ -66,7 +66,7 @@ def test_sessions_expire_on_time_despite_clock_skew(
 ) -> None:
     """The clocks are minutes apart and jump, during leader changes and a restart."""
     library = compile_shim("clock_jumps", tmp_path_factory.mktemp("shim"))
-    chance = random.Random(1)
+    rng = random.Random(1)
     cluster = Cluster(tmp_path, 3, "--snapshot-entries", "100")
     clocks = [
         HostClock(tmp_path / f"clock{number}", offset_seconds)
@@ -77,7 +77,7 @@ def test_sessions_expire_on_time_despite_clock_skew(
     ]
 
     def jump() -> None:
-        chance.choice(clocks).set(chance.randint(-MAX_SKEW_SECONDS, MAX_SKEW_SECONDS))
+        rng.choice(clocks).set(rng.randint(-MAX_SKEW_SECONDS, MAX_SKEW_SECONDS))
 
     def use_until(description: str, condition: Callable[[], bool]) -> None:
         def use_and_check() -> bool:

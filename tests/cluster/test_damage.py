@@ -90,9 +90,11 @@ def read_until_exit(node: NodeProcess) -> bool:
 
 
 @pytest.mark.parametrize(
-    "look", [read_until_exit, has_exited]
+    "trigger", [read_until_exit, has_exited]
 )  # detected by a read, or by the scrubber
-def test_corrupt_table_is_never_served(tmp_path: Path, look: Callable[[NodeProcess], bool]) -> None:
+def test_corrupt_table_is_never_served(
+    tmp_path: Path, trigger: Callable[[NodeProcess], bool]
+) -> None:
     """The node exits with 1 after one log line that names the file."""
     with running_cluster(tmp_path, 3) as cluster:
         for number in range(200):
@@ -104,7 +106,7 @@ def test_corrupt_table_is_never_served(tmp_path: Path, look: Callable[[NodeProce
         (table,) = victim.directory.glob("state/*/*.sst")
         flip_a_byte(table, table.stat().st_size // 3)
         victim.start()
-        eventually("the corruption is detected", lambda: look(victim))
+        eventually("the corruption is detected", lambda: trigger(victim))
         assert victim.process is not None
         assert victim.process.wait(READY_SECONDS) == 1
         assert table.name in last_line(victim)

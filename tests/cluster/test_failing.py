@@ -14,20 +14,20 @@ if TYPE_CHECKING:
 
 
 def test_killing_the_leader_or_all_nodes_loses_nothing(tmp_path: Path) -> None:
-    chance = random.Random(1)
+    rng = random.Random(1)
     # A long timeout avoids ``no_leader`` errors that are caused only by a busy machine.
     with running_cluster(tmp_path, 3, "--request-timeout", "30s") as cluster:
         known: list[str] = []
         for number in range(2):
             with Stopwatch() as stopwatch:
                 result = kill_leader_once(cluster, f"leader{number}")
-            check_no_loss(cluster, result.acknowledged, known, chance)
+            check_no_loss(cluster, result.acknowledged, known, rng)
             known += result.acknowledged
             gap_ended = result.killed_at + result.gap_seconds
             assert stopwatch.seconds_between(result.killed_at, gap_ended) < MAX_FAILOVER_SECONDS
             assert result.errors == []  # writes through followers must succeed
         fresh = kill_all_once(cluster, "all")
-        check_no_loss(cluster, fresh, known, chance)
+        check_no_loss(cluster, fresh, known, rng)
 
 
 def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:

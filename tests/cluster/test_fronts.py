@@ -26,7 +26,7 @@ from tests.cluster.test_serving import (  # noqa: F401
 )
 from tests.detours import VARIABLE
 from tests.kubernetes.clients import Clients
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -82,7 +82,7 @@ def test_history_is_linearizable_while_frontends_die_and_leadership_moves(cluste
 
 
 def test_revoked_token_is_rejected_immediately_by_all_processes(tmp_path: Path) -> None:
-    certificates = made_in(tmp_path / "secure", "node1", "node2", "node3")
+    certificates = create_pki(tmp_path / "secure", "node1", "node2", "node3")
     with running_secure_cluster(certificates, 3, "--workers", "2") as cluster:
         node, other, _ = cluster.nodes
         created = new_token(node, "bob", "app/")

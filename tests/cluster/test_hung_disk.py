@@ -11,7 +11,7 @@ import pytest
 from anchor.client import Client
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster, eventually
 from tests.cluster.shims import compile_shim
-from tests.etcd.test_go_client import told
+from tests.etcd.test_go_client import go_scenario
 from tests.etcd.test_leases_of_a_cluster import LEASE, keep_alive
 
 if TYPE_CHECKING:
@@ -172,7 +172,7 @@ def test_the_go_client_fails_over_and_keeps_its_lease(
     arguments = endpoints_of(*cluster.nodes), endpoints_of(node), str(KEYS), str(ttl_seconds)
     with (
         Client(endpoints_of(*others), timeout=RESPONSE_SECONDS) as writer,
-        told("stalled", *arguments) as program,
+        go_scenario("stalled", *arguments) as program,
     ):
         assert program.stdin is not None
         assert program.stdout is not None

@@ -16,7 +16,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import running_cluster
 from tests.cluster.secure import running_secure_cluster
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,7 +39,7 @@ def node(
     with (
         running_cluster(directory, 1, "--workers=0")
         if request.param == "plain"
-        else running_secure_cluster(made_in(directory / "secure", "node1"), 1, "--workers=2")
+        else running_secure_cluster(create_pki(directory / "secure", "node1"), 1, "--workers=2")
     ) as cluster:
         (node,) = cluster.nodes
         for number, value in enumerate(VALUES):

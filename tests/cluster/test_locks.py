@@ -10,20 +10,20 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, Key, Locked
-from anchor.client.core.lock_protocol import Lines
-from anchor.client.core.retry import Calls
-from tests.client.waiting import pytest_generate_tests, waits
+from anchor.client.core.lock_protocol import LockQueue
+from anchor.client.core.retry import RetryingCaller
+from tests.client.waiting import client_kind, pytest_generate_tests
 from tests.cluster.processes import eventually
 from tests.cluster.test_client import endpoints, paused
 
 if TYPE_CHECKING:
     from anchor.client import Entry
-    from anchor.client.connections import Answer, Request
-    from anchor.client.core.retry import Span
+    from anchor.client.connections import Request, Response
+    from anchor.client.core.retry import TimeBudget
     from tests.cluster.processes import Cluster
 
 # run each test with the blocking and the asyncio client
-__all__ = ["pytest_generate_tests", "waits"]
+__all__ = ["client_kind", "pytest_generate_tests"]
 
 
 def lock_queue(client: Client, name: str) -> list[bytes]:
@@ -63,13 +63,13 @@ def test_uncontended_lock_takes_three_round_trips(
 ) -> None:
     """Open a session, create the queue entry, and close the session."""
     requests: list[str] = []
-    call = Calls.call
+    call = RetryingCaller.call
 
-    async def counted(calls: Calls, request: Request, span: Span) -> Answer:
+    async def counted(calls: RetryingCaller, request: Request, span: TimeBudget) -> Response:
         requests.append(f"{request.method} {request.path[:9]}")
         return await call(calls, request, span)
 
-    monkeypatch.setattr(Calls, "call", counted)
+    monkeypatch.setattr(RetryingCaller, "call", counted)
     with Client(endpoints(cluster)) as client:
         with client.lock("unwanted") as lock:
             assert lock.token
@@ -99,16 +99,16 @@ def test_waiter_that_times_out_as_the_lock_is_released_acquires_it(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It used to get an error that named itself as the holder."""
-    original_first = Lines.first
+    original_first = LockQueue.first
 
-    async def first_after_release(lines: Lines) -> Entry | None:
+    async def first_after_release(lines: LockQueue) -> Entry | None:
         other.release()
         return await original_first(lines)
 
     with Client(endpoints(cluster)) as client:
         other = client.lock("just then", value="ann")
         other.acquire()
-        monkeypatch.setattr(Lines, "first", first_after_release)
+        monkeypatch.setattr(LockQueue, "first", first_after_release)
         with client.lock("just then", wait=0, value="bob") as lock:
             assert lock.token
 

@@ -169,7 +169,7 @@ def test_learner_replicates_but_does_not_vote_until_promoted(tmp_path: Path) -> 
 @pytest.mark.parametrize("seed", range(3))
 def test_nodes_with_the_same_flags_bootstrap_one_cluster(tmp_path: Path, seed: int) -> None:
     """They start in any order, one is killed and restarted, and a fourth joins later."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     ports = free_ports(8)
     addresses = [f"127.0.0.1:{port}" for port in ports[:4]]
     cluster = Cluster(tmp_path, 0)
@@ -182,8 +182,8 @@ def test_nodes_with_the_same_flags_bootstrap_one_cluster(tmp_path: Path, seed: i
     ]  # fmt: skip
     try:
         order = cluster.nodes[:3]
-        chance.shuffle(order)
-        victim = chance.choice(order)
+        rng.shuffle(order)
+        victim = rng.choice(order)
         for node in order:
             node.start()
             eventually("the node responds", lambda node=node: node.status(), 60)  # type: ignore[misc]

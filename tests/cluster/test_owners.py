@@ -23,7 +23,7 @@ from tests.cluster.secure import compact_log, new_token, request_as, running_sec
 from tests.cluster.test_backups import run_cli
 from tests.etcd.real import program
 from tests.ports import free_ports
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -51,15 +51,15 @@ PUT = {"put": "app/k", "value": "x"}
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the directory with the certificates of three nodes."""
-    return made_in(tmp_path_factory.mktemp("owners") / "s", "node1", "node2", "node3")
+    return create_pki(tmp_path_factory.mktemp("owners") / "s", "node1", "node2", "node3")
 
 
 @pytest.fixture(scope="module")
-def cluster(folder: Path) -> Iterator[Cluster]:
+def cluster(certificates: Path) -> Iterator[Cluster]:
     """Yield three secure nodes that compact their logs early."""
-    with running_secure_cluster(folder, 3, "--snapshot-entries=10") as running:
+    with running_secure_cluster(certificates, 3, "--snapshot-entries=10") as running:
         yield running
 
 
@@ -131,10 +131,10 @@ def test_lease_ownership_is_enforced_immediately_on_every_node(
 
 
 def test_other_user_cannot_keep_a_dead_holders_lock_alive(
-    cluster: Cluster, folder: Path, pair: UserPair
+    cluster: Cluster, certificates: Path, pair: UserPair
 ) -> None:
     node = cluster.nodes[0]
-    endpoint, ca_file = f"https://localhost:{node.http_port}", folder / "ca.crt"
+    endpoint, ca_file = f"https://localhost:{node.http_port}", certificates / "ca.crt"
     credentials = grpc.ssl_channel_credentials(ca_file.read_bytes())
     with (
         grpc.secure_channel(f"localhost:{node.http_port}", credentials) as channel,
@@ -171,11 +171,17 @@ def test_other_user_cannot_keep_a_dead_holders_lock_alive(
         call.cancel()  # type: ignore[no-untyped-call]
 
 
-def test_etcdctl_lock_belongs_to_its_user(cluster: Cluster, folder: Path, pair: UserPair) -> None:
+def test_etcdctl_lock_belongs_to_its_user(
+    cluster: Cluster, certificates: Path, pair: UserPair
+) -> None:
     """It uses a session of etcd's Go client. Other users can wait for it but not revoke it."""
     owner, other, _ = pair
     endpoint = f"https://localhost:{cluster.nodes[0].http_port}"
-    base_command = program("etcdctl"), f"--cacert={folder / 'ca.crt'}", f"--endpoints={endpoint}"
+    base_command = (
+        program("etcdctl"),
+        f"--cacert={certificates / 'ca.crt'}",
+        f"--endpoints={endpoint}",
+    )
 
     @contextmanager
     def etcdctl(user: User, *arguments: str) -> Iterator[subprocess.Popen[str]]:
@@ -207,14 +213,14 @@ def test_etcdctl_lock_belongs_to_its_user(cluster: Cluster, folder: Path, pair: 
 
 
 def test_client_continues_after_switching_to_another_users_token(
-    cluster: Cluster, folder: Path, pair: UserPair, tmp_path: Path
+    cluster: Cluster, certificates: Path, pair: UserPair, tmp_path: Path
 ) -> None:
     """It uses the new token on its next connection, and opens new sessions for the new user."""
     file = tmp_path / "token"
     file.write_text(pair.owner.token)
     node = cluster.nodes[0]
     endpoint = f"https://localhost:{node.http_port}"
-    with Client(endpoint, ca=folder / "ca.crt", token_file=file, timeout=30) as client:
+    with Client(endpoint, ca=certificates / "ca.crt", token_file=file, timeout=30) as client:
         client.put("app/k", b"first")
         file.write_text(pair.other.token)
         node.kill()
@@ -253,7 +259,7 @@ def is_still_owned(node: NodeProcess, pair: UserPair) -> bool:
 
 
 def test_lease_ownership_survives_restarts_snapshots_and_backups(
-    cluster: Cluster, folder: Path, pair: UserPair, tmp_path: Path
+    cluster: Cluster, certificates: Path, pair: UserPair, tmp_path: Path
 ) -> None:
     leader = cluster.leader()
     assert "code" not in etcd(leader, pair.owner, "lease/grant", ID=pair.lease, TTL=600)
@@ -275,15 +281,15 @@ def test_lease_ownership_survives_restarts_snapshots_and_backups(
 
     file = tmp_path / "all.backup"
     file.write_bytes(leader.request("GET", "/snapshot")[2])
-    with restored_node(leader, folder, file) as node:
+    with restored_node(leader, certificates, file) as node:
         assert is_still_owned(node, pair)
 
 
 @contextmanager
-def restored_node(original: NodeProcess, folder: Path, file: Path) -> Iterator[NodeProcess]:
+def restored_node(original: NodeProcess, certificates: Path, file: Path) -> Iterator[NodeProcess]:
     """Restore a backup as a separate single-node cluster with this node's certificate."""
     directory = file.with_name("restored")
-    secure = f"--secure={folder / original.node_id}"
+    secure = f"--secure={certificates / original.node_id}"
     port, http_port = free_ports(2)
     node = NodeProcess(original.node_id, (port, http_port), directory, [], secure)
     node.tls_context, node.token = original.tls_context, original.token

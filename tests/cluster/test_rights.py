@@ -24,15 +24,15 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the directory that will hold the certificates of three nodes."""
     return tmp_path_factory.mktemp("rights") / "secure"
 
 
 @pytest.fixture(scope="module")
-def cluster(folder: Path) -> Iterator[Cluster]:
+def cluster(certificates: Path) -> Iterator[Cluster]:
     """Yield three secure nodes, set up with the manual's commands."""
-    with cluster_from_manual(folder.parent, "--snapshot-entries=10") as running:
+    with cluster_from_manual(certificates.parent, "--snapshot-entries=10") as running:
         yield running
 
 
@@ -64,16 +64,18 @@ def test_permissions_survive_failover_and_restart(cluster: Cluster) -> None:
     assert request_as(leader, "", "GET", "/version") == 200  # probes have no token
 
 
-def test_admin_token_can_be_reset_with_access_to_one_node(cluster: Cluster, folder: Path) -> None:
+def test_admin_token_can_be_reset_with_access_to_one_node(
+    cluster: Cluster, certificates: Path
+) -> None:
     """A new token in one node's directory takes effect while the cluster is running."""
-    replace_administrator(folder / "node2")
-    token = (folder / "node2" / "admin.token").read_text().strip()
+    replace_administrator(certificates / "node2")
+    token = (certificates / "node2" / "admin.token").read_text().strip()
     for node in cluster.nodes:
         eventually("the token is accepted", lambda: request_as(node, token, "GET", "/users") == 200)  # noqa: B023
 
 
 def test_authenticated_client_discovers_members_and_fails_over(
-    cluster: Cluster, folder: Path
+    cluster: Cluster, certificates: Path
 ) -> None:
     """This works with and without the permission to read the cluster's state."""
     leader = cluster.leader()
@@ -82,7 +84,7 @@ def test_authenticated_client_discovers_members_and_fails_over(
         clients = []
         for sees_state in (True, False):
             token = new_token(leader, f"going{sees_state}", "app/", sees_state=sees_state)["token"]
-            client = Client(endpoint, ca=folder / "ca.crt", token=token, timeout=30)
+            client = Client(endpoint, ca=certificates / "ca.crt", token=token, timeout=30)
             clients.append(stack.enter_context(client))
             client.put("app/going", b"1")
         leader.kill()
@@ -117,13 +119,13 @@ def test_revocation_during_an_election_applies_to_a_pending_write(cluster: Clust
 
 
 def test_permissions_survive_restore_and_recovery(
-    cluster: Cluster, folder: Path, tmp_path: Path
+    cluster: Cluster, certificates: Path, tmp_path: Path
 ) -> None:
     """They revert to the time of the backup, and anonymous requests are never accepted."""
     first = cluster.nodes[0]
     kept, revoked = (new_token(first, name, "app/") for name in ("kept", "taken"))
     assert request_as(first, kept["token"], "PUT", "/kv/app/k", "saved") == 200
-    credentials = "--ca", folder / "ca.crt", "--token-file", folder / "admin.token"
+    credentials = "--ca", certificates / "ca.crt", "--token-file", certificates / "admin.token"
     endpoint = f"https://localhost:{first.http_port}"
     assert (
         run_cli(
@@ -134,7 +136,7 @@ def test_permissions_survive_restore_and_recovery(
     assert first.request("DELETE", f"/tokens/{revoked['id']}")[0] == 200
 
     port, http_port = free_ports(2)
-    secure = f"--secure={folder / first.node_id}"
+    secure = f"--secure={certificates / first.node_id}"
     node = NodeProcess(first.node_id, (port, http_port), tmp_path / "new", [], secure)
     node.tls_context, node.token = first.tls_context, first.token
     identity_flags = ("--id", node.node_id, "--port", port, "--http-port", http_port)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.processes import Cluster, NodeProcess, eventually
 from tests.cluster.secure import new_token, request_as
 from tests.cluster.test_disks import MIB, fill, small_disk, status_of
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 def secure_on_small_disks(tmp_path: Path, count: int) -> Iterator[Cluster]:
     """Yield a secure cluster whose nodes have small disks."""
     names = [f"node{number + 1}" for number in range(count)]
-    certificates = made_in(tmp_path / "s", *names)
+    certificates = create_pki(tmp_path / "s", *names)
     cluster = Cluster(tmp_path, count)
     with ExitStack() as stack:
         for node in cluster.nodes:

@@ -14,7 +14,7 @@ from anchor.etcd import etcd_pb2
 from tests.cluster.load import Writers
 from tests.cluster.processes import eventually, running_cluster
 from tests.cluster.secure import new_token
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -65,7 +65,7 @@ def test_running_cluster_becomes_secure_without_downtime(tmp_path: Path) -> None
     Authorization is enforced only while no node is permissive. An existing session stays valid, and
     a retried write is still deduplicated.
     """
-    certificates = made_in(tmp_path / "s", "node1", "node2", "node3")
+    certificates = create_pki(tmp_path / "s", "node1", "node2", "node3")
     trust, token = client_credentials(certificates)
     with running_cluster(tmp_path, 3) as cluster:
         opened = cluster.nodes[0].request("POST", "/sessions", b'{"ttl_seconds":3600}')[2]

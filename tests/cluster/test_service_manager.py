@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.processes import NodeProcess, children_of
 from tests.ports import free_ports
-from tests.system.manager import Listening
+from tests.system.manager import FakeServiceManager
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -19,15 +19,15 @@ def test_node_sends_ready_watchdog_and_stopping_notifications(tmp_path: Path) ->
     node = NodeProcess(
         "node1", (port, http_port), tmp_path / "node1", peers, "--bootstrap-expect=3", "--workers=0"
     )
-    with Listening(tmp_path / "notify", watchdog_seconds=1) as manager:
+    with FakeServiceManager(tmp_path / "notify", watchdog_seconds=1) as manager:
         node.start(**manager.variables)
         assert node.process is not None
-        notification = manager.hear()
+        notification = manager.receive()
         assert [notification.process_id] == children_of(node.process.pid)
         status = "STATUS=not ready: this node is not in a cluster yet"
         assert notification.lines == ["READY=1", status]
         assert node.request("GET", "/livez")[0] == 200
         for _ in range(3):
-            assert manager.hear().lines[0] == "WATCHDOG=1"
+            assert manager.receive().lines[0] == "WATCHDOG=1"
         assert node.stop() == 0
-        assert manager.hear_of("STOPPING=1").process_id == notification.process_id
+        assert manager.wait_for("STOPPING=1").process_id == notification.process_id

@@ -23,8 +23,8 @@ VALUES = 400
 
 def fill(cluster: Cluster, prefix: str) -> dict[str, bytes]:
     """Write enough that a member that misses it needs a snapshot."""
-    chance = random.Random(prefix)
-    values = {f"{prefix}/{number}": chance.randbytes(VALUE_BYTES) for number in range(VALUES)}
+    rng = random.Random(prefix)
+    values = {f"{prefix}/{number}": rng.randbytes(VALUE_BYTES) for number in range(VALUES)}
     leader = cluster.leader()
     for key, value in values.items():
         assert leader.request("PUT", f"/kv/{key}", value)[0] == 200

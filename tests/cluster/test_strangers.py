@@ -16,9 +16,9 @@ from anchor.api.auth.permissions_json import describe_permissions
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.security.names import NODE_FILES, USER_FILES
-from tests.api.callers import TABLE, USERS, refused
+from tests.api.callers import TABLE, USERS, denial_status
 from tests.cluster.processes import Cluster, NodeProcess
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -47,10 +47,10 @@ class SecureNode(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureNode]:
+def secure_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureNode]:
     """Run a secure single-node cluster."""
     directory = tmp_path_factory.mktemp("strangers")
-    certificates = made_in(directory / "s", "node1", "node2", users=("reader",))
+    certificates = create_pki(directory / "s", "node1", "node2", users=("reader",))
     cluster = Cluster(directory, 1, f"--secure={certificates / 'node1'}")
     (node,) = cluster.nodes
     secure = SecureNode(node, certificates)
@@ -100,20 +100,20 @@ KINDS: list[tuple[str | None, str]] = [
 
 @pytest.mark.parametrize(("user", "certificate"), KINDS)
 def test_each_kind_of_caller_is_denied_on_every_forbidden_route(
-    place: SecureNode, user: str | None, certificate: str
+    secure_node: SecureNode, user: str | None, certificate: str
 ) -> None:
     """The state must not change either."""
-    node = place.node
+    node = secure_node.node
     token = new_token(node, user) if user in USERS else user
     if certificate:
         token = None
     before = node.status()
     assert before is not None
-    with closing(place.connect(certificate)) as connection:
+    with closing(secure_node.connect(certificate)) as connection:
         for method, path, body, fields, allowed in TABLE:
             if user not in allowed:
                 status = request_as(connection, token, (method, path, body, fields))
-                assert (method, path, status) == (method, path, refused(user, path))
+                assert (method, path, status) == (method, path, denial_status(user, path))
     after = node.status()
     assert after is not None
     assert after["digest"] == before["digest"]
@@ -195,19 +195,19 @@ def check_reveals_nothing(node: NodeProcess, response: bytes) -> None:
     status = node.status()
     assert status is not None
     secrets = b"x-raft-", b"x-revision", b"x-applied", b"revision", b"node1", b"app/k"
-    for word in (*secrets, str(status["cluster_id"]).encode()):
-        assert word not in response.lower()
+    for secret in (*secrets, str(status["cluster_id"]).encode()):
+        assert secret not in response.lower()
 
 
 @pytest.mark.parametrize("is_first", [True, False])
-@pytest.mark.parametrize("what", REQUESTS)
+@pytest.mark.parametrize("case", REQUESTS)
 def test_unauthenticated_client_learns_nothing_about_the_cluster(
-    place: SecureNode, what: str, *, is_first: bool
+    secure_node: SecureNode, case: str, *, is_first: bool
 ) -> None:
     """This holds for any error, also after an authenticated request on the same connection."""
-    node, (status, request) = place.node, REQUESTS[what]
+    node, (status, request) = secure_node.node, REQUESTS[case]
     address = "127.0.0.1", node.http_port
-    with place.tls_context().wrap_socket(
+    with secure_node.tls_context().wrap_socket(
         socket.create_connection(address, timeout=60), server_hostname="localhost"
     ) as client:
         if not is_first:
@@ -219,18 +219,18 @@ def test_unauthenticated_client_learns_nothing_about_the_cluster(
         with suppress(ConnectionError, ssl.SSLError):
             client.sendall(request)
         with suppress(ConnectionError):
-            while piece := client.recv(1 << 16):
-                response += piece
+            while chunk := client.recv(1 << 16):
+                response += chunk
     assert response.split(maxsplit=2)[1] == b"%d" % status, response
     check_reveals_nothing(node, response)
 
 
-def test_unauthenticated_grpc_client_learns_nothing(place: SecureNode) -> None:
-    credentials = grpc.ssl_channel_credentials((place.certificates / "ca.crt").read_bytes())
+def test_unauthenticated_grpc_client_learns_nothing(secure_node: SecureNode) -> None:
+    credentials = grpc.ssl_channel_credentials((secure_node.certificates / "ca.crt").read_bytes())
     calls = {
         path: call for path, call in {**METHODS, **AUTH_METHODS}.items() if not call.is_streaming
     }
-    with grpc.secure_channel(f"localhost:{place.node.http_port}", credentials) as channel:
+    with grpc.secure_channel(f"localhost:{secure_node.node.http_port}", credentials) as channel:
         for path in [*calls, "/etcdserverpb.KV/Nothing"]:
             try:
                 response = channel.unary_unary(path, bytes, bytes)(b"", timeout=60)
@@ -244,4 +244,4 @@ def test_unauthenticated_grpc_client_learns_nothing(place: SecureNode) -> None:
                         header=pb.ResponseHeader(), enabled=True
                     ).SerializeToString()
                 )
-            check_reveals_nothing(place.node, response)
+            check_reveals_nothing(secure_node.node, response)

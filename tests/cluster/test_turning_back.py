@@ -60,16 +60,16 @@ def check_watch_fails(client: Client, revision: int) -> None:
     assert compacted.value.oldest_revision > revision
 
 
-@pytest.mark.parametrize("keep", [save_backup, copy_disk])
+@pytest.mark.parametrize("preserve", [save_backup, copy_disk])
 def test_watch_from_an_earlier_timeline_fails_in_all_later_ones(
-    tmp_path: Path, keep: Callable[[NodeProcess, Path], Callable[[Path], None]]
+    tmp_path: Path, preserve: Callable[[NodeProcess, Path], Callable[[Path], None]]
 ) -> None:
     """The same backup or disk is restored repeatedly, with more writes each time."""
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         with Client(endpoints(cluster), timeout=READY_SECONDS) as client:
             write(client, 1)
-            restore = keep(node, tmp_path / "kept")
+            restore = preserve(node, tmp_path / "kept")
             known = [write(client, 3)]
             for timeline in range(1, TIMELINES):
                 node.stop()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.etcd.service import EtcdService
-from tests.etcd.nodes import PATIENCE_SECONDS, running_node
+from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,4 +25,4 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 @pytest.fixture(scope="module")
 def service(node: Node) -> EtcdService:
     """Return the etcd service of that node."""
-    return EtcdService(node, PATIENCE_SECONDS)
+    return EtcdService(node, TIMEOUT_SECONDS)

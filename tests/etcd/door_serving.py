@@ -23,7 +23,7 @@ DONE = "slept long enough"
 _log = logging.getLogger("fake")
 
 
-class DoorServer(Server):
+class FakeGrpcServer(Server):
     """Runs this module in a subprocess."""
 
     program = "tests.etcd.door_serving"

@@ -8,16 +8,16 @@ from tests.api import serving
 from tests.api.serving import Server
 
 
-class EtcdServer(Server):
+class FakeGatewayServer(Server):
     """Runs this module in a subprocess."""
 
     program = "tests.etcd.gateway_serving"
 
 
 def _make_service(*_: object) -> object:
-    from tests.etcd.obedient import Obedient  # noqa: PLC0415 - in the worker, after the fork
+    from tests.etcd.obedient import ScriptedService  # noqa: PLC0415 - in the worker, after the fork
 
-    return Obedient()
+    return ScriptedService()
 
 
 if __name__ == "__main__":

@@ -18,25 +18,25 @@ class MemoryNode(FakeStore):
 
     def __init__(self) -> None:
         super().__init__()
-        self.happened: list[tuple[int, bytes, bytes | None]] = []
+        self.changes: list[tuple[int, bytes, bytes | None]] = []
         self.put(b"first")
 
     def put(self, key: bytes, value: bytes = b"v") -> int:
         self.write(encode_put(key, value), key, 1)
-        self.happened.append((self.revision, key, value))
+        self.changes.append((self.revision, key, value))
         return self.revision
 
     def delete(self, key: bytes) -> int:
         before = self.revision
         self.write(encode_delete(key), key, 1)
         if self.revision > before:
-            self.happened.append((self.revision, key, None))
+            self.changes.append((self.revision, key, None))
         return self.revision
 
-    def put_together(self, *entries: tuple[bytes, bytes]) -> int:
+    def put_in_txn(self, *entries: tuple[bytes, bytes]) -> int:
         stores = tuple(Put(key, value) for key, value in entries)
         self.write(encode_command(Transaction(success=stores)), None, 1)
-        self.happened += [(self.revision, key, value) for key, value in entries]
+        self.changes += [(self.revision, key, value) for key, value in entries]
         return self.revision
 
     def compact(self, revision: int) -> None:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from anchor.node.node import Node
 
-PATIENCE_SECONDS = 60.0  # generous: the machine may be busy with other tests
+TIMEOUT_SECONDS = 60.0  # generous: the machine may be busy with other tests
 
 
 @contextmanager
@@ -26,19 +26,19 @@ def running_node(directory: Path, history_ms: int = 600_000) -> Iterator[Node]:
     """Run a single-node cluster, and yield the node once it is the leader."""
     port, http_port = free_ports(2)
     settings = Settings("n1", port, directory, http_port=http_port, history_ms=history_ms)
-    died: list[str] = []
-    node = open_node(settings, lambda why, _status=1: died.append(why), VERSION)
+    fatal_errors: list[str] = []
+    node = open_node(settings, lambda reason, _status=1: fatal_errors.append(reason), VERSION)
     try:
-        with gevent.Timeout(PATIENCE_SECONDS):
-            while not _leads(node):
+        with gevent.Timeout(TIMEOUT_SECONDS):
+            while not _is_leader(node):
                 gevent.sleep(0.01)
         yield node
     finally:
         node.stop()
-    assert not died
+    assert not fatal_errors
 
 
-def _leads(node: Node) -> bool:
+def _is_leader(node: Node) -> bool:
     try:
         node.membership.leader()
     except NodeError:

@@ -17,10 +17,10 @@ from anchor.etcd.errors import Code, server_error
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-LEFT = "the watch is over"
+WATCH_ENDED = "the watch is over"
 
 
-class Obedient:
+class ScriptedService:
     """The fake service."""
 
     def __getattr__(self, name: str) -> object:
@@ -49,7 +49,7 @@ class Obedient:
                     send(pb.WatchResponse(events=[event]))
             gevent.sleep(1000)
         finally:
-            logging.getLogger("fake").info("%s: %s", LEFT, key.decode())
+            logging.getLogger("fake").info("%s: %s", WATCH_ENDED, key.decode())
 
     def lease_keep_alive(
         self,

@@ -56,34 +56,37 @@ def test_keys(etcd: etcd3.Etcd3Client) -> None:
     assert etcd.get("k/a") == (None, None)
     etcd.put("k/a", "1")
     assert etcd.put("k/a", "2", prev_kv=True).prev_kv.value == b"1"
-    value, about = etcd.get("k/a")
-    assert (value, about.key, about.version) == (b"2", b"k/a", 2)
-    assert about.create_revision < about.mod_revision == about.response_header.revision
+    value, metadata = etcd.get("k/a")
+    assert (value, metadata.key, metadata.version) == (b"2", b"k/a", 2)
+    assert metadata.create_revision < metadata.mod_revision == metadata.response_header.revision
     assert etcd.put_if_not_exists("k/b", "3")
     assert not etcd.put_if_not_exists("k/b", "4")
     assert etcd.replace("k/b", "3", "5")
     assert not etcd.replace("k/b", "3", "6")
     newest_first = etcd.get_prefix("k/", sort_order="descend", sort_target="mod")
-    assert [(about.key, value) for value, about in newest_first] == [(b"k/b", b"5"), (b"k/a", b"2")]
+    assert [(metadata.key, value) for value, metadata in newest_first] == [
+        (b"k/b", b"5"),
+        (b"k/a", b"2"),
+    ]
     assert [value for value, _ in etcd.get_range("k/b", "k/c")] == [b"5"]
-    assert {about.key for _, about in etcd.get_all(keys_only=True)} >= {b"k/a", b"k/b"}
+    assert {metadata.key for _, metadata in etcd.get_all(keys_only=True)} >= {b"k/a", b"k/b"}
     assert etcd.delete("k/a")
     assert not etcd.delete("k/a")
     assert etcd.delete_prefix("k/").deleted == 1
 
 
 def test_transactions(etcd: etcd3.Etcd3Client) -> None:
-    do = etcd.transactions
+    txn = etcd.transactions
     etcd.put("t/a", "1")
-    _, about = etcd.get("t/a")
+    _, metadata = etcd.get("t/a")
     compare = [
-        do.value("t/a") == "1",
-        do.version("t/a") == 1,
-        do.mod("t/a") < about.mod_revision + 1,
-        do.create("t/b") == 0,
+        txn.value("t/a") == "1",
+        txn.version("t/a") == 1,
+        txn.mod("t/a") < metadata.mod_revision + 1,
+        txn.create("t/b") == 0,
     ]
-    success = [do.put("t/b", "2"), do.get("t/b"), do.delete("t/a")]
-    nested = [do.txn(compare=[], success=[do.get("t/b")], failure=[])]
+    success = [txn.put("t/b", "2"), txn.get("t/b"), txn.delete("t/a")]
+    nested = [txn.txn(compare=[], success=[txn.get("t/b")], failure=[])]
     succeeded, (_, read, _) = etcd.transaction(compare, success, nested)
     assert succeeded
     assert [value for value, _ in read] == [b"2"]
@@ -96,7 +99,7 @@ def test_leases(etcd: etcd3.Etcd3Client) -> None:
     lease = etcd.lease(60)
     etcd.put("l/a", "1", lease=lease)
     assert etcd.get("l/a")[1].lease_id == lease.id
-    assert [answer.TTL for answer in lease.refresh()] == [60]
+    assert [response.TTL for response in lease.refresh()] == [60]
     assert (lease.granted_ttl, list(lease.keys)) == (60, [b"l/a"])
     assert 0 < lease.remaining_ttl <= 60
     lease.revoke()
@@ -112,15 +115,15 @@ def test_leases(etcd: etcd3.Etcd3Client) -> None:
 
 
 def test_watches(etcd: etcd3.Etcd3Client) -> None:
-    told: Queue[Any] = Queue()
-    number = etcd.add_watch_prefix_callback("w/", told.put, prev_kv=True)
+    responses: Queue[Any] = Queue()
+    number = etcd.add_watch_prefix_callback("w/", responses.put, prev_kv=True)
     events, cancel = etcd.watch_prefix("w/")
     first = etcd.put("w/a", "1").header.revision
     etcd.put("w/a", "2")
     assert [next(events).value for _ in range(2)] == [b"1", b"2"]
     cancel()
     assert list(events) == []
-    (one,), (two,) = told.get(timeout=60).events, told.get(timeout=60).events
+    (one,), (two,) = responses.get(timeout=60).events, responses.get(timeout=60).events
     assert (one.value, two.value, two.prev_value) == (b"1", b"2", b"1")
     etcd.cancel_watch(number)
     again, cancel = etcd.watch("w/a", start_revision=first)
@@ -129,10 +132,12 @@ def test_watches(etcd: etcd3.Etcd3Client) -> None:
     with pytest.raises(etcd3.exceptions.WatchTimedOut):
         etcd.watch_once("w/a", timeout=0.2)
     etcd.put("w/a", "3")
-    assert told.empty()
+    assert responses.empty()
 
 
-def test_compaction_ends_watches_of_the_past(etcd: etcd3.Etcd3Client) -> None:
+def test_watch_from_a_compacted_revision_reports_the_compact_revision(
+    etcd: etcd3.Etcd3Client,
+) -> None:
     revision = etcd.put("c/a", "1").header.revision
     etcd.put("c/a", "2")
     etcd.compact(revision + 1, physical=True)
@@ -154,7 +159,7 @@ def test_locks(etcd: etcd3.Etcd3Client, port: int) -> None:
         assert other.release()
 
 
-def test_members_and_state(etcd: etcd3.Etcd3Client, cluster: Cluster) -> None:
+def test_members_and_status(etcd: etcd3.Etcd3Client, cluster: Cluster) -> None:
     members = {member.name: member.client_urls for member in etcd.members}
     assert members == {
         node.node_id: [f"http://127.0.0.1:{node.http_port}"] for node in cluster.nodes
@@ -165,10 +170,10 @@ def test_members_and_state(etcd: etcd3.Etcd3Client, cluster: Cluster) -> None:
     assert list(etcd.list_alarms()) == []
 
 
-def test_what_is_not_there_says_so(etcd: etcd3.Etcd3Client) -> None:
-    for ask in (lambda: etcd.snapshot(BytesIO()), etcd.defragment, etcd.hash):
+def test_unsupported_methods_are_unimplemented(etcd: etcd3.Etcd3Client) -> None:
+    for call in (lambda: etcd.snapshot(BytesIO()), etcd.defragment, etcd.hash):
         with pytest.raises(grpc.RpcError) as caught:
-            ask()
+            call()
         assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
@@ -182,11 +187,11 @@ def test_keys_in_json(gateway: etcd3gw.Etcd3Client) -> None:
     assert gateway.replace("gk/a", "1", "2")
     gateway.put("gk/b", b"\xff")
     newest_first = gateway.get_prefix("gk/", sort_order="descend", sort_target="mod")
-    assert [(about["key"], value) for value, about in newest_first] == [
+    assert [(metadata["key"], value) for value, metadata in newest_first] == [
         (b"gk/b", b"\xff"),
         (b"gk/a", b"2"),
     ]
-    assert {about["key"] for _, about in gateway.get_all()} >= {b"gk/a", b"gk/b"}
+    assert {metadata["key"] for _, metadata in gateway.get_all()} >= {b"gk/a", b"gk/b"}
     assert gateway.delete("gk/a")
     assert not gateway.delete("gk/a")
     assert gateway.delete_prefix("gk/")
@@ -219,7 +224,7 @@ def test_watches_in_json(gateway: etcd3gw.Etcd3Client) -> None:
         gateway.watch_once("gw/a", timeout=0.2)
 
 
-def test_members_and_state_in_json(gateway: etcd3gw.Etcd3Client, cluster: Cluster) -> None:
+def test_members_and_status_in_json(gateway: etcd3gw.Etcd3Client, cluster: Cluster) -> None:
     members = {member["ID"]: member["name"] for member in gateway.members()}
     assert sorted(members.values()) == ["node1", "node2", "node3"]
     assert members[gateway.status()["leader"]] == cluster.leader().node_id
@@ -228,7 +233,7 @@ def test_members_and_state_in_json(gateway: etcd3gw.Etcd3Client, cluster: Cluste
 # --- Both clients; last, because it kills the leader ---
 
 
-def test_a_new_leader_is_nothing_to_them(
+def test_watches_leases_and_locks_survive_a_failover(
     etcd: etcd3.Etcd3Client, gateway: etcd3gw.Etcd3Client, cluster: Cluster
 ) -> None:
     locks = etcd.lock("b", ttl=60), gateway.lock("d", ttl=60)

@@ -43,19 +43,19 @@ class Stubs:
     def __exit__(self, *_: object) -> None:
         self._channel.close()
 
-    def ask(self, request: Message) -> Message:
+    def call(self, request: Message) -> Message:
         """Call the method that takes this type of request. Raises EtcdError."""
         kind = type(request)
         if kind not in self._calls:
-            answer = getattr(pb, kind.__name__.replace("Request", "Response"))
+            response_type = getattr(pb, kind.__name__.replace("Request", "Response"))
             self._calls[kind] = self._channel.unary_unary(
-                _PATHS[kind], kind.SerializeToString, answer.FromString
+                _PATHS[kind], kind.SerializeToString, response_type.FromString
             )
         try:
-            answered: Message = self._calls[kind](request, timeout=10, wait_for_ready=True)
+            response: Message = self._calls[kind](request, timeout=10, wait_for_ready=True)
         except grpc.RpcError as error:
             raise EtcdError(Code(error.code().value[0]), error.details() or "") from None
-        return answered
+        return response
 
 
 @contextmanager
@@ -63,7 +63,7 @@ def running_etcd(directory: Path, etcd: str | Path = "") -> Iterator[Stubs]:
     """Run a single-member etcd, by default version 3.5."""
     port, peer_port = free_ports(2)
     url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
-    where = [
+    flags = [
         "--data-dir",
         str(directory),
         "--listen-client-urls",
@@ -71,13 +71,13 @@ def running_etcd(directory: Path, etcd: str | Path = "") -> Iterator[Stubs]:
         "--advertise-client-urls",
         url,
     ]
-    where += ["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]
-    where += ["--initial-cluster", f"default={peer_url}", "--log-level", "error"]
-    command = [etcd or program("etcd"), *where, "--unsafe-no-fsync"]
+    flags += ["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]
+    flags += ["--initial-cluster", f"default={peer_url}", "--log-level", "error"]
+    command = [etcd or program("etcd"), *flags, "--unsafe-no-fsync"]
     with subprocess.Popen(command) as process:
         try:
             with Stubs(f"127.0.0.1:{port}") as stubs:
-                stubs.ask(pb.StatusRequest())
+                stubs.call(pb.StatusRequest())
                 yield stubs
         finally:
             process.terminate()

@@ -53,11 +53,11 @@ _COMPARED = [
 _RESULTS = [pb.Compare.EQUAL, pb.Compare.GREATER, pb.Compare.LESS, pb.Compare.NOT_EQUAL]
 
 
-class Drawing:
+class RequestGenerator:
     """Generates requests. Pass each response to ``observe``."""
 
-    def __init__(self, chance: random.Random) -> None:
-        self._chance = chance
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
         self._revision = 1
         self._compacted = 1
 
@@ -71,77 +71,79 @@ class Drawing:
             self._compact,
             self._grant,
             self._revoke,
-            self._look_at_lease,
+            self._time_to_live,
             pb.LeaseLeasesRequest,
         ]
-        return self._chance.choices(kinds, [30, 30, 8, 30, 1, 6, 2, 3, 1])[0]()
+        return self._rng.choices(kinds, [30, 30, 8, 30, 1, 6, 2, 3, 1])[0]()
 
-    def follow(self, request: Request, answer: object) -> None:
+    def observe(self, request: Request, response: object) -> None:
         """Track the current and the compacted revision."""
-        if isinstance(answer, Message):
-            self._revision = answer.header.revision  # type: ignore[attr-defined]  # every response has a header
+        if isinstance(response, Message):
+            self._revision = response.header.revision  # type: ignore[attr-defined]  # every response has a header
             if isinstance(request, pb.CompactionRequest):
                 self._compacted = request.revision
 
-    def _is(self, share: float) -> bool:
-        return self._chance.random() < share
+    def _maybe(self, probability: float) -> bool:
+        return self._rng.random() < probability
 
     def _key(self) -> bytes:
-        return b"" if self._is(0.005) else self._chance.choice(KEYS)
+        return b"" if self._maybe(0.005) else self._rng.choice(KEYS)
 
     def _end(self) -> bytes:
-        return self._chance.choice(ENDS) if self._is(0.6) else b""
+        return self._rng.choice(ENDS) if self._maybe(0.6) else b""
 
     def _some_revision(self) -> int:
         """Return a recent revision, or one just outside the available range."""
-        lately = self._chance.randint(self._revision - 30, self._revision + 1)
-        return max(lately, self._compacted - 1, 0)
+        recent = self._rng.randint(self._revision - 30, self._revision + 1)
+        return max(recent, self._compacted - 1, 0)
 
     def _range(self) -> pb.RangeRequest:
-        chance = self._chance
+        rng = self._rng
         request = pb.RangeRequest(key=self._key(), range_end=self._end())
-        request.serializable = self._is(0.2)
-        request.keys_only, request.count_only = self._is(0.1), self._is(0.1)
-        if self._is(0.3):
+        request.serializable = self._maybe(0.2)
+        request.keys_only, request.count_only = self._maybe(0.1), self._maybe(0.1)
+        if self._maybe(0.3):
             request.revision = self._some_revision()
-        if self._is(0.3):
-            request.limit = chance.randint(-1, 5)
+        if self._maybe(0.3):
+            request.limit = rng.randint(-1, 5)
         for name in ("min_mod", "max_mod", "min_create", "max_create"):
-            if self._is(0.07):
+            if self._maybe(0.07):
                 setattr(request, f"{name}_revision", self._some_revision())
         self._sort(request)
         return request
 
     def _sort(self, request: pb.RangeRequest) -> None:
         """Sometimes add a sort order. With a limit and no order, etcd limits before it sorts."""
-        if self._is(0.4):
-            request.sort_order = self._chance.choice(_ORDERS)
+        if self._maybe(0.4):
+            request.sort_order = self._rng.choice(_ORDERS)
             if request.sort_order or not request.limit:
-                request.sort_target = self._chance.choice(_TARGETS)
+                request.sort_target = self._rng.choice(_TARGETS)
 
     def _put(self) -> pb.PutRequest:
-        request = pb.PutRequest(key=self._key(), prev_kv=self._is(0.3))
-        request.ignore_value, request.ignore_lease = self._is(0.1), self._is(0.1)
-        if not request.ignore_value or self._is(0.05):
-            request.value = self._chance.choice(VALUES)
-        if not request.ignore_value and self._is(0.15):  # at most one error per request
+        request = pb.PutRequest(key=self._key(), prev_kv=self._maybe(0.3))
+        request.ignore_value, request.ignore_lease = self._maybe(0.1), self._maybe(0.1)
+        if not request.ignore_value or self._maybe(0.05):
+            request.value = self._rng.choice(VALUES)
+        if not request.ignore_value and self._maybe(0.15):  # at most one error per request
             request.lease = self._lease()
         return request
 
     def _delete(self) -> pb.DeleteRangeRequest:
-        return pb.DeleteRangeRequest(key=self._key(), range_end=self._end(), prev_kv=self._is(0.5))
+        return pb.DeleteRangeRequest(
+            key=self._key(), range_end=self._end(), prev_kv=self._maybe(0.5)
+        )
 
     def _txn(self, depth: int = 0) -> pb.TxnRequest:
         request = pb.TxnRequest()
-        for _ in range(self._chance.choice([0, 0, 1, 1, 2])):
+        for _ in range(self._rng.choice([0, 0, 1, 1, 2])):
             request.compare.append(self._compare())
         for operations in (request.success, request.failure):
-            for _ in range(self._chance.choice([0, 1, 1, 2, 3, 4])):
+            for _ in range(self._rng.choice([0, 1, 1, 2, 3, 4])):
                 self._add_operation(operations.add(), depth)
         return request
 
     def _add_operation(self, operation: pb.RequestOp, depth: int) -> None:
-        kind = self._chance.random()
+        kind = self._rng.random()
         if kind < 0.35:
             operation.request_put.CopyFrom(self._put())
         elif kind < 0.7:
@@ -152,35 +154,37 @@ class Drawing:
             operation.request_txn.CopyFrom(self._txn(depth + 1))
 
     def _compare(self) -> pb.Compare:
-        chance = self._chance
-        compare = pb.Compare(key=self._key(), range_end=self._end() if self._is(0.2) else b"")
-        compare.result = chance.choice(_RESULTS)
-        target = compare.target = chance.choice(_COMPARED)
+        rng = self._rng
+        compare = pb.Compare(key=self._key(), range_end=self._end() if self._maybe(0.2) else b"")
+        compare.result = rng.choice(_RESULTS)
+        target = compare.target = rng.choice(_COMPARED)
         if target == pb.Compare.VALUE:
-            compare.value = chance.choice(VALUES)
+            compare.value = rng.choice(VALUES)
         elif target == pb.Compare.VERSION:
-            compare.version = chance.randint(0, 3)
+            compare.version = rng.randint(0, 3)
         elif target == pb.Compare.CREATE:
-            compare.create_revision = chance.choice([0, self._some_revision()])
+            compare.create_revision = rng.choice([0, self._some_revision()])
         elif target == pb.Compare.LEASE:
-            compare.lease = chance.choice([0, self._lease()])
+            compare.lease = rng.choice([0, self._lease()])
         else:
-            compare.mod_revision = chance.choice([0, self._some_revision()])
+            compare.mod_revision = rng.choice([0, self._some_revision()])
         return compare
 
     def _lease(self) -> int:
-        return self._chance.choice(LEASES)
+        return self._rng.choice(LEASES)
 
     def _grant(self) -> pb.LeaseGrantRequest:
-        ttl_seconds = 9_000_000_001 if self._is(0.02) else TTL_SECONDS
+        ttl_seconds = 9_000_000_001 if self._maybe(0.02) else TTL_SECONDS
         return pb.LeaseGrantRequest(ID=self._lease(), TTL=ttl_seconds)
 
     def _revoke(self) -> pb.LeaseRevokeRequest:
         return pb.LeaseRevokeRequest(ID=self._lease())
 
-    def _look_at_lease(self) -> pb.LeaseTimeToLiveRequest:
-        return pb.LeaseTimeToLiveRequest(ID=self._lease(), keys=self._is(0.8))
+    def _time_to_live(self) -> pb.LeaseTimeToLiveRequest:
+        return pb.LeaseTimeToLiveRequest(ID=self._lease(), keys=self._maybe(0.8))
 
     def _compact(self) -> pb.CompactionRequest:
         """Compact at 2 or later: an uncompacted anchor counts as compacted at 1, unlike etcd."""
-        return pb.CompactionRequest(revision=max(2, self._some_revision()), physical=self._is(0.5))
+        return pb.CompactionRequest(
+            revision=max(2, self._some_revision()), physical=self._maybe(0.5)
+        )

@@ -33,7 +33,7 @@ class Server:
         self.started: list[bytes] = []
         self.outcomes: Queue[EtcdError | None] = Queue()
         self.bodies = BodyBudget(2 * MIB, lambda: 0.0)
-        self.door = GrpcServer(Mock(spec=["put"], put=self._put), Mock())
+        self.grpc = GrpcServer(Mock(spec=["put"], put=self._put), Mock())
         self._stack = stack
 
     def _put(self, request: pb.PutRequest) -> pb.PutResponse:
@@ -42,19 +42,23 @@ class Server:
             raise error
         return pb.PutResponse()
 
-    def _take_in(self, size: int) -> bool:
+    def _reserve_memory(self, size: int) -> bool:
         self.bodies.acquire(size, 5.0)
         return True
 
     def connect(self) -> Client:
         """Return a new client."""
         ours, theirs = socket.socketpair()
-        below: Any = self._stack.enter_context(ours)
-        line = Mock(socket=below._sock, send=ours.sendall, flush_soon=lambda each: each.flush())
-        line.take_in, line.took_in = self._take_in, self.bodies.release
-        line.is_memory_contended = lambda: self.bodies.is_contended
+        gevent_socket: Any = self._stack.enter_context(ours)
+        client_socket = Mock(
+            socket=gevent_socket._sock, send=ours.sendall, flush_soon=lambda each: each.flush()
+        )
+        client_socket.take_in, client_socket.took_in = self._reserve_memory, self.bodies.release
+        client_socket.is_memory_contended = lambda: self.bodies.is_contended
         client = Client(theirs, MIB)
-        self._stack.callback(gevent.spawn(self.door.serve_connection, line, ours.recv(1000)).get)
+        self._stack.callback(
+            gevent.spawn(self.grpc.serve_connection, client_socket, ours.recv(1000)).get
+        )
         self._stack.enter_context(theirs)
         return client
 
@@ -68,7 +72,7 @@ def server() -> Iterator[Server]:
             yield server
         for _ in server.started:
             server.outcomes.put(None)
-        resources = server.door.resources
+        resources = server.grpc.resources
         until(lambda: resources.express_request_bytes == resources.unreserved_request_bytes == 0)
         until(
             lambda: (
@@ -78,24 +82,24 @@ def server() -> Iterator[Server]:
         )
 
 
-def begin(client: Client, number: int, size: int, key: bytes = b"k", sent: int = FRAME) -> bytes:
+def begin(client: Client, stream_id: int, size: int, key: bytes = b"k", sent: int = FRAME) -> bytes:
     """Send the first ``sent`` bytes of a put, and return the rest."""
     wire = with_prefix(pb.PutRequest(key=key, value=bytes(size)).SerializeToString())
-    client.say(frame(HEADERS, END_HEADERS, number, client.block("/etcdserverpb.KV/Put")))
-    client.say(frame(DATA, 0 if wire[sent:] else END_STREAM, number, wire[:sent]))
+    client.send(frame(HEADERS, END_HEADERS, stream_id, client.block("/etcdserverpb.KV/Put")))
+    client.send(frame(DATA, 0 if wire[sent:] else END_STREAM, stream_id, wire[:sent]))
     return wire[sent:]
 
 
-def complete(client: Client, number: int, rest: bytes) -> None:
+def complete(client: Client, stream_id: int, rest: bytes) -> None:
     """Send the rest of a put."""
     for at in range(0, len(rest), FRAME):
-        client.say(frame(DATA, 0, number, rest[at : at + FRAME]))
-    client.say(frame(DATA, END_STREAM, number))
+        client.send(frame(DATA, 0, stream_id, rest[at : at + FRAME]))
+    client.send(frame(DATA, END_STREAM, stream_id))
 
 
-def await_window(client: Client, number: int) -> None:
+def await_window(client: Client, stream_id: int) -> None:
     """Wait until the server opens the window of a stream."""
-    assert any(each[0] == WINDOW and each[2] == number for each in client.frames())
+    assert any(each[0] == WINDOW and each[2] == stream_id for each in client.frames())
 
 
 def test_a_call_waits_for_its_turn_on_a_connection_that_is_sending(server: Server) -> None:
@@ -106,32 +110,32 @@ def test_a_call_waits_for_its_turn_on_a_connection_that_is_sending(server: Serve
     busy = begin(client, 5, MIB)
     await_window(client, 5)
     for at in range(0, 60 * FRAME, FRAME):
-        client.say(frame(DATA, 0, 5, busy[at : at + FRAME]))
+        client.send(frame(DATA, 0, 5, busy[at : at + FRAME]))
         client.ping()
-        server.door.sweep(1.0)
-    for number, data in (1, rest), (3, whole):
+        server.grpc.sweep(1.0)
+    for stream_id, data in (1, rest), (3, whole):
         server.outcomes.put(None)
-        complete(client, number, data)
-        assert client.outcome(number)[0]["grpc-status"] == "0"
+        complete(client, stream_id, data)
+        assert client.read_response(stream_id)[0]["grpc-status"] == "0"
 
 
 def test_a_paused_connection_loses_its_reservations_and_its_queue(server: Server) -> None:
     """A moderate message does not wait for that, and a large one waits for two seconds."""
     paused, healthy = server.connect(), server.connect()
-    for number in range(1, 80, 2):
-        begin(paused, number, MIB - 100, sent=100)
+    for stream_id in range(1, 80, 2):
+        begin(paused, stream_id, MIB - 100, sent=100)
     until(lambda: server.bodies.is_contended)
     paused.ping()
     rest = begin(healthy, 1, 100_000)
     await_window(healthy, 1)
     server.outcomes.put(None)
     complete(healthy, 1, rest)
-    assert healthy.outcome(1)[0]["grpc-status"] == "0"
+    assert healthy.read_response(1)[0]["grpc-status"] == "0"
     begin(healthy, 3, MIB)
     healthy.ping()
-    server.door.sweep(2.4)
+    server.grpc.sweep(2.4)
     await_window(healthy, 3)
-    assert paused.outcome(79)[0]["grpc-status"] == "14"
+    assert paused.read_response(79)[0]["grpc-status"] == "14"
 
 
 def test_a_short_pause_is_harmless_if_nobody_waits(server: Server) -> None:
@@ -139,18 +143,18 @@ def test_a_short_pause_is_harmless_if_nobody_waits(server: Server) -> None:
     client = server.connect()
     rest = begin(client, 1, MIB)
     await_window(client, 1)
-    server.door.sweep(8.0)
+    server.grpc.sweep(8.0)
     server.outcomes.put(None)
     complete(client, 1, rest)
-    assert client.outcome(1)[0]["grpc-status"] == "0"
+    assert client.read_response(1)[0]["grpc-status"] == "0"
 
 
 def queue_writes(server: Server, monkeypatch: pytest.MonkeyPatch) -> Client:
     """Send five puts, of which the throttle starts two."""
     monkeypatch.setattr(write_throttle, "MAX_RUNNING_BYTES", 20_000)
     client = server.connect()
-    for number in range(1, 10, 2):
-        begin(client, number, 10_000)
+    for stream_id in range(1, 10, 2):
+        begin(client, stream_id, 10_000)
     client.ping()
     assert len(server.started) == 2
     return client
@@ -163,7 +167,7 @@ def test_writes_wait_before_their_timeout_starts_and_connections_take_turns(
     client, other = queue_writes(server, monkeypatch), server.connect()
     begin(other, 1, 10_000, key=b"other")
     other.ping()
-    server.door.sweep(60.0)
+    server.grpc.sweep(60.0)
     for outcome in (
         None,
         server_error(Code.UNAVAILABLE, "request timed out"),
@@ -173,7 +177,7 @@ def test_writes_wait_before_their_timeout_starts_and_connections_take_turns(
         None,
     ):
         server.outcomes.put(outcome)
-    assert client.outcome(9)[0]["grpc-status"] == "0"
+    assert client.read_response(9)[0]["grpc-status"] == "0"
     assert server.started == [b"k", b"k", b"k", b"other", b"k", b"k"]
 
 
@@ -189,10 +193,10 @@ def test_waiting_writes_fail_with_the_first_timeout_of_a_node_without_progress(
     server.bodies.acquire(2 * MIB)
     begin(client, 11, MIB)
     client.ping()
-    server.door.sweep(5.0)
+    server.grpc.sweep(5.0)
     server.outcomes.put(server_error(Code.UNAVAILABLE, error))
-    for number in 5, 7, 9, 11:
-        headers, _ = client.outcome(number)
+    for stream_id in 5, 7, 9, 11:
+        headers, _ = client.read_response(stream_id)
         assert (headers["grpc-status"], headers["grpc-message"]) == (status, f"etcdserver: {text}")
     server.bodies.release(2 * MIB)
     assert len(server.started) == 2
@@ -210,16 +214,16 @@ def test_stream_windows_are_narrow_while_unreserved_memory_is_scarce(
         for kind, _, _, content in client.frames()
         if kind == SETTINGS
     )
-    for number in range(1, 10, 2):
-        begin(client, number, 15_000)
+    for stream_id in range(1, 10, 2):
+        begin(client, stream_id, 15_000)
     assert next(windows) == flow_control.NARROW_WINDOW
     rest = begin(client, 11, 2000, sent=flow_control.NARROW_WINDOW)
     await_window(client, 11)
     complete(client, 11, rest)
     for _ in range(6):
         server.outcomes.put(None)
-    assert client.outcome(11)[0]["grpc-status"] == "0"
+    assert client.read_response(11)[0]["grpc-status"] == "0"
     begin(client, 13, 10, sent=0)
     client.ping()
-    server.door.sweep(0.4)
+    server.grpc.sweep(0.4)
     assert next(windows) == FRAME

@@ -14,16 +14,16 @@ if TYPE_CHECKING:
     from anchor.node.node import Node
 
 
-def test_clients_are_told_where_to_reach_a_member(service: EtcdService, node: Node) -> None:
-    answer = service.member_list(pb.MemberListRequest(linearizable=True))
-    (member,) = answer.members
+def test_member_list_has_full_client_urls(service: EtcdService, node: Node) -> None:
+    response = service.member_list(pb.MemberListRequest(linearizable=True))
+    (member,) = response.members
     assert (member.name, member.isLearner) == ("n1", False)
     assert member.clientURLs == [f"http://{node.membership.local.http_address}"]
-    assert answer.header.member_id == member.ID
-    assert not answer.header.revision
+    assert response.header.member_id == member.ID
+    assert not response.header.revision
 
 
-def test_a_status_names_the_leader_by_its_number(service: EtcdService) -> None:
+def test_status_has_the_leader_id_and_a_parsable_version(service: EtcdService) -> None:
     status = service.status(pb.StatusRequest())
     assert status.leader == status.header.member_id != 0
     assert [part.isdigit() for part in status.version.split(".")] == [True] * 3
@@ -31,11 +31,11 @@ def test_a_status_names_the_leader_by_its_number(service: EtcdService) -> None:
     assert not status.errors
 
 
-def test_there_are_no_alarms_and_no_users(service: EtcdService) -> None:
+def test_alarms_are_empty_and_auth_is_disabled(service: EtcdService) -> None:
     """After this error, clients with a user name continue without a token."""
     assert not service.alarm(pb.AlarmRequest()).alarms
     assert not service.auth_status(pb.AuthStatusRequest()).enabled
-    with pytest.raises(EtcdError) as refused:
+    with pytest.raises(EtcdError) as raised:
         service.authenticate(pb.AuthenticateRequest(name="root"))
-    assert refused.value.code is Code.FAILED_PRECONDITION
-    assert refused.value.text == "etcdserver: authentication is not enabled"
+    assert raised.value.code is Code.FAILED_PRECONDITION
+    assert raised.value.text == "etcdserver: authentication is not enabled"

@@ -20,31 +20,33 @@ from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTIN
 @pytest.mark.parametrize("separate_end_stream", [False, True])
 def test_complete_request_is_exempt_from_the_arrival_timeout(*, separate_end_stream: bool) -> None:
     """END_STREAM may arrive in its own frame."""
-    asked, found = Event(), Event()
+    started, released = Event(), Event()
 
-    def look_for_long(_: pb.RangeRequest) -> pb.RangeResponse:
-        asked.set()
-        found.wait()
+    def slow_range(_: pb.RangeRequest) -> pb.RangeResponse:
+        started.set()
+        released.wait()
         return pb.RangeResponse(kvs=[pb.KeyValue(value=b"found")])
 
     fields = {":method": "POST", ":scheme": "http", ":path": RANGE, "te": "trailers"}
     block = Encoder().encode((fields | {"content-type": "application/grpc"}).items())
-    question = frame(HEADERS, END_HEADERS, 1, block)
-    question += frame(DATA, 0 if separate_end_stream else END_STREAM, 1, message(b"k"))
-    question += frame(DATA, END_STREAM, 1) if separate_end_stream else b""
+    request = frame(HEADERS, END_HEADERS, 1, block)
+    request += frame(DATA, 0 if separate_end_stream else END_STREAM, 1, message(b"k"))
+    request += frame(DATA, END_STREAM, 1) if separate_end_stream else b""
 
-    door = GrpcServer(Mock(spec=["range"], range=look_for_long), Mock())
+    server = GrpcServer(Mock(spec=["range"], range=slow_range), Mock())
     ours, theirs = socket.socketpair()
-    below: Any = ours  # its inner socket does not block
-    line = Mock(socket=below._sock, flush_soon=lambda speaker: speaker.flush())
+    gevent_socket: Any = ours  # its inner socket does not block
+    client_socket = Mock(socket=gevent_socket._sock, flush_soon=lambda writer: writer.flush())
     with ours, theirs, gevent.Timeout(10):
-        life = gevent.spawn(door.serve_connection, line, PREFACE + frame(SETTINGS, 0, 0) + question)
-        asked.wait()
-        door.sweep(60.0)
-        found.set()
-        heard = b""
-        while b"found" not in heard:
-            heard += theirs.recv(10_000)
-            assert b"timed out" not in heard
+        serving = gevent.spawn(
+            server.serve_connection, client_socket, PREFACE + frame(SETTINGS, 0, 0) + request
+        )
+        started.wait()
+        server.sweep(60.0)
+        released.set()
+        received = b""
+        while b"found" not in received:
+            received += theirs.recv(10_000)
+            assert b"timed out" not in received
         theirs.close()
-        life.get()
+        serving.get()

@@ -13,7 +13,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import METHODS
 from tests.api.serving import SLEEPS, serving
 from tests.api.test_metrics import scrape
-from tests.etcd.door_serving import DONE, KILLED, DoorServer
+from tests.etcd.door_serving import DONE, KILLED, FakeGrpcServer
 from tests.etcd.raw import RANGE
 from tests.stopwatch import Stopwatch
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-_ANSWERS: dict[str, type[Message]] = {
+_RESPONSE_TYPES: dict[str, type[Message]] = {
     "/etcdserverpb.KV/Range": pb.RangeResponse,
     "/etcdserverpb.KV/Put": pb.PutResponse,
     "/etcdserverpb.KV/Txn": pb.TxnResponse,
@@ -32,21 +32,21 @@ _ANSWERS: dict[str, type[Message]] = {
 
 
 @pytest.fixture(scope="module")
-def server() -> Iterator[DoorServer]:
+def server() -> Iterator[FakeGrpcServer]:
     """Yield a server for the tests that do not stop it."""
-    with serving(kind=DoorServer) as running:
-        assert isinstance(running, DoorServer)
+    with serving(kind=FakeGrpcServer) as running:
+        assert isinstance(running, FakeGrpcServer)
         yield running
 
 
 @pytest.fixture
-def channel(server: DoorServer) -> Iterator[grpc.Channel]:
+def channel(server: FakeGrpcServer) -> Iterator[grpc.Channel]:
     """Yield a channel with its own connection."""
     with connected(server) as connection:
         yield connection
 
 
-def connected(server: DoorServer) -> grpc.Channel:
+def connected(server: FakeGrpcServer) -> grpc.Channel:
     """Open a channel that does not share its connection with others."""
     options = [("grpc.use_local_subchannel_pool", 1), ("grpc.max_receive_message_length", -1)]
     return grpc.insecure_channel(f"127.0.0.1:{server.port}", options)
@@ -56,43 +56,43 @@ def call(channel: grpc.Channel, path: str) -> Any:  # noqa: ANN401 - unary or st
     """Return the stub of a method."""
     make = channel.stream_stream if METHODS[path].is_streaming else channel.unary_unary
     to_bytes = METHODS[path].request_type.SerializeToString
-    return make(path, to_bytes, _ANSWERS[path].FromString)
+    return make(path, to_bytes, _RESPONSE_TYPES[path].FromString)
 
 
 def get(channel: grpc.Channel, key: str, **options: Any) -> pb.RangeResponse:  # noqa: ANN401
     """Call Range for a key."""
-    answer: pb.RangeResponse = call(channel, "/etcdserverpb.KV/Range")(
+    response: pb.RangeResponse = call(channel, "/etcdserverpb.KV/Range")(
         pb.RangeRequest(key=key.encode()), **({"timeout": 20} | options)
     )
-    return answer
+    return response
 
 
-def refusal(channel: grpc.Channel, key: str) -> tuple[grpc.StatusCode, str | None]:
+def get_error(channel: grpc.Channel, key: str) -> tuple[grpc.StatusCode, str | None]:
     """Call Range for a key that fails, and return the status and its message."""
     with pytest.raises(grpc.RpcError) as caught:
         get(channel, key)
     return caught.value.code(), caught.value.details()
 
 
-def test_a_question_is_answered_again_and_again(channel: grpc.Channel) -> None:
+def test_repeated_calls_with_indexed_and_changing_headers(channel: grpc.Channel) -> None:
     for number in range(300):
         metadata = (("client-api-version", f"3.{number}"),) if number % 7 == 0 else ()
-        answer = get(channel, f"key{number}", metadata=metadata)
-        assert answer.kvs[0].key == f"key{number}".encode()
-        assert answer.header.revision == 7
+        response = get(channel, f"key{number}", metadata=metadata)
+        assert response.kvs[0].key == f"key{number}".encode()
+        assert response.header.revision == 7
 
 
-def test_errors_keep_their_texts(channel: grpc.Channel) -> None:
+def test_error_messages_are_preserved_exactly(channel: grpc.Channel) -> None:
     text = "etcdserver: 100 % größer\n"
-    assert refusal(channel, "error") == (grpc.StatusCode.OUT_OF_RANGE, text)
+    assert get_error(channel, "error") == (grpc.StatusCode.OUT_OF_RANGE, text)
 
 
-def test_a_bug_is_an_unknown_outcome(channel: grpc.Channel) -> None:
+def test_unexpected_exception_is_an_unknown_outcome_without_details(channel: grpc.Channel) -> None:
     text = "etcdserver: request timed out"
-    assert refusal(channel, "bug") == (grpc.StatusCode.UNAVAILABLE, text)
+    assert get_error(channel, "bug") == (grpc.StatusCode.UNAVAILABLE, text)
 
 
-def test_a_call_that_is_not_there_is_unimplemented(channel: grpc.Channel) -> None:
+def test_missing_method_is_unimplemented(channel: grpc.Channel) -> None:
     with pytest.raises(grpc.RpcError) as caught:
         call(channel, "/etcdserverpb.KV/Txn")(pb.TxnRequest(), timeout=60)
     assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
@@ -101,12 +101,12 @@ def test_a_call_that_is_not_there_is_unimplemented(channel: grpc.Channel) -> Non
 
 
 @pytest.mark.parametrize("size", [16_000, 16_384, 70_000, 1_000_000, 30_000_000])
-def test_an_answer_may_be_large(channel: grpc.Channel, size: int) -> None:
+def test_responses_larger_than_the_windows_arrive(channel: grpc.Channel, size: int) -> None:
     assert len(get(channel, f"large-{size}").kvs[0].value) == size
 
 
 @pytest.mark.parametrize("size", [0, 16_379, 16_384, 65_535, 70_000, 1_500_000])
-def test_a_request_may_be_large(channel: grpc.Channel, size: int) -> None:
+def test_requests_up_to_the_size_limit_are_accepted(channel: grpc.Channel, size: int) -> None:
     put = call(channel, "/etcdserverpb.KV/Put")
     for _ in range(3):
         request = pb.PutRequest(key=b"k", value=b"v" * size)
@@ -120,7 +120,7 @@ def test_a_request_may_be_large(channel: grpc.Channel, size: int) -> None:
         (2_200_000, grpc.StatusCode.RESOURCE_EXHAUSTED, "2097152 are allowed"),
     ],
 )
-def test_a_request_may_be_too_large(
+def test_oversized_request_is_rejected_and_the_connection_survives(
     channel: grpc.Channel, size: int, code: grpc.StatusCode, text: str
 ) -> None:
     request = pb.PutRequest(key=b"k", value=b"v" * size)
@@ -131,36 +131,40 @@ def test_a_request_may_be_too_large(
     assert get(channel, "k").count == 1
 
 
-def test_calls_are_counted(server: DoorServer, channel: grpc.Channel) -> None:
+def test_calls_are_counted_in_the_http_metrics(
+    server: FakeGrpcServer, channel: grpc.Channel
+) -> None:
     """By method, with the status that the JSON gateway would use."""
     with server.client() as client:
         before = scrape(client)
         get(channel, "k")
-        refusal(channel, "error")
+        get_error(channel, "error")
         with pytest.raises(grpc.RpcError):
             call(channel, "/etcdserverpb.KV/Txn")(pb.TxnRequest(), timeout=60)
         after = scrape(client)
-    asked = [(RANGE, "200"), (RANGE, "400"), ("none", "501")]
+    labels = [(RANGE, "200"), (RANGE, "400"), ("none", "501")]
     name = "anchor_http_requests_total"
-    assert [after[name, *each] - before.get((name, *each), 0) for each in asked] == [1, 1, 1]
+    assert [after[name, *each] - before.get((name, *each), 0) for each in labels] == [1, 1, 1]
 
 
-def test_a_compressed_request_is_refused(channel: grpc.Channel) -> None:
+def test_compressed_request_is_unimplemented(channel: grpc.Channel) -> None:
     with pytest.raises(grpc.RpcError) as caught:
         get(channel, "k" * 10_000, compression=grpc.Compression.Gzip)
     assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-def test_many_calls_at_once_do_not_wait_for_each_other(channel: grpc.Channel) -> None:
+def test_calls_on_one_connection_run_concurrently(channel: grpc.Channel) -> None:
     with Stopwatch() as watch:
         with ThreadPoolExecutor(100) as pool:
             keys = ["sleep-1" if number % 2 else f"k{number}" for number in range(100)]
-            answers = list(pool.map(lambda key: get(channel, key).kvs[0].key.decode(), keys))
-        assert answers == keys
+            responses = list(pool.map(lambda key: get(channel, key).kvs[0].key.decode(), keys))
+        assert responses == keys
     assert watch.seconds < 10  # sequentially it would take 50 s
 
 
-def test_a_deadline_ends_the_call_for_its_client(server: DoorServer, channel: grpc.Channel) -> None:
+def test_deadline_ends_the_call_but_not_its_handler(
+    server: FakeGrpcServer, channel: grpc.Channel
+) -> None:
     with pytest.raises(grpc.RpcError) as caught:
         get(channel, "sleep-0.6", timeout=0.2)
     assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
@@ -168,22 +172,22 @@ def test_a_deadline_ends_the_call_for_its_client(server: DoorServer, channel: gr
     assert server.says(DONE)
 
 
-def test_a_stream_goes_both_ways(channel: grpc.Channel) -> None:
-    answered = threading.Semaphore(1)
+def test_bidirectional_stream_alternates_requests_and_responses(channel: grpc.Channel) -> None:
+    responded = threading.Semaphore(1)
 
     def requests() -> Iterator[pb.LeaseKeepAliveRequest]:
         for number in range(100):
-            answered.acquire(timeout=60)
+            responded.acquire(timeout=60)
             yield pb.LeaseKeepAliveRequest(ID=number)
 
     stream = call(channel, "/etcdserverpb.Lease/LeaseKeepAlive")(requests(), timeout=60)
-    for number, answer in enumerate(stream):
-        assert answer.ID == number  # noqa: SIM300 - not a constant
-        answered.release()
+    for number, response in enumerate(stream):
+        assert response.ID == number  # noqa: SIM300 - not a constant
+        responded.release()
     assert stream.code() is grpc.StatusCode.OK
 
 
-def watching(channel: grpc.Channel, *keys: bytes) -> Any:  # noqa: ANN401 - grpcio's
+def open_watch(channel: grpc.Channel, *keys: bytes) -> Any:  # noqa: ANN401 - grpcio's
     """Open a watch stream for these keys and half-close it."""
     requests = [
         pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key)) for key in keys or (b"k",)
@@ -191,16 +195,18 @@ def watching(channel: grpc.Channel, *keys: bytes) -> Any:  # noqa: ANN401 - grpc
     return call(channel, "/etcdserverpb.Watch/Watch")(iter(requests))
 
 
-def test_a_stream_outlives_the_half_close(server: DoorServer, channel: grpc.Channel) -> None:
-    stream = watching(channel, b"a", b"b")
+def test_stream_stays_open_after_half_close_until_cancelled(
+    server: FakeGrpcServer, channel: grpc.Channel
+) -> None:
+    stream = open_watch(channel, b"a", b"b")
     assert [next(stream).watch_id for _ in range(3)] == [0, 1, -1]
     server.log.clear()
     stream.cancel()
     assert server.says(KILLED)
 
 
-def test_a_stream_ends_as_its_call_does(channel: grpc.Channel) -> None:
-    stream = watching(channel, b"a", b"error")
+def test_stream_reports_an_error_after_its_responses(channel: grpc.Channel) -> None:
+    stream = open_watch(channel, b"a", b"error")
     assert next(stream).created
     with pytest.raises(grpc.RpcError):
         next(stream)
@@ -210,8 +216,10 @@ def test_a_stream_ends_as_its_call_does(channel: grpc.Channel) -> None:
     )
 
 
-def test_a_watch_that_nobody_reads_harms_nobody(server: DoorServer, channel: grpc.Channel) -> None:
-    slow = [watching(channel, b"flood") for _ in range(20)]
+def test_unread_watches_do_not_block_other_calls_on_the_connection(
+    server: FakeGrpcServer, channel: grpc.Channel
+) -> None:
+    slow = [open_watch(channel, b"flood") for _ in range(20)]
     assert all(next(stream).created for stream in slow)
     for _ in range(100):
         assert get(channel, "large-100000").count == 1
@@ -221,28 +229,28 @@ def test_a_watch_that_nobody_reads_harms_nobody(server: DoorServer, channel: grp
     assert server.says(KILLED)
 
 
-def test_a_lost_connection_ends_its_streams(server: DoorServer) -> None:
+def test_closed_connection_ends_its_streams(server: FakeGrpcServer) -> None:
     with connected(server) as channel:
-        assert next(watching(channel)).created
+        assert next(open_watch(channel)).created
         server.log.clear()
     assert server.says(KILLED)
 
 
 def test_hundreds_of_streams_share_a_connection(channel: grpc.Channel) -> None:
-    streams = [watching(channel) for _ in range(500)]
+    streams = [open_watch(channel) for _ in range(500)]
     assert all(next(stream).created for stream in streams)
     assert get(channel, "k").count == 1
 
 
-def test_a_stop_lets_calls_end_and_tells_streams() -> None:
-    with serving(kind=DoorServer) as server, connected(server) as channel:  # type: ignore[arg-type]
-        stream = watching(channel)
+def test_stop_completes_unary_calls_and_ends_streams_as_unavailable() -> None:
+    with serving(kind=FakeGrpcServer) as server, connected(server) as channel:  # type: ignore[arg-type]
+        stream = open_watch(channel)
         assert next(stream).created
         with ThreadPoolExecutor(1) as pool:
-            answer = pool.submit(get, channel, "sleep-0.3")
+            response = pool.submit(get, channel, "sleep-0.3")
             assert server.says(SLEEPS)
             server.process.terminate()
-            assert answer.result().count == 1
+            assert response.result().count == 1
         with pytest.raises(grpc.RpcError):
             list(stream)
         assert stream.details() == "etcdserver: server stopped"

@@ -26,7 +26,7 @@ def _txn(*puts: pb.PutRequest) -> pb.TxnRequest:
 PUT = pb.PutRequest(key=b"k", value=b"v")
 PREPARED: list[Message] = [PUT, PUT, PUT, pb.LeaseGrantRequest(ID=7, TTL=100)]
 PREPARED += [pb.CompactionRequest(revision=3)]
-REFUSED: list[tuple[Message, Code, str]] = [
+ERROR_CASES: list[tuple[Message, Code, str]] = [
     (pb.RangeRequest(), Code.INVALID_ARGUMENT, "key is not provided"),
     (pb.PutRequest(), Code.INVALID_ARGUMENT, "key is not provided"),
     (pb.PutRequest(key=b"no", ignore_value=True), Code.INVALID_ARGUMENT, "key not found"),
@@ -75,64 +75,64 @@ REFUSED: list[tuple[Message, Code, str]] = [
 ]
 
 
-def _refusal(stubs: Stubs, request: Message) -> tuple[Code, str]:
-    with pytest.raises(EtcdError) as refused:
-        stubs.ask(request)
-    return refused.value.code, refused.value.text
+def _error_of(stubs: Stubs, request: Message) -> tuple[Code, str]:
+    with pytest.raises(EtcdError) as raised:
+        stubs.call(request)
+    return raised.value.code, raised.value.text
 
 
 def _fill(stubs: Stubs) -> None:
     for number in range(1000):
-        stubs.ask(pb.PutRequest(key=b"%d" % number, value=bytes(MIB // 4)))
+        stubs.call(pb.PutRequest(key=b"%d" % number, value=bytes(MIB // 4)))
 
 
-def test_every_refusal_is_that_of_etcd(tmp_path: Path) -> None:
+def test_errors_match_etcd_exactly(tmp_path: Path) -> None:
     with running_etcd(tmp_path / "etcd") as etcd, running_anchor(tmp_path / "anchor") as (anchor,):
         for stubs in (etcd, anchor):
             for request in PREPARED:
-                stubs.ask(request)
-        for request, code, text in REFUSED:
+                stubs.call(request)
+        for request, code, text in ERROR_CASES:
             expected = code, f"etcdserver: {text}"
-            assert _refusal(etcd, request) == expected
-            assert _refusal(anchor, request) == expected
+            assert _error_of(etcd, request) == expected
+            assert _error_of(anchor, request) == expected
 
 
-def test_a_full_store_refuses_writes_as_etcd_does(tmp_path: Path) -> None:
+def test_full_store_rejects_writes_like_etcd_but_allows_deletes(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, "--quota-bytes", "1MiB") as cluster:
         (node,) = cluster.nodes
         with Stubs(f"127.0.0.1:{node.http_port}") as stubs:
             full = Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"
-            with pytest.raises(EtcdError) as refused:
+            with pytest.raises(EtcdError) as raised:
                 _fill(stubs)
-            assert (refused.value.code, refused.value.text) == full
-            assert stubs.ask(pb.DeleteRangeRequest(key=b"0")) != pb.DeleteRangeResponse()
+            assert (raised.value.code, raised.value.text) == full
+            assert stubs.call(pb.DeleteRangeRequest(key=b"0")) != pb.DeleteRangeResponse()
 
 
-def test_an_export_of_what_etcds_clients_wrote_can_be_imported(tmp_path: Path) -> None:
+def test_largest_etcd_value_can_be_exported_and_imported(tmp_path: Path) -> None:
     # leaves room for the rest of the request
     largest = pb.PutRequest(key=b"k", value=bytes(3 * MIB // 2 - 10))
     lines = "application/x-ndjson"
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         with Stubs(f"127.0.0.1:{node.http_port}") as stubs:
-            stubs.ask(largest)
+            stubs.call(largest)
         _, _, export = node.request("GET", "/kv?prefix=", headers={"Accept": lines})
         assert node.request("DELETE", "/kv/k")[0] == 200
-        status, _, said = node.request("POST", "/kv", export, {"Content-Type": lines})
-        assert (status, node.request("GET", "/kv/k")[2]) == (200, largest.value), said
+        status, _, body = node.request("POST", "/kv", export, {"Content-Type": lines})
+        assert (status, node.request("GET", "/kv/k")[2]) == (200, largest.value), body
 
 
-def test_the_largest_value_of_a_node_is_that_of_all_doors(tmp_path: Path) -> None:
+def test_max_value_bytes_applies_to_puts_and_nested_transactions(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, "--max-value-bytes", "1KiB") as cluster:
         (node,) = cluster.nodes
-        taken, refused = (pb.PutRequest(key=b"k", value=bytes(size)) for size in (1024, 1025))
+        accepted, rejected = (pb.PutRequest(key=b"k", value=bytes(size)) for size in (1024, 1025))
         with Stubs(f"127.0.0.1:{node.http_port}") as stubs:
-            for put in (taken, refused):
+            for put in (accepted, rejected):
                 once = _txn(put)
                 twice = pb.TxnRequest(success=[pb.RequestOp(request_txn=once)])
                 for request in (put, once, twice):
-                    if put is taken:
-                        stubs.ask(request)
+                    if put is accepted:
+                        stubs.call(request)
                         continue
                     with pytest.raises(EtcdError, match=r"^etcdserver: request is too large$"):
-                        stubs.ask(request)
+                        stubs.call(request)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 # Command lines; txn reads the text after "<". LEASE is the last granted lease.
-TYPED = r"""
+COMMANDS = r"""
 put greeting hello
 put greeting hello2 --prev-kv
 get greeting
@@ -73,7 +73,7 @@ endpoint health
 alarm list
 """
 
-_VARIES = [
+_MASKS = [
     (r'("(?:cluster_id|member_id|raft_term|lease)":)[1-9]\d*', r"\1N"),
     (r'("(?:ClusterID|MemberID|RaftTerm|Lease)" : )[1-9]\d*', r"\1N"),
     (r"\b[0-9a-f]{16}\b", "ID"),
@@ -84,14 +84,14 @@ _VARIES = [
 ]
 
 
-class Terminal:
+class Etcdctl:
     """Runs etcdctl commands against one endpoint."""
 
     def __init__(self, etcdctl: str, address: str) -> None:
         self._command = [etcdctl, "--endpoints", address]
         self._lease = ""
 
-    def type(self, line: str) -> tuple[int, str]:
+    def run(self, line: str) -> tuple[int, str]:
         """Return the exit code and the output, with variable parts masked."""
         command, _, text = line.replace("LEASE", self._lease).partition(" < ")
         done = subprocess.run(
@@ -105,8 +105,8 @@ class Terminal:
         if command.startswith("lease grant"):
             self._lease = done.stdout.split()[1]
         printed = done.stdout + done.stderr
-        for pattern, instead in _VARIES:
-            printed = re.sub(pattern, instead, printed, flags=re.MULTILINE)
+        for pattern, replacement in _MASKS:
+            printed = re.sub(pattern, replacement, printed, flags=re.MULTILINE)
         return done.returncode, printed
 
 
@@ -115,9 +115,9 @@ def test_etcdctl_prints_the_same(tmp_path: Path, suite: str) -> None:
     """Versions 3.4 and 3.5, including errors and exit codes."""
     etcdctl = program("etcdctl", suite)
     with running_etcd(tmp_path / "etcd") as etcd, running_anchor(tmp_path / "anchor") as (anchor,):
-        theirs, ours = Terminal(etcdctl, etcd.address), Terminal(etcdctl, anchor.address)
-        for line in TYPED.strip().splitlines():
-            assert (line, *ours.type(line)) == (line, *theirs.type(line))
+        theirs, ours = Etcdctl(etcdctl, etcd.address), Etcdctl(etcdctl, anchor.address)
+        for line in COMMANDS.strip().splitlines():
+            assert (line, *ours.run(line)) == (line, *theirs.run(line))
 
 
 @pytest.fixture(scope="module")
@@ -132,7 +132,7 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
 
 
 @contextmanager
-def typed(address: str, *command: str) -> Iterator[subprocess.Popen[str]]:
+def running_etcdctl(address: str, *command: str) -> Iterator[subprocess.Popen[str]]:
     """Run a long-lived etcdctl command, and kill it on exit."""
     line = [program("etcdctl"), "--endpoints", address, *command]
     with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as process:
@@ -142,7 +142,7 @@ def typed(address: str, *command: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def line_of(process: subprocess.Popen[str]) -> str:
+def read_line(process: subprocess.Popen[str]) -> str:
     """Return the next line of its output."""
     assert process.stdout is not None
     return process.stdout.readline().strip()
@@ -151,50 +151,53 @@ def line_of(process: subprocess.Popen[str]) -> str:
 @pytest.mark.parametrize("source", ["etcd", "anchor"])
 def test_make_mirror_copies_in_both_directions(both: tuple[str, str], source: str) -> None:
     addresses = both if source == "etcd" else both[::-1]
-    here, there = (Terminal(program("etcdctl"), address) for address in addresses)
+    origin, mirror = (Etcdctl(program("etcdctl"), address) for address in addresses)
 
-    def follow(*wanted: str) -> None:
+    def expect_mirrored(*wanted: str) -> None:
         listed = 0, "".join(f"{line}\n" for line in wanted)
-        eventually("it is copied", lambda: there.type(f"get --prefix {source}/") == listed, 20)
+        eventually("it is copied", lambda: mirror.run(f"get --prefix {source}/") == listed, 20)
 
-    here.type(f"put {source}/a 1")
-    with typed(addresses[0], "make-mirror", "--prefix", f"{source}/", addresses[1]):
-        follow(f"{source}/a", "1")
-        here.type(f"put {source}/b 2")
-        here.type(f"put {source}/a 3")
-        follow(f"{source}/a", "3", f"{source}/b", "2")
-        here.type(f"del {source}/a")
-        follow(f"{source}/b", "2")
+    origin.run(f"put {source}/a 1")
+    with running_etcdctl(addresses[0], "make-mirror", "--prefix", f"{source}/", addresses[1]):
+        expect_mirrored(f"{source}/a", "1")
+        origin.run(f"put {source}/b 2")
+        origin.run(f"put {source}/a 3")
+        expect_mirrored(f"{source}/a", "3", f"{source}/b", "2")
+        origin.run(f"del {source}/a")
+        expect_mirrored(f"{source}/b", "2")
 
 
-def test_a_lock_goes_from_a_killed_etcdctl_to_us_and_back(both: tuple[str, str]) -> None:
+def test_lock_passes_between_a_killed_etcdctl_and_the_python_client(both: tuple[str, str]) -> None:
     lock = ("lock", "--ttl", "3", "nightly")
     with Client(both[1]) as client:
-        with typed(both[1], *lock, "--", "sh", "-c", "echo $$; exec sleep 60") as first:
-            command = int(line_of(first))
+        with running_etcdctl(both[1], *lock, "--", "sh", "-c", "echo $$; exec sleep 60") as first:
+            command = int(read_line(first))
             with pytest.raises(Locked, match=r"^it is held by who has the key 'nightly/\w+'$"):
                 client.lock("nightly", wait=0).acquire()
             first.kill()
             os.kill(command, signal.SIGKILL)
-        with client.lock("nightly") as held, typed(both[1], *lock) as second:
+        with client.lock("nightly") as held, running_etcdctl(both[1], *lock) as second:
             eventually("it waits", lambda: len(client.keys("nightly/").entries) == 2)
             assert not held.lost
             held.release()
-            assert line_of(second).startswith("nightly/")
+            assert read_line(second).startswith("nightly/")
             second.terminate()
             assert second.wait(60) == 0
         assert not client.keys("nightly/").entries
 
 
-def test_one_leads_whatever_it_campaigned_with(both: tuple[str, str]) -> None:
-    with Client(both[1]) as client, typed(both[1], "elect", "-l", "office") as observing:
+def test_election_is_shared_between_etcdctl_and_the_python_client(both: tuple[str, str]) -> None:
+    with Client(both[1]) as client, running_etcdctl(both[1], "elect", "-l", "office") as observing:
         election = client.election("office")
         with election.campaign("ann"):
-            assert [line_of(observing), line_of(observing)][1] == "ann"
-            with typed(both[1], "elect", "office", "bob") as bob:
+            assert [read_line(observing), read_line(observing)][1] == "ann"
+            with running_etcdctl(both[1], "elect", "office", "bob") as bob:
                 eventually("bob campaigns", lambda: len(client.keys("office/").entries) == 2)
                 election.resign()
-                assert [line_of(bob), line_of(bob)] == [line_of(observing), line_of(observing)]
+                assert [read_line(bob), read_line(bob)] == [
+                    read_line(observing),
+                    read_line(observing),
+                ]
                 leader = election.leader()
                 assert leader is not None
                 assert leader.value == b"bob"
@@ -203,16 +206,16 @@ def test_one_leads_whatever_it_campaigned_with(both: tuple[str, str]) -> None:
         assert election.leader() is None
 
 
-def test_who_asks_an_etcd_for_a_node_is_told_what_it_is(both: tuple[str, str]) -> None:
+def test_python_client_recognizes_an_etcd(both: tuple[str, str]) -> None:
     with Client(both[0]) as client:
-        for ask in (lambda: client.get("a"), lambda: client.put("a", b"1"), client.status):
+        for call in (lambda: client.get("a"), lambda: client.put("a", b"1"), client.status):
             with pytest.raises(Refused, match=r"^http_404: this is an etcd, no node of anchor; "):
-                ask()
+                call()
 
 
-def test_etcdctl_is_told_where_clients_ask(tmp_path: Path) -> None:
+def test_etcdctl_on_the_peer_port_gets_a_hint(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
-        code, said = Terminal(program("etcdctl"), f"127.0.0.1:{node.port}").type("get a")
+        code, output = Etcdctl(program("etcdctl"), f"127.0.0.1:{node.port}").run("get a")
         assert code != 0
-        assert "clients are served at the --http-port" in said
+        assert "clients are served at the --http-port" in output

@@ -17,9 +17,9 @@ from anchor.etcd.methods import METHODS
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
 from tests.api.test_two_paths import DETOURS, comparable, is_short
-from tests.etcd.door_serving import DoorServer
-from tests.etcd.gateway_serving import EtcdServer
-from tests.etcd.obedient import LEFT
+from tests.etcd.door_serving import FakeGrpcServer
+from tests.etcd.gateway_serving import FakeGatewayServer
+from tests.etcd.obedient import WATCH_ENDED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -36,41 +36,41 @@ HEADER_TEXT = (
 )
 
 
-class Answering:
+class RecordingService:
     """A fake service that records requests and returns preset responses or an error."""
 
     def __init__(self) -> None:
-        self.asked: list[Message] = []
-        self.answers: list[Message] = []
+        self.requests: list[Message] = []
+        self.responses: list[Message] = []
         self.error: EtcdError | None = None
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         (streams,) = {call.is_streaming for call in METHODS.values() if call.name == name}
-        return self._stream if streams else self._answer
+        return self._stream if streams else self._respond
 
-    def _answer(self, request: Message) -> Message:
-        self.asked.append(request)
+    def _respond(self, request: Message) -> Message:
+        self.requests.append(request)
         if self.error is not None:
             raise self.error
-        return self.answers[0]
+        return self.responses[0]
 
     def _stream(self, requests: Iterator[Message], send: Callable[[Message], None]) -> None:
         for request in requests:
-            self.asked.append(request)
-            if self.answers:
-                send(self.answers.pop(0))
+            self.requests.append(request)
+            if self.responses:
+                send(self.responses.pop(0))
             elif self.error is not None:
                 raise self.error
 
 
 @pytest.fixture
-def service() -> Answering:
+def service() -> RecordingService:
     """Return the fake service."""
-    return Answering()
+    return RecordingService()
 
 
 @pytest.fixture
-def client(service: Answering) -> TestClient:
+def client(service: RecordingService) -> TestClient:
     """Return a client of a gateway to the fake service."""
     return TestClient(create_app(FakeStore(), etcd=service))
 
@@ -84,17 +84,17 @@ def post(client: TestClient, path: str, body: object = None) -> Result:
 # --------------------------------------------------------------------------- paths
 
 
-def test_each_call_is_at_its_path(client: TestClient, service: Answering) -> None:
+def test_each_method_is_served_at_its_path(client: TestClient, service: RecordingService) -> None:
     """Under both prefixes, and at the legacy lease paths."""
-    service.answers = [pb.PutResponse(header=HEADER)]
+    service.responses = [pb.PutResponse(header=HEADER)]
     assert {call.name for call in PATHS.values()} == {call.name for call in METHODS.values()}
     assert {"kv/lease/revoke", "kv/lease/timetolive", "kv/lease/leases"} <= PATHS.keys()
     for path, call in PATHS.items():
         for prefix in () if call.is_streaming else ("/v3/", "/v3beta/"):
-            answer = post(client, prefix + path)
-            assert (answer.status_code, answer.text) == (200, f'{{"header":{HEADER_TEXT}}}')
-            assert answer.headers["content-type"] == "application/json"
-            assert service.asked.pop() == call.request_type()
+            response = post(client, prefix + path)
+            assert (response.status_code, response.text) == (200, f'{{"header":{HEADER_TEXT}}}')
+            assert response.headers["content-type"] == "application/json"
+            assert service.requests.pop() == call.request_type()
 
 
 @pytest.mark.parametrize(
@@ -108,15 +108,15 @@ def test_each_call_is_at_its_path(client: TestClient, service: Answering) -> Non
         ("/v3/lock/lock", 501),
     ],
 )
-def test_what_is_not_there_is_told_from_what_never_was(
+def test_unknown_paths_are_404_and_unsupported_methods_are_501(
     client: TestClient, path: str, status: int
 ) -> None:
     assert post(client, path).status_code == status
 
 
-def test_calls_are_posted(client: TestClient) -> None:
-    answer = client.simulate_get("/v3/kv/range")
-    assert (answer.status_code, answer.headers["allow"]) == (405, "POST")
+def test_only_post_is_allowed(client: TestClient) -> None:
+    response = client.simulate_get("/v3/kv/range")
+    assert (response.status_code, response.headers["allow"]) == (405, "POST")
 
 
 # --- Requests ---
@@ -145,7 +145,7 @@ def test_calls_are_posted(client: TestClient) -> None:
         ('{"limit": 1} and more', pb.RangeRequest(limit=1)),
     ],
 )  # fmt: skip
-def test_requests_are_read_as_etcd_reads_them(body: str, request_: pb.RangeRequest) -> None:
+def test_requests_are_parsed_like_etcd(body: str, request_: pb.RangeRequest) -> None:
     assert parse_request(pb.RangeRequest, body.encode()) == request_
 
 
@@ -159,10 +159,12 @@ def test_requests_are_read_as_etcd_reads_them(body: str, request_: pb.RangeReque
         '{"key": "\\ud800"}',
     ],
 )  # fmt: skip
-def test_what_makes_no_sense_is_refused(client: TestClient, service: Answering, body: str) -> None:
-    answer = post(client, "/v3/kv/range", body)
-    assert (answer.status_code, answer.json["code"]) == (400, Code.INVALID_ARGUMENT)
-    assert not service.asked
+def test_invalid_request_is_rejected_before_the_service(
+    client: TestClient, service: RecordingService, body: str
+) -> None:
+    response = post(client, "/v3/kv/range", body)
+    assert (response.status_code, response.json["code"]) == (400, Code.INVALID_ARGUMENT)
+    assert not service.requests
 
 
 @pytest.mark.parametrize(
@@ -178,25 +180,25 @@ def test_what_makes_no_sense_is_refused(client: TestClient, service: Answering, 
     ],
 )  # fmt: skip
 def test_error_names_the_invalid_field(body: str, reason: str) -> None:
-    with pytest.raises(EtcdError) as refused:
+    with pytest.raises(EtcdError) as rejected:
         parse_request(pb.RangeRequest, body.encode())
-    assert refused.value.text == f"invalid request: {reason}"
+    assert rejected.value.text == f"invalid request: {reason}"
 
 
-def test_a_refusal_names_fields_within_fields() -> None:
+def test_error_names_the_path_to_a_nested_field() -> None:
     body = b'{"success": [{"requestPut": {"key": "*"}}]}'
     with pytest.raises(EtcdError, match="request: success: requestPut: key: it is not base64"):
         parse_request(pb.TxnRequest, body)
 
 
-def test_numbers_without_a_sign_have_64_bits_too() -> None:
+def test_unsigned_fields_have_64_bits() -> None:
     largest = str(2**64 - 1).encode()
     assert parse_request(pb.AlarmRequest, b'{"memberID": %b}' % largest).memberID == 2**64 - 1
     with pytest.raises(EtcdError):
         parse_request(pb.AlarmRequest, b'{"memberID": "-1"}')
 
 
-def test_what_a_transaction_does_is_there_even_if_it_is_empty() -> None:
+def test_empty_oneof_values_are_kept_and_conflicting_ones_rejected() -> None:
     read = parse_request(
         pb.TxnRequest,
         b'{"compare": [{"createRevision": 0, "target": "CREATE"}],'
@@ -210,15 +212,15 @@ def test_what_a_transaction_does_is_there_even_if_it_is_empty() -> None:
 
 
 @pytest.mark.parametrize("depth", [60, 400, 100_000])
-def test_what_is_nested_too_deep_is_refused(depth: int) -> None:
+def test_excessive_nesting_is_rejected(depth: int) -> None:
     """Other members could not parse such a request."""
     body = b'{"success":[{"request_txn":' * depth + b"{}" + b"}]}" * depth
-    with pytest.raises(EtcdError) as refused:
+    with pytest.raises(EtcdError) as rejected:
         parse_request(pb.TxnRequest, body)
-    assert refused.value.code == Code.INVALID_ARGUMENT
+    assert rejected.value.code == Code.INVALID_ARGUMENT
 
 
-def test_as_deep_as_others_read_is_not_too_deep() -> None:
+def test_nesting_within_the_limit_and_128_operations_are_accepted() -> None:
     depth = 40
     body = b'{"success":[{"request_txn":' * depth + b"{}" + b"}]}" * depth
     read = parse_request(pb.TxnRequest, body)
@@ -229,22 +231,22 @@ def test_as_deep_as_others_read_is_not_too_deep() -> None:
         parse_request(pb.TxnRequest, many.replace(b"[", b"[{},"))
 
 
-def test_a_request_that_is_too_large_is_refused(client: TestClient, service: Answering) -> None:
+def test_oversized_request_is_rejected(client: TestClient, service: RecordingService) -> None:
     """The limit applies to the protobuf size; a far larger body is not even read."""
-    service.answers = [pb.PutResponse()]
+    service.responses = [pb.PutResponse()]
     for size, status in ((MAX_MESSAGE_BYTES // 4 * 3, 200), (MAX_MESSAGE_BYTES, 429)):
         assert post(client, "/v3/kv/put", {"value": "AAAA" * (size // 3)}).status_code == status
-    answer = post(client, "/v3/kv/put", {"value": "A" * 2 * MAX_MESSAGE_BYTES})
-    assert (answer.status_code, answer.json["code"]) == (429, Code.RESOURCE_EXHAUSTED)
+    response = post(client, "/v3/kv/put", {"value": "A" * 2 * MAX_MESSAGE_BYTES})
+    assert (response.status_code, response.json["code"]) == (429, Code.RESOURCE_EXHAUSTED)
 
 
 # --- Responses ---
 
 
-def test_answers_are_written_as_etcd_writes_them() -> None:
+def test_responses_are_encoded_like_etcd() -> None:
     value = pb.KeyValue(key=b"\xff\xef", create_revision=2, mod_revision=3, version=1, lease=-5)
-    answer = pb.RangeResponse(header=HEADER, kvs=[value, pb.KeyValue(key=b"a")], more=True)
-    assert encode_response(answer).decode() == (
+    response = pb.RangeResponse(header=HEADER, kvs=[value, pb.KeyValue(key=b"a")], more=True)
+    assert encode_response(response).decode() == (
         f'{{"header":{HEADER_TEXT},"kvs":['
         '{"key":"/+8=","create_revision":"2","mod_revision":"3","version":"1","lease":"-5"},'
         '{"key":"YQ=="}],"more":true}'
@@ -253,21 +255,21 @@ def test_answers_are_written_as_etcd_writes_them() -> None:
 
 
 @pytest.mark.parametrize("missing", [None, *pb.KeyValue.DESCRIPTOR.fields_by_name])
-def test_keys_are_written_in_one_way(missing: str | None) -> None:
+def test_specialized_encoders_match_the_generic_one(missing: str | None) -> None:
     value = pb.KeyValue(key=b"a", create_revision=2, mod_revision=3, version=4, value=b"b", lease=5)
     header = pb.ResponseHeader(cluster_id=1, member_id=2, revision=3, raft_term=4)
     if missing:
         value.ClearField(missing)
-        place = list(pb.KeyValue.DESCRIPTOR.fields_by_name).index(missing) % 4
-        header.ClearField(pb.ResponseHeader.DESCRIPTOR.fields[place].name)
-    answer = pb.PutResponse(header=header, prev_kv=value)
-    assert encode_response(answer) == b'{"header":%b,"prev_kv":%b}' % (
+        index = list(pb.KeyValue.DESCRIPTOR.fields_by_name).index(missing) % 4
+        header.ClearField(pb.ResponseHeader.DESCRIPTOR.fields[index].name)
+    response = pb.PutResponse(header=header, prev_kv=value)
+    assert encode_response(response) == b'{"header":%b,"prev_kv":%b}' % (
         encode_response(header),
         encode_response(value),
     )
 
 
-def test_names_stay_what_they_are() -> None:
+def test_field_names_are_unchanged_and_strings_minimally_escaped() -> None:
     member = pb.Member(ID=7, name='a"\n\u00e9', peerURLs=["http://a:1"], isLearner=True)
     alarm = pb.AlarmMember(memberID=1, alarm="NOSPACE")
     assert encode_response(member).decode() == (
@@ -276,11 +278,11 @@ def test_names_stay_what_they_are() -> None:
     assert encode_response(alarm) == b'{"memberID":"1","alarm":"NOSPACE"}'
 
 
-def test_what_a_transaction_did_is_told_even_if_that_is_nothing() -> None:
+def test_empty_transaction_result_is_kept() -> None:
     """Clients check which member of the oneof is present."""
     done = pb.ResponseOp(response_range=pb.RangeResponse())
-    answer = pb.TxnResponse(succeeded=True, responses=[done])
-    assert encode_response(answer) == b'{"succeeded":true,"responses":[{"response_range":{}}]}'
+    response = pb.TxnResponse(succeeded=True, responses=[done])
+    assert encode_response(response) == b'{"succeeded":true,"responses":[{"response_range":{}}]}'
 
 
 # --- Errors ---
@@ -293,15 +295,15 @@ def test_what_a_transaction_did_is_told_even_if_that_is_nothing() -> None:
         (10, 409), (11, 400), (12, 501), (13, 500), (14, 503), (15, 500), (16, 401),
     ],
 )  # fmt: skip
-def test_errors_have_a_status_and_say_it_twice(
-    client: TestClient, service: Answering, code: int, status: int
+def test_errors_have_an_http_status_and_both_message_fields(
+    client: TestClient, service: RecordingService, code: int, status: int
 ) -> None:
     """APISIX reads ``error``; other clients read ``message``."""
     service.error = server_error(Code(code), "why")
-    answer = post(client, "/v3/kv/put")
-    assert answer.status_code == status
-    assert answer.headers["content-type"] == "application/json"
-    assert answer.text == (
+    response = post(client, "/v3/kv/put")
+    assert response.status_code == status
+    assert response.headers["content-type"] == "application/json"
+    assert response.text == (
         f'{{"error":"etcdserver: why","message":"etcdserver: why","code":{code}}}'
     )
     ended = post(client, "/v3/lease/keepalive", "{}")
@@ -319,11 +321,11 @@ def test_errors_have_a_status_and_say_it_twice(
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
     """Yield a server with the scripted service."""
-    with serving(kind=EtcdServer, stall_timeout=2) as running:
+    with serving(kind=FakeGatewayServer, stall_timeout=2) as running:
         yield running
 
 
-def question(path: str, body: str) -> bytes:
+def http_post(path: str, body: str) -> bytes:
     """Encode an HTTP POST request."""
     head = f"POST {path} HTTP/1.1\r\nHost: h\r\nContent-Length: {len(body)}\r\n\r\n"
     return (head + body).encode()
@@ -344,10 +346,10 @@ def create(key: bytes) -> str:
     return json.dumps({"create_request": {"key": b64encode(key).decode()}})
 
 
-def test_each_answer_is_a_chunk_of_its_own(server: Server) -> None:
+def test_each_stream_response_is_one_chunk_and_the_connection_is_reusable(server: Server) -> None:
     with server.client() as client:
         for _ in range(2):
-            client.send(question("/v3/lease/keepalive", '{"ID":5} {"ID":"7"}'))
+            client.send(http_post("/v3/lease/keepalive", '{"ID":5} {"ID":"7"}'))
             head, _, body = read_until(client, b"\r\n0\r\n\r\n").partition(b"\r\n\r\n")
             assert head.startswith(b"HTTP/1.1 200 OK\r\n")
             assert b"\r\nTransfer-Encoding: chunked" in head
@@ -358,15 +360,15 @@ def test_each_answer_is_a_chunk_of_its_own(server: Server) -> None:
             )
 
 
-def test_who_asks_for_nothing_is_answered_nothing(server: Server) -> None:
+def test_empty_keepalive_body_gets_an_empty_stream(server: Server) -> None:
     with server.client() as client:
-        client.send(question("/v3/lease/keepalive", ""))
+        client.send(http_post("/v3/lease/keepalive", ""))
         assert read_until(client, b"\r\n0\r\n\r\n").startswith(b"HTTP/1.1 200 OK\r\n")
 
 
-def test_what_fails_later_is_the_last_chunk(server: Server) -> None:
+def test_error_after_the_status_line_is_the_last_chunk(server: Server) -> None:
     with server.client() as client:
-        client.send(question("/v3/lease/keepalive", '{"ID":5}{"ID":0}{"ID":5}'))
+        client.send(http_post("/v3/lease/keepalive", '{"ID":5}{"ID":0}{"ID":5}'))
         head, _, body = read_until(client, b"\r\n0\r\n\r\n").partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200 OK\r\n")
     assert body.count(b"result") == 1
@@ -376,15 +378,15 @@ def test_what_fails_later_is_the_last_chunk(server: Server) -> None:
     ) in body
 
 
-def test_a_watch_ends_when_its_client_leaves(server: Server) -> None:
+def test_watch_outlives_its_request_body_and_ends_on_disconnect(server: Server) -> None:
     client = server.client()
-    client.send(question("/v3/watch", create(b"a") + create(b"b")))
-    answer = read_until(client, b'"watch_id":"1","created":true}}\n\r\n')
-    assert answer.endswith(
+    client.send(http_post("/v3/watch", create(b"a") + create(b"b")))
+    response = read_until(client, b'"watch_id":"1","created":true}}\n\r\n')
+    assert response.endswith(
         b'\r\n\r\n1c\r\n{"result":{"created":true}}\n\r\n'
         b'2b\r\n{"result":{"watch_id":"1","created":true}}\n\r\n'
     )
-    ended = f"INFO {LEFT}: b"
+    ended = f"INFO {WATCH_ENDED}: b"
     client.sock.settimeout(0.3)
     with pytest.raises(TimeoutError):
         client.sock.recv(1)
@@ -397,53 +399,55 @@ def test_a_watch_ends_when_its_client_leaves(server: Server) -> None:
     ("key", "last"),
     [(b"end", b""), (b"bug", b'{"error":{"grpc_code":13,"http_code":500,"message":"something')],
 )
-def test_a_watch_that_the_node_ends_says_why(server: Server, key: bytes, last: bytes) -> None:
+def test_watch_ended_by_the_node_reveals_no_internal_details(
+    server: Server, key: bytes, last: bytes
+) -> None:
     with server.client() as client:
-        client.send(question("/v3/watch", create(key)))
-        answer = read_until(client, b"\r\n0\r\n\r\n")
-        assert answer.startswith(b"HTTP/1.1 200 OK\r\n")
-        assert last in answer
-        assert b"secret" not in answer
+        client.send(http_post("/v3/watch", create(key)))
+        response = read_until(client, b"\r\n0\r\n\r\n")
+        assert response.startswith(b"HTTP/1.1 200 OK\r\n")
+        assert last in response
+        assert b"secret" not in response
         assert client.at_end()
 
 
 @pytest.mark.parametrize(
     ("body", "status"), [(create(b"fail"), 503), ('{"create_request": 5}', 400), ("x", 400)]
 )
-def test_a_watch_that_fails_at_once_says_so_in_its_status(
+def test_watch_that_fails_immediately_has_an_error_status(
     server: Server, body: str, status: int
 ) -> None:
-    answer = server.ask(question("/v3/watch", body))
-    assert answer.status == status
-    assert json.loads(answer.body)["error"]["http_code"] == status
+    response = server.ask(http_post("/v3/watch", body))
+    assert response.status == status
+    assert json.loads(response.body)["error"]["http_code"] == status
 
 
-def test_who_does_not_read_is_given_up(server: Server) -> None:
+def test_watcher_that_does_not_read_is_disconnected(server: Server) -> None:
     with server.client() as client:
-        client.send(question("/v3/watch", create(b"flood")))
-        assert server.ask(question("/v3/kv/put", "")).status == 200
-        assert eventually(lambda: server.log.count(f"INFO {LEFT}: flood") == 1, 20)
+        client.send(http_post("/v3/watch", create(b"flood")))
+        assert server.ask(http_post("/v3/kv/put", "")).status == 200
+        assert eventually(lambda: server.log.count(f"INFO {WATCH_ENDED}: flood") == 1, 20)
 
 
-def test_nobody_hears_that_nothing_was_done_where_an_answer_has_no_room() -> None:
+def test_response_without_memory_is_an_unknown_outcome() -> None:
     """The request may have been a write that was applied."""
 
-    def ask(size_bytes: int) -> bytes:
+    def range_request(size_bytes: int) -> bytes:
         key = b64encode(b"large-%d" % size_bytes).decode()
-        return question("/v3/kv/range", json.dumps({"key": key}))
+        return http_post("/v3/kv/range", json.dumps({"key": key}))
 
-    with serving(kind=DoorServer, max_responses_bytes=1) as crowded, crowded.client() as greedy:
-        greedy.send(ask(32 << 20))
+    with serving(kind=FakeGrpcServer, max_responses_bytes=1) as crowded, crowded.client() as greedy:
+        greedy.send(range_request(32 << 20))
         greedy.sock.recv(1)  # the rest of the response now holds the memory
-        refused = crowded.ask(ask(100_000))
-    assert refused.status == 503
+        rejected = crowded.ask(range_request(100_000))
+    assert rejected.status == 503
     text = "etcdserver: request timed out"
-    assert refused.problem == {"error": text, "message": text, "code": 14}
+    assert rejected.problem == {"error": text, "message": text, "code": 14}
 
 
-def test_a_large_request_arrives_whole(server: Server) -> None:
+def test_large_request_is_accepted(server: Server) -> None:
     value = "QUFB" * 690_000
-    assert server.ask(question("/v3/kv/put", json.dumps({"value": value}))).status == 200
+    assert server.ask(http_post("/v3/kv/put", json.dumps({"value": value}))).status == 200
 
 
 # --- The fast path ---
@@ -453,26 +457,26 @@ def test_a_large_request_arrives_whole(server: Server) -> None:
 @pytest.mark.parametrize(
     "body", ["", "{}", '{"key":"YQ=="}', '{"key":5}', "x", '{"key":"YQ=="} and more']
 )
-def test_calls_made_often_take_the_short_path_to_the_same_answer(
+def test_kv_methods_get_the_same_response_on_the_fast_path(
     server: Server, detour: Detour, body: str
 ) -> None:
     for path in ("kv/range", "kv/put", "kv/txn", "kv/deleterange"):
-        asked = question(f"/v3/{path}", body)
+        request = http_post(f"/v3/{path}", body)
         with server.client() as client:
-            short, long = client.ask(asked), client.ask(detour(asked))
-        assert is_short(short)
-        assert not is_short(long)
-        assert comparable(short) == comparable(long)
+            fast, general = client.ask(request), client.ask(detour(request))
+        assert is_short(fast)
+        assert not is_short(general)
+        assert comparable(fast) == comparable(general)
 
 
 @pytest.mark.parametrize(
     "request_bytes",
     [
-        question("/v3beta/kv/range", "{}"),
-        question("/v3/kv/compaction", "{}"),
-        question("/v3/kv/ranges", "{}"),
-        question("/v3/kv/range?x=1", "{}"),
-        question("/v3/kv/range", "{}").replace(b"POST", b"PUT"),
+        http_post("/v3beta/kv/range", "{}"),
+        http_post("/v3/kv/compaction", "{}"),
+        http_post("/v3/kv/ranges", "{}"),
+        http_post("/v3/kv/range?x=1", "{}"),
+        http_post("/v3/kv/range", "{}").replace(b"POST", b"PUT"),
     ],
 )
 def test_rare_requests_do_not_take_the_fast_path(server: Server, request_bytes: bytes) -> None:

@@ -19,7 +19,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import Cluster, running_cluster
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -34,7 +34,7 @@ def b(text: str) -> str:
     return b64encode(text.encode()).decode()
 
 
-def after(prefix: str) -> str:
+def prefix_end(prefix: str) -> str:
     """Return the ``range_end`` for a prefix."""
     return b(prefix[:-1] + chr(ord(prefix[-1]) + 1))
 
@@ -57,28 +57,28 @@ def connection(port: int) -> Iterator[HTTPConnection]:
 def post(connection: HTTPConnection) -> Post:
     """Return a function that posts JSON and parses the body as one object."""
 
-    def ask(path: str, fields: object = None, status: int = 200) -> Fields:
+    def request(path: str, fields: object = None, status: int = 200) -> Fields:
         body = None if fields is None else json.dumps(fields)
         connection.request("POST", path, body, {"Content-Type": "application/json"})
-        answer = connection.getresponse()
-        text = answer.read()
-        assert answer.status == status, text
+        response = connection.getresponse()
+        text = response.read()
+        assert response.status == status, text
         found: Fields = json.loads(text)
         return found
 
-    return ask
+    return request
 
 
 @contextmanager
-def watching(port: int, **create: object) -> Iterator[Callable[[], Fields]]:
+def open_watch(port: int, **create: object) -> Iterator[Callable[[], Fields]]:
     """Open a watch, and yield a function that reads one response from one HTTP chunk."""
     with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
         connection.request("POST", "/v3/watch", json.dumps({"create_request": create}))
-        with connection.getresponse() as answer:
-            assert answer.status == 200
+        with connection.getresponse() as response:
+            assert response.status == 200
 
             def read() -> Fields:
-                found: Fields = json.loads(answer.read1())
+                found: Fields = json.loads(response.read1())
                 return found
 
             yield read
@@ -100,12 +100,12 @@ def test_patroni(port: int, connection: HTTPConnection, post: Post) -> None:
     assert post("/v3/kv/txn", elect)["succeeded"]
     assert "succeeded" not in post("/v3/kv/txn", elect)
 
-    below = {"key": b("/service/db/"), "range_end": after("/service/db/")}
+    below = {"key": b("/service/db/"), "range_end": prefix_end("/service/db/")}
     listed = post("/v3/kv/range", {**below, "serializable": True})
     (found,) = listed["kvs"]
     assert (found["value"], found["lease"]) == (b("pg1"), lease)
     revision = listed["header"]["revision"]
-    with watching(port, **below, start_revision=revision, filters=[]) as read:
+    with open_watch(port, **below, start_revision=revision, filters=[]) as read:
         assert read()["result"]["created"]
         assert read()["result"]["events"][0]["kv"] == found
         assert post("/v3/lease/keepalive", {"ID": lease})["result"]["TTL"] == "30"
@@ -117,25 +117,25 @@ def test_patroni(port: int, connection: HTTPConnection, post: Post) -> None:
         assert int(event["kv"]["mod_revision"]) > int(revision)
     assert "TTL" not in post("/v3/lease/keepalive", {"ID": "4711"})["result"]
     late = {**leader, "lease": "4711"}
-    refused = post("/v3/kv/put", late, status=404)
-    assert (refused["error"], refused["code"]) == ("etcdserver: requested lease not found", 5)
+    error = post("/v3/kv/put", late, status=404)
+    assert (error["error"], error["code"]) == ("etcdserver: requested lease not found", 5)
 
 
 def test_patroni_with_a_password(post: Post) -> None:
     """Patroni continues without authentication after exactly this error."""
-    refused = post("/v3/auth/authenticate", {"name": "pg", "password": "x"}, status=400)
-    assert (refused["error"], refused["code"]) == ("etcdserver: authentication is not enabled", 9)
+    error = post("/v3/auth/authenticate", {"name": "pg", "password": "x"}, status=400)
+    assert (error["error"], error["code"]) == ("etcdserver: authentication is not enabled", 9)
 
 
-def test_patroni_where_nodes_encrypt(tmp_path: Path) -> None:
+def test_patroni_with_tls_and_auth(tmp_path: Path) -> None:
     """It logs in with an API token, uses the advertised URLs, and logs in again."""
-    folder = made_in(tmp_path / "s", "node1")
-    cluster = Cluster(tmp_path, 1, f"--secure={folder / 'node1'}")
+    directory = create_pki(tmp_path / "s", "node1")
+    cluster = Cluster(tmp_path, 1, f"--secure={directory / 'node1'}")
     (node,) = cluster.nodes
-    node.tls_context = ssl.create_default_context(cafile=folder / "ca.crt")
-    node.token = (folder / "admin.token").read_text().strip()
+    node.tls_context = ssl.create_default_context(cafile=directory / "ca.crt")
+    node.token = (directory / "admin.token").read_text().strip()
 
-    def ask(path: str, fields: object, token: str = "") -> tuple[int, Fields]:
+    def request(path: str, fields: object, token: str = "") -> tuple[int, Fields]:
         headers = {"Authorization": token}
         status, _, body = node.request("POST", path, json.dumps(fields).encode(), headers)
         return status, json.loads(body)
@@ -143,53 +143,53 @@ def test_patroni_where_nodes_encrypt(tmp_path: Path) -> None:
     try:
         cluster.start()
         grants = [{"prefix": "/service/"}]
-        rights = json.dumps({"read": grants, "write": grants}).encode()
-        password = json.loads(node.request("POST", "/users/pg/tokens", rights)[2])["token"]
+        permissions = json.dumps({"read": grants, "write": grants}).encode()
+        password = json.loads(node.request("POST", "/users/pg/tokens", permissions)[2])["token"]
         login = "/v3/auth/authenticate", {"name": "pg", "password": password}
-        token = ask(*login)[1]["token"]
-        (member,) = ask("/v3/cluster/member/list", {}, token)[1]["members"]
+        token = request(*login)[1]["token"]
+        (member,) = request("/v3/cluster/member/list", {}, token)[1]["members"]
         assert member["clientURLs"] == [f"https://127.0.0.1:{node.http_port}"]
-        lease = ask("/v3/lease/grant", {"TTL": 30}, token)[1]["ID"]
+        lease = request("/v3/lease/grant", {"TTL": 30}, token)[1]["ID"]
         leader = {"key": b("/service/db/leader"), "value": b("pg1"), "lease": lease}
-        assert ask("/v3/kv/put", leader, token)[0] == 200
+        assert request("/v3/kv/put", leader, token)[0] == 200
         # Patroni logs in again when it finds this text in either place.
-        status, told = ask("/v3/kv/put", leader, "old.7")
-        assert (status, told["error"]) == (401, "etcdserver: invalid auth token")
-        status, told = ask("/v3/lease/keepalive", {"ID": lease}, "old.7")
-        assert (status, told["error"]["message"]) == (401, "etcdserver: invalid auth token")
-        assert ask(*login)[1]["token"] == token
+        status, error = request("/v3/kv/put", leader, "old.7")
+        assert (status, error["error"]) == (401, "etcdserver: invalid auth token")
+        status, error = request("/v3/lease/keepalive", {"ID": lease}, "old.7")
+        assert (status, error["error"]["message"]) == (401, "etcdserver: invalid auth token")
+        assert request(*login)[1]["token"] == token
     finally:
         print(cluster.logs())
         cluster.kill_all()
 
 
-def test_tokens_mean_nothing_without_users(port: int, connection: HTTPConnection) -> None:
+def test_tokens_are_ignored_without_auth(port: int, connection: HTTPConnection) -> None:
     """A client may still have a token from a cluster with auth."""
     connection.request("POST", "/v3/kv/range", '{"key": "YQ=="}', {"Authorization": "old.7"})
-    answer = connection.getresponse()
-    assert (answer.status, "error" in json.loads(answer.read())) == (200, False)
+    response = connection.getresponse()
+    assert (response.status, "error" in json.loads(response.read())) == (200, False)
     with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
-        ask = channel.unary_unary(
+        request = channel.unary_unary(
             "/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, pb.RangeResponse.FromString
         )
         old = (("token", "old.7"), ("authorization", "Bearer old.7"))
-        assert ask(pb.RangeRequest(key=b"a"), metadata=old, timeout=60).header.revision
+        assert request(pb.RangeRequest(key=b"a"), metadata=old, timeout=60).header.revision
 
 
 def test_apisix(port: int, post: Post) -> None:
     """Read all routes, watch them from the next revision, and write with camelCase fields."""
-    directory = {"key": b("/apisix/routes/"), "range_end": after("/apisix/routes/")}
+    directory = {"key": b("/apisix/routes/"), "range_end": prefix_end("/apisix/routes/")}
     empty = post("/v3/kv/range", directory)
     assert "kvs" not in empty
     start = int(empty["header"]["revision"]) + 1
-    with watching(port, **directory, start_revision=start, progress_notify=True) as read:
+    with open_watch(port, **directory, start_revision=start, progress_notify=True) as read:
         created = read()["result"]
         assert created["created"]
         assert "events" not in created
         route = {"key": b("/apisix/routes/1"), "value": b('{"uri":"/a"}')}
         create = {"target": "CREATE", "key": route["key"], "createRevision": 0}
-        unless_there = {"compare": [create], "success": [{"requestPut": route}]}
-        assert post("/v3/kv/txn", unless_there)["succeeded"]
+        if_absent = {"compare": [create], "success": [{"requestPut": route}]}
+        assert post("/v3/kv/txn", if_absent)["succeeded"]
         result = read()["result"]
         assert int(result["header"]["revision"]) >= start
         assert result["events"][0]["kv"]["value"] == route["value"]

@@ -27,9 +27,9 @@ def b(text: str | bytes) -> str:
     return b64encode(text if isinstance(text, bytes) else text.encode()).decode()
 
 
-def put(key: str, value: str, **more: object) -> Fields:
+def put(key: str, value: str, **extra: object) -> Fields:
     """Return the fields of a put."""
-    return {"key": b(key), "value": b(value), **more}
+    return {"key": b(key), "value": b(value), **extra}
 
 
 ALL = {"key": "AA==", "range_end": "AA=="}
@@ -110,15 +110,15 @@ REQUESTS: list[tuple[str, object]] = [
 BEFORE_COMPACTION = [path for path, _ in REQUESTS].index("kv/compaction")
 
 
-def ask(port: int, path: str, body: object) -> tuple[int, list[Fields]]:
+def post(port: int, path: str, body: object) -> tuple[int, list[Fields]]:
     """Post a request, and return the status and the JSON objects of the response."""
     connection = HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.request(
             "POST", f"/v3/{path}", body if isinstance(body, str) else json.dumps(body)
         )
-        answer = connection.getresponse()
-        return answer.status, [json.loads(line) for line in answer.read().splitlines()]
+        response = connection.getresponse()
+        return response.status, [json.loads(line) for line in response.read().splitlines()]
     finally:
         connection.close()
 
@@ -136,20 +136,20 @@ def comparable(status: int, objects: list[Fields]) -> tuple[int, str]:
     return status, json.dumps([sorted(o.items()) if status > 200 else o for o in objects])
 
 
-def told(port: int, events: int) -> list[str]:
+def watch_history(port: int, events: int) -> list[str]:
     """Watch all keys from revision 1, and return the responses up to this many events."""
     create = {"create_request": {**ALL, "start_revision": 1, "prev_kv": True, "watch_id": "5"}}
     found: list[str] = []
     with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
         connection.request("POST", "/v3/watch", json.dumps(create))
-        answer = connection.getresponse()
+        response = connection.getresponse()
         while len(found) <= events:
-            result = json.loads(answer.readline())["result"]
+            result = json.loads(response.readline())["result"]
             del result["header"]
             found += [json.dumps(event) for event in result.pop("events", [])] or [
                 json.dumps(result)
             ]
-        answer.close()
+        response.close()
     return found
 
 
@@ -161,13 +161,13 @@ def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, int]]
         yield int(etcd.address.rpartition(":")[2]), cluster.nodes[0].http_port
 
 
-def test_json_is_answered_as_etcd_answers_it(ports: tuple[int, int]) -> None:
+def test_json_responses_and_watch_events_match_etcd(ports: tuple[int, int]) -> None:
     different = []
     for number, (path, body) in enumerate(REQUESTS):
         if number == BEFORE_COMPACTION:
-            theirs, ours = (told(port, 8) for port in ports)
+            theirs, ours = (watch_history(port, 8) for port in ports)
             assert theirs == ours
-        answers = [comparable(*ask(port, path, body)) for port in ports]
-        if answers[0] != answers[1]:
-            different.append(f"{path} {body}\netcd:   {answers[0]}\nanchor: {answers[1]}")
+        responses = [comparable(*post(port, path, body)) for port in ports]
+        if responses[0] != responses[1]:
+            different.append(f"{path} {body}\netcd:   {responses[0]}\nanchor: {responses[1]}")
     assert not different, "\n\n".join(different)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster, NodeProcess
 
-STORIES = ("keys", "watch", "lease", "session", "elect", "transfer")
+SCENARIOS = ("keys", "watch", "lease", "session", "elect", "transfer")
 
 
 @contextmanager
@@ -35,9 +35,9 @@ def killed(cluster: Cluster, *nodes: NodeProcess) -> Iterator[None]:
 
 
 @contextmanager
-def told(*story: str) -> Iterator[subprocess.Popen[str]]:
+def go_scenario(*arguments: str) -> Iterator[subprocess.Popen[str]]:
     """Run a scenario of the Go program. It must exit with 0 once its stdin is closed."""
-    command = [str(build_program(Path(__file__).parent / "go")), *story]
+    command = [str(build_program(Path(__file__).parent / "go")), *arguments]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
         try:
@@ -62,17 +62,17 @@ def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield stubs.address
 
 
-@pytest.mark.parametrize("scenario", STORIES)
+@pytest.mark.parametrize("scenario", SCENARIOS)
 def test_scenario_succeeds_with_etcd_and_anchor(scenario: str, cluster: Cluster, etcd: str) -> None:
-    with told(scenario, etcd), told(scenario, endpoints(cluster)):
+    with go_scenario(scenario, etcd), go_scenario(scenario, endpoints(cluster)):
         pass
 
 
-def test_mutex_and_our_locks_exclude_each_other(cluster: Cluster) -> None:
+def test_go_mutex_and_python_lock_exclude_each_other(cluster: Cluster) -> None:
     with Client(endpoints(cluster)) as client:
         client.put("shared", "0")
         counting = ("count", endpoints(cluster), "shared", "20")
-        with told(*counting), told(*counting):
+        with go_scenario(*counting), go_scenario(*counting):
             for _ in range(20):
                 with client.lock("shared") as lock:
                     put = Key("shared").put(str(int(client.get("shared") or 0) + 1))
@@ -80,8 +80,8 @@ def test_mutex_and_our_locks_exclude_each_other(cluster: Cluster) -> None:
         assert client.get("shared") == b"60"
 
 
-def test_a_program_goes_on_when_the_leader_dies(cluster: Cluster) -> None:
-    with told("write", endpoints(cluster)) as writing:
+def test_lock_and_watch_survive_a_failover(cluster: Cluster) -> None:
+    with go_scenario("write", endpoints(cluster)) as writing:
         assert writing.stdout is not None
         written = iter(writing.stdout)
         assert "10\n" in written
@@ -90,10 +90,10 @@ def test_a_program_goes_on_when_the_leader_dies(cluster: Cluster) -> None:
             assert f"{so_far + 100}\n" in written
 
 
-def test_who_requires_a_leader_is_told_that_there_is_none(cluster: Cluster) -> None:
-    asked, *others = cluster.nodes
-    with told("no-leader", f"127.0.0.1:{asked.http_port}") as asking:
-        assert asking.stdout is not None
-        assert asking.stdout.readline() == "watching\n"
+def test_require_leader_fails_watches_and_writes_without_a_leader(cluster: Cluster) -> None:
+    target, *others = cluster.nodes
+    with go_scenario("no-leader", f"127.0.0.1:{target.http_port}") as process:
+        assert process.stdout is not None
+        assert process.stdout.readline() == "watching\n"
         with killed(cluster, *others):
-            asking.wait(60)
+            process.wait(60)

@@ -17,7 +17,7 @@ from anchor.fsm.mvcc.recent_changes import MAX_CHANGES
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system import yielding
-from tests.etcd.nodes import PATIENCE_SECONDS
+from tests.etcd.nodes import TIMEOUT_SECONDS
 
 if TYPE_CHECKING:
     from anchor.node.node import Node
@@ -29,7 +29,7 @@ ALL = b"\0"
 @pytest.fixture
 def service(node: Node) -> EtcdService:
     """Return the service of a node without keys."""
-    service = EtcdService(node, PATIENCE_SECONDS)
+    service = EtcdService(node, TIMEOUT_SECONDS)
     service.delete_range(pb.DeleteRangeRequest(key=ALL, range_end=ALL))
     return service
 
@@ -38,7 +38,7 @@ def _put_many(node: Node, count: int) -> None:
     node.write_all([encode_put(b"%06d" % each, b"value") for each in range(count)], 10)
 
 
-def test_nobody_sends_a_put_again_whose_fate_is_unknown(
+def test_put_with_unknown_outcome_is_unavailable(
     service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The Go client repeats any write that fails with DEADLINE_EXCEEDED or CANCELLED."""
@@ -47,59 +47,63 @@ def test_nobody_sends_a_put_again_whose_fate_is_unknown(
         raise CommitUnknown("it may happen yet")
 
     monkeypatch.setattr(node, "write", lose)
-    with pytest.raises(EtcdError) as refused:
+    with pytest.raises(EtcdError) as raised:
         service.put(pb.PutRequest(key=b"a"))
-    assert refused.value.code is Code.UNAVAILABLE
-    assert refused.value.text == "etcdserver: request timed out"
+    assert raised.value.code is Code.UNAVAILABLE
+    assert raised.value.text == "etcdserver: request timed out"
 
 
-def test_keys_are_as_long_as_all_doors_take_them(service: EtcdService, node: Node) -> None:
+def test_key_size_limit_is_that_of_the_http_api(service: EtcdService, node: Node) -> None:
     """Otherwise HTTP could not read, delete or import such keys."""
     longest = b"k" * MAX_KEY_BYTES
     assert service.put(pb.PutRequest(key=longest)).header.revision == node.revision
     revision, longer = node.revision, pb.PutRequest(key=longest + b"k")
     in_transaction = pb.TxnRequest(success=[pb.RequestOp(request_put=longer)])
     for write in (lambda: service.put(longer), lambda: service.txn(in_transaction)):
-        with pytest.raises(EtcdError, match=r"^etcdserver: request is too large$") as refused:
+        with pytest.raises(EtcdError, match=r"^etcdserver: request is too large$") as raised:
             write()
-        assert refused.value.code is Code.INVALID_ARGUMENT
+        assert raised.value.code is Code.INVALID_ARGUMENT
     assert node.revision == revision
 
 
 @pytest.mark.parametrize("later_puts", [0, 1, MAX_CHANGES + 1])
-def test_a_range_of_many_keys_is_of_one_moment(
+def test_large_range_is_read_at_one_revision_despite_concurrent_writes(
     service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch, later_puts: int
 ) -> None:
     _put_many(node, 2000)
-    revision, is_past = node.revision, later_puts > 0
-    if is_past:
+    revision, is_historical = node.revision, later_puts > 0
+    if is_historical:
         service.delete_range(pb.DeleteRangeRequest(key=b"001", range_end=b"002"))
         _put_many(node, later_puts)
     expected_revision = node.revision
-    monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
-    asked = pb.RangeRequest(key=ALL, range_end=ALL, revision=revision if is_past else 0, limit=1500)
-    reading = gevent.spawn(service.range, asked)
+    monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0.0)
+    range_request = pb.RangeRequest(
+        key=ALL, range_end=ALL, revision=revision if is_historical else 0, limit=1500
+    )
+    reading = gevent.spawn(service.range, range_request)
     while node.revision == expected_revision:
         service.put(pb.PutRequest(key=b"000000", value=b"later"))
         service.put(pb.PutRequest(key=b"0"))
-    answer = reading.get()
-    assert answer.header.revision >= expected_revision
-    assert (answer.count, len(answer.kvs), answer.more) == (2000, 1500, True)
-    assert {each.value for each in answer.kvs} == {b"value"}
+    response = reading.get()
+    assert response.header.revision >= expected_revision
+    assert (response.count, len(response.kvs), response.more) == (2000, 1500, True)
+    assert {each.value for each in response.kvs} == {b"value"}
 
 
-def test_more_keys_than_one_command_deletes_are_deleted(service: EtcdService, node: Node) -> None:
+def test_large_delete_is_split_and_reports_the_last_revision(
+    service: EtcdService, node: Node
+) -> None:
     _put_many(node, MAX_SCANNED_KEYS + 5)
-    asked = pb.DeleteRangeRequest(key=b"000001", range_end=b"\0", prev_kv=True)
-    answer = service.delete_range(asked)
-    assert answer.deleted == len(answer.prev_kvs) == MAX_SCANNED_KEYS + 4
-    assert answer.header.revision == node.revision
+    range_request = pb.DeleteRangeRequest(key=b"000001", range_end=b"\0", prev_kv=True)
+    response = service.delete_range(range_request)
+    assert response.deleted == len(response.prev_kvs) == MAX_SCANNED_KEYS + 4
+    assert response.header.revision == node.revision
     assert [each.key for each in service.range(pb.RangeRequest(key=ALL, range_end=ALL)).kvs] == [
         b"000000"
     ]
 
 
-def test_what_a_transaction_reads_is_as_of_its_own_revision(service: EtcdService) -> None:
+def test_concurrent_transactions_each_read_at_their_own_revision(service: EtcdService) -> None:
 
     def add(number: int) -> tuple[int, int, int]:
         request = pb.TxnRequest()
@@ -108,10 +112,10 @@ def test_what_a_transaction_reads_is_as_of_its_own_revision(service: EtcdService
         request.success.add().request_range.CopyFrom(
             pb.RangeRequest(key=ALL, range_end=ALL, count_only=True)
         )
-        answer = service.txn(request)
-        before, _, after = answer.responses
+        response = service.txn(request)
+        before, _, after = response.responses
         return (
-            answer.header.revision,
+            response.header.revision,
             len(before.response_range.kvs),
             after.response_range.count,
         )
@@ -121,20 +125,20 @@ def test_what_a_transaction_reads_is_as_of_its_own_revision(service: EtcdService
     assert seen == [(first + 1 + count, count, count + 1) for count in range(100)]
 
 
-def test_a_transaction_reads_one_moment_though_that_is_forgotten_meanwhile(
+def test_transaction_reads_one_revision_despite_a_concurrent_compaction(
     service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _put_many(node, 2000)
 
-    def read_and_let_others(*asked: Any) -> object:  # noqa: ANN401 - passed through
+    def read_then_compact(*arguments: Any) -> object:  # noqa: ANN401 - passed through
         monkeypatch.setattr(txn_response, "build_range_response", build_range_response)
-        answer = build_range_response(*asked)
+        response = build_range_response(*arguments)
         for value in (b"later", b"latest"):
             service.put(pb.PutRequest(key=b"000000", value=value))
         service.compact(pb.CompactionRequest(revision=node.revision))
-        return answer
+        return response
 
-    monkeypatch.setattr(txn_response, "build_range_response", read_and_let_others)
+    monkeypatch.setattr(txn_response, "build_range_response", read_then_compact)
     request = pb.TxnRequest()
     for _ in range(2):
         request.success.add().request_range.CopyFrom(pb.RangeRequest(key=ALL, range_end=ALL))
@@ -143,24 +147,24 @@ def test_a_transaction_reads_one_moment_though_that_is_forgotten_meanwhile(
     assert second == first
 
 
-def test_a_transaction_that_deletes_nothing_needs_no_past(service: EtcdService) -> None:
+def test_empty_delete_with_prev_kv_needs_no_history(service: EtcdService) -> None:
     revision = service.put(pb.PutRequest(key=b"a")).header.revision
     service.compact(pb.CompactionRequest(revision=revision))
     request = pb.TxnRequest()
     request.success.add().request_delete_range.CopyFrom(
         pb.DeleteRangeRequest(key=b"nobody", prev_kv=True)
     )
-    answer = service.txn(request)
-    assert answer.responses[0].response_delete_range.deleted == 0
-    assert answer.header.revision == revision
+    response = service.txn(request)
+    assert response.responses[0].response_delete_range.deleted == 0
+    assert response.header.revision == revision
 
 
-def test_keys_stay_in_order_where_nobody_knows_another(service: EtcdService) -> None:
+def test_unknown_sort_target_is_ignored(service: EtcdService) -> None:
     """As in etcd 3.5."""
     for key in (b"b", b"a"):
         service.put(pb.PutRequest(key=key))
-    asked = pb.RangeRequest.FromString(
+    range_request = pb.RangeRequest.FromString(
         pb.RangeRequest(key=ALL, range_end=ALL).SerializeToString() + b"\x30\x63"
     )
-    assert asked.sort_target == 0x63
-    assert [each.key for each in service.range(asked).kvs] == [b"a", b"b"]
+    assert range_request.sort_target == 0x63
+    assert [each.key for each in service.range(range_request).kvs] == [b"a", b"b"]

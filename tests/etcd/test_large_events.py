@@ -25,9 +25,9 @@ from anchor.node.watch import fan_out, unsynced
 from anchor.node.watch.fan_out import WatchScope
 from tests.cluster.processes import running_cluster
 from tests.etcd.memory import MemoryNode
-from tests.etcd.raw import DATA, END_HEADERS, HEADERS, WATCH, Raw, frame
+from tests.etcd.raw import DATA, END_HEADERS, HEADERS, WATCH, RawClient, frame
 from tests.etcd.real import Stubs
-from tests.etcd.watching import events_of, watching
+from tests.etcd.watching import events_of, open_watch_stream
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -51,9 +51,9 @@ def test_watchers_that_stop_reading_share_one_copy_of_an_event(tmp_path: Path) -
         writer = stack.enter_context(Stubs(f"127.0.0.1:{node.http_port}"))
         responses = []
         for _ in range(100):
-            raw = stack.enter_context(Raw(_Address(node.http_port)))
-            raw.say(frame(HEADERS, END_HEADERS, 1, raw.block(WATCH)))
-            raw.say(frame(DATA, 0, 1, struct.pack(">BL", 0, len(request)) + request))
+            raw = stack.enter_context(RawClient(_Address(node.http_port)))
+            raw.send(frame(HEADERS, END_HEADERS, 1, raw.block(WATCH)))
+            raw.send(frame(DATA, 0, 1, struct.pack(">BL", 0, len(request)) + request))
             assert any(kind == DATA for kind, *_ in raw.frames())
             connection = stack.enter_context(closing(node.connection(60)))
             connection.request("POST", "/v3/watch", b'{"create_request":{"key":"aw=="}}')
@@ -61,7 +61,7 @@ def test_watchers_that_stop_reading_share_one_copy_of_an_event(tmp_path: Path) -
             assert json.loads(responses[-1].readline())["result"]["created"]
         before = node.memory_bytes()
         for _ in range(6):
-            writer.ask(pb.PutRequest(key=b"k", value=bytes(999_999)))
+            writer.call(pb.PutRequest(key=b"k", value=bytes(999_999)))
         for version in range(1, 7):
             (event,) = json.loads(responses[0].readline())["result"]["events"]
             assert (event["kv"]["version"], event["kv"]["value"]) == (str(version), "A" * 1_333_332)
@@ -76,8 +76,8 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
     monkeypatch.setattr(fragments, "FRAGMENT_BYTES", 150_000)
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
     node = MemoryNode()
-    call = WatchService(ServiceContext(node, 1.0))
-    asked = pb.WatchCreateRequest(
+    service = WatchService(ServiceContext(node, 1.0))
+    create = pb.WatchCreateRequest(
         key=b"a", range_end=b"b", prev_kv=True, watch_id=7, fragment=fragment
     )
     lines: list[bytes] = []
@@ -91,13 +91,13 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
                 response if isinstance(response, bytes) else encode_stream_response(response)
             )
 
-    requests = iter([pb.WatchRequest(create_request=asked)])
-    json_watch = gevent.spawn(call.watch, requests, send, as_json=True)
-    with watching(call) as client, gevent.Timeout(60):
-        client.request_vote(pb.WatchRequest(create_request=asked))
+    requests = iter([pb.WatchRequest(create_request=create)])
+    json_watch = gevent.spawn(service.watch, requests, send, as_json=True)
+    with open_watch_stream(service) as client, gevent.Timeout(60):
+        client.request_vote(pb.WatchRequest(create_request=create))
         responses = [client.read()]
         for size in (10, 100_000):
-            node.put_together(*((b"a%d" % each, bytes([each]) * size) for each in range(3)))
+            node.put_in_txn(*((b"a%d" % each, bytes([each]) * size) for each in range(3)))
             responses += [client.read() for _ in range(3 if fragment and size > 10 else 1)]
             while len(lines) < len(responses):
                 gevent.sleep(0.001)
@@ -108,15 +108,15 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
 def test_queued_events_that_are_compacted_cancel_only_their_watch() -> None:
     """No later event of that watch is sent, because the client would miss the compacted ones."""
     node = MemoryNode()
-    call = WatchService(ServiceContext(node, 1.0))
-    with watching(call, holds=1) as client:
+    service = WatchService(ServiceContext(node, 1.0))
+    with open_watch_stream(service, capacity=1) as client:
         for key in (b"a", b"b"):
             client.create(key)
             client.created()
         for key, size in ((b"b", 1), (b"b", 1), (b"a", 100_000), (b"c", 1), (b"c", 1)):
             node.put(key, bytes(size))
             gevent.sleep(0.001)
-        call.history._cache.clear()
+        service.history._cache.clear()
         node.compact(node.revision)
         node.machine.recent.reset(node.revision)
         assert [client.read().watch_id for _ in range(2)] == [1, 1]
@@ -129,7 +129,7 @@ def test_queued_events_that_are_compacted_cancel_only_their_watch() -> None:
 def test_a_compaction_in_the_middle_of_a_response_ends_the_stream() -> None:
     """UNAVAILABLE makes the client resume, and then it learns the compacted revision."""
     node = MemoryNode()
-    call = WatchService(ServiceContext(node, 1.0))
+    service = WatchService(ServiceContext(node, 1.0))
 
     def send(response: pb.WatchResponse | bytes | ChunkedMessage) -> None:
         if not isinstance(response, ChunkedMessage):
@@ -139,12 +139,12 @@ def test_a_compaction_in_the_middle_of_a_response_ends_the_stream() -> None:
         node.put(b"b")
         node.compact(node.put(b"b"))
         node.machine.recent.reset(node.revision)
-        call.history._cache.clear()
+        service.history._cache.clear()
         next(response.chunks)
 
     requests = iter([pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a"))])
     with pytest.raises(EtcdError) as caught, gevent.Timeout(60):
-        call.watch(requests, send)
+        service.watch(requests, send)
     assert caught.value.code == Code.UNAVAILABLE
 
 
@@ -176,11 +176,11 @@ def one_step_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("form", [EventFormat(prev_kv=True), ChangeFormat(previous=True)])
 def test_timers_run_while_a_large_transaction_is_encoded(form: WatchFormat) -> None:
     """The event loop polls between the steps, for the etcd and the native format."""
-    node, follower = MemoryNode(), Recorder()
-    assert node.watches.subscribe(follower, EVERYTHING, form, node.revision)
-    node.put_together(*((b"%d" % each, bytes(70_000)) for each in range(20)))
+    node, subscriber = MemoryNode(), Recorder()
+    assert node.watches.subscribe(subscriber, EVERYTHING, form, node.revision)
+    node.put_in_txn(*((b"%d" % each, bytes(70_000)) for each in range(20)))
     polls = 0
-    while not follower.revisions:
+    while not subscriber.revisions:
         gevent.sleep(1e-6)
         polls += 1
     assert polls > 3
@@ -189,10 +189,10 @@ def test_timers_run_while_a_large_transaction_is_encoded(form: WatchFormat) -> N
 @pytest.mark.usefixtures("one_step_at_a_time")
 def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
     """A subscriber that joins meanwhile gets only the changes after its own revision."""
-    node, followers, late = MemoryNode(), [Recorder() for _ in range(50)], Recorder()
+    node, subscribers, late = MemoryNode(), [Recorder() for _ in range(50)], Recorder()
     start = node.revision
-    for follower in followers:
-        node.watches.subscribe(follower, EVERYTHING, EventFormat(), start)
+    for subscriber in subscribers:
+        node.watches.subscribe(subscriber, EVERYTHING, EventFormat(), start)
     for number in range(10):
         if number == 5:
             assert node.watches.subscribe(late, EVERYTHING, EventFormat(), node.revision)
@@ -200,7 +200,7 @@ def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
         node.watches.dispatch()
     while node.watches.is_delivering:
         gevent.sleep(0.001)
-    assert all(each.revisions == [start + 1, start + 5, start + 10] for each in followers)
+    assert all(each.revisions == [start + 1, start + 5, start + 10] for each in subscribers)
     assert late.revisions == [start + 10]
 
 
@@ -209,13 +209,13 @@ def test_a_backlog_of_deliveries_is_bounded(monkeypatch: pytest.MonkeyPatch) -> 
     """Each subscriber then continues from the history, exactly where it is."""
     monkeypatch.setattr(recent_changes, "MAX_BYTES", 50_000)
     monkeypatch.setattr(recent_changes, "MAX_UNDELIVERED_BYTES", 50_000)
-    node, followers = MemoryNode(), [Recorder() for _ in range(50)]
+    node, subscribers = MemoryNode(), [Recorder() for _ in range(50)]
     start = node.revision
-    for follower in followers:
-        node.watches.subscribe(follower, EVERYTHING, EventFormat(), start)
+    for subscriber in subscribers:
+        node.watches.subscribe(subscriber, EVERYTHING, EventFormat(), start)
     for _ in range(10):
         node.put(b"k", bytes(10_000))
         node.watches.dispatch()
     assert not node.watches.is_delivering
-    assert {each.behind_at for each in followers} == {start, start + 1}
-    assert all(each.behind_at == max([start, *each.revisions]) for each in followers)
+    assert {each.behind_at for each in subscribers} == {start, start + 1}
+    assert all(each.behind_at == max([start, *each.revisions]) for each in subscribers)

@@ -23,7 +23,7 @@ from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS
 from anchor.node.reads.stream import CHUNK_BYTES
 from anchor.system import yielding
 from anchor.system.requester import current_requester
-from tests.etcd.nodes import PATIENCE_SECONDS, running_node
+from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -47,7 +47,7 @@ SORT_FIELDS = {
 @pytest.fixture
 def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdService]:
     """Return a service without keys, whose limits are so low that little data reaches them."""
-    service = EtcdService(node, PATIENCE_SECONDS)
+    service = EtcdService(node, TIMEOUT_SECONDS)
     service.delete_range(pb.DeleteRangeRequest(key=ALL, range_end=ALL))
     monkeypatch.setattr(sorting, "WINDOW_BYTES", 200_000)
     monkeypatch.setattr(large, "MAX_CACHED_BYTES", 300_000)
@@ -58,7 +58,7 @@ def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdService
 
 def _fill(service: EtcdService) -> list[pb.KeyValue]:
     """Write about 2 MB with values of many sizes, and return the keys as single gets see them."""
-    chance = random.Random(1)
+    rng = random.Random(1)
     lease = service.lease_grant(
         pb.LeaseGrantRequest(TTL=600, ID=-service.put(_PUT).header.revision)
     )
@@ -67,11 +67,10 @@ def _fill(service: EtcdService) -> list[pb.KeyValue]:
         puts = [
             pb.PutRequest(
                 key=b"k%04d" % number,
-                value=chance.randbytes(2)
-                * chance.choices((0, 1, 64, 900, 30_000), (9, 9, 9, 9, 1))[0],
-                lease=chance.choice((0, lease.ID)),
+                value=rng.randbytes(2) * rng.choices((0, 1, 64, 900, 30_000), (9, 9, 9, 9, 1))[0],
+                lease=rng.choice((0, lease.ID)),
             )
-            for number in chance.sample(range(2000), 100)
+            for number in rng.sample(range(2000), 100)
         ]
         keys |= {put.key for put in puts}
         service.txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
@@ -203,8 +202,8 @@ def test_a_long_queue_shortens_the_time_that_a_stalled_client_gets(
     """With the full time for each, only four of them would get their turn."""
     service.put(pb.PutRequest(key=b"a", value=bytes(100_000)))
     monkeypatch.setattr(CACHE_BYTES, "limit", 1)
-    monkeypatch.setattr(context, "STALL_SECONDS", PATIENCE_SECONDS / 4)
-    monkeypatch.setattr(context, "SLOW_SECONDS", PATIENCE_SECONDS)
+    monkeypatch.setattr(context, "STALL_SECONDS", TIMEOUT_SECONDS / 4)
+    monkeypatch.setattr(context, "SLOW_SECONDS", TIMEOUT_SECONDS)
     messages: list[ChunkedMessage] = []
     get = pb.RangeRequest(key=b"a")
     readers = [
@@ -212,7 +211,7 @@ def test_a_long_queue_shortens_the_time_that_a_stalled_client_gets(
         for _ in range(400)
     ]
     try:
-        with gevent.Timeout(PATIENCE_SECONDS):
+        with gevent.Timeout(TIMEOUT_SECONDS):
             assert len(gevent.wait(readers, count=6)) == 6
     finally:
         gevent.killall(readers)
@@ -234,7 +233,7 @@ def test_small_requests_pass_and_writes_go_first_while_large_reads_wait(
     reading, writing = gevent.spawn(service.range, EVERYTHING), gevent.spawn(service.txn, write)
     reading.rawlink(lambda _: finished.append("read"))
     writing.rawlink(lambda _: finished.append("write"))
-    with gevent.Timeout(PATIENCE_SECONDS):
+    with gevent.Timeout(TIMEOUT_SECONDS):
         while SCAN_SLOTS.waiting < 2:
             assert service.range(pb.RangeRequest(key=b"a", range_end=b"b")).count == 1
             gevent.sleep(0.001)
@@ -266,7 +265,7 @@ class _Client:
 
 
 def _wait_until(condition: Callable[[], bool]) -> None:
-    with gevent.Timeout(PATIENCE_SECONDS):
+    with gevent.Timeout(TIMEOUT_SECONDS):
         while not condition():
             gevent.sleep(1e-6)
 
@@ -285,7 +284,7 @@ def test_connections_take_turns_and_cancelled_requests_leave_the_queue(
     last = _Client().range(service)
     _wait_until(lambda: SCAN_SLOTS.waiting == 7)
     gone.is_gone = True
-    assert isinstance(cancelled.get(timeout=PATIENCE_SECONDS), EtcdError)
+    assert isinstance(cancelled.get(timeout=TIMEOUT_SECONDS), EtcdError)
     active.context.close()
     assert isinstance(last.get(), pb.RangeResponse)
     assert sum(each.dead for each in many) == 1
@@ -297,7 +296,7 @@ def test_a_cancelled_request_ends_its_scan(
 ) -> None:
     """It has its slot already."""
     _fill(service)
-    monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0.0)
     client = _Client()
     scanning = client.range(service)
     _wait_until(lambda: SCAN_SLOTS.used == 1)
@@ -375,7 +374,7 @@ def test_the_only_get_of_a_native_transaction_is_charged(service: EtcdService, n
 def test_a_node_without_history_returns_all_deleted_values(tmp_path: Path) -> None:
     """The deletion takes several revisions, none of which can be read again."""
     with running_node(tmp_path, history_ms=0) as node:
-        service = EtcdService(node, PATIENCE_SECONDS)
+        service = EtcdService(node, TIMEOUT_SECONDS)
         values = [bytes((number,)) * (1 << 20) for number in range(20)]
         for value in values:
             service.put(pb.PutRequest(key=b"k" + value[:1], value=value))

@@ -12,7 +12,7 @@ from anchor.replica.errors import NoLeader, Stopping
 from tests.api.fakes import FakeStore
 
 
-def test_a_call_fails_at_once_where_no_leader_is_known() -> None:
+def test_call_fails_immediately_without_a_leader() -> None:
     store = FakeStore()
     check_leader(store)
     store.leader_id = None
@@ -23,23 +23,23 @@ def test_a_call_fails_at_once_where_no_leader_is_known() -> None:
         pytest.fail("it had begun")
 
 
-def test_a_stream_ends_once_there_has_been_no_leader_for_too_long() -> None:
+def test_blocked_stream_fails_when_the_node_gives_up_on_a_leader() -> None:
     store = FakeStore()
-    began = Event()
+    started = Event()
 
     def stream() -> None:
         with require_leader(store):
-            began.set()
+            started.set()
             Event().wait()
 
     greenlet = gevent.spawn(stream)
-    began.wait(timeout=60)
+    started.wait(timeout=60)
     store.watches.cancel_all(NoLeader("none is known"))
     with pytest.raises(EtcdError, match="no leader"):
         greenlet.get(timeout=60)
 
 
-def test_a_stream_that_is_over_is_left_alone() -> None:
+def test_finished_stream_and_other_errors_are_not_interrupted() -> None:
     store = FakeStore()
     with require_leader(store):
         store.watches.cancel_all(NoLeader("none is known"))

@@ -23,18 +23,18 @@ TTL_SECONDS = 5  # a busy machine may delay renewals
 _PATH = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
-def test_a_lease_that_a_client_numbers_lives_as_long_as_it_is_kept(tmp_path: Path) -> None:
+def test_lease_survives_a_failover_while_renewed_and_then_expires(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3) as cluster:
         with stubs_of(cluster.nodes[0]) as stubs:
-            stubs.ask(pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_SECONDS))
-            stubs.ask(pb.PutRequest(key=b"k", lease=LEASE))
+            stubs.call(pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_SECONDS))
+            stubs.call(pb.PutRequest(key=b"k", lease=LEASE))
         leader = cluster.leader()
         others = [node for node in cluster.nodes if node is not leader]
         for node in cluster.nodes:
             assert keep_alive(node) == TTL_SECONDS
         leader.kill()
-        until = time.monotonic() + 1.5 * TTL_SECONDS
-        while time.monotonic() < until:
+        deadline = time.monotonic() + 1.5 * TTL_SECONDS
+        while time.monotonic() < deadline:
             for node in others:
                 kept = eventually("a member keeps it", lambda node=node: keep_alive(node))  # type: ignore[misc]
                 assert kept == TTL_SECONDS
@@ -42,9 +42,9 @@ def test_a_lease_that_a_client_numbers_lives_as_long_as_it_is_kept(tmp_path: Pat
         with stubs_of(others[0]) as stubs:
             assert has_key(stubs)
             eventually("its key ends", lambda: not has_key(stubs))
-            with pytest.raises(EtcdError) as refused:
-                stubs.ask(pb.LeaseRevokeRequest(ID=LEASE))
-        assert refused.value.code is Code.NOT_FOUND
+            with pytest.raises(EtcdError) as raised:
+                stubs.call(pb.LeaseRevokeRequest(ID=LEASE))
+        assert raised.value.code is Code.NOT_FOUND
         assert keep_alive(others[1]) == 0
 
 
@@ -55,9 +55,9 @@ def stubs_of(node: NodeProcess) -> Stubs:
 
 def has_key(stubs: Stubs) -> bool:
     """Return whether the lease's key exists."""
-    answer = stubs.ask(pb.RangeRequest(key=b"k"))
-    assert isinstance(answer, pb.RangeResponse)
-    return answer.count == 1
+    response = stubs.call(pb.RangeRequest(key=b"k"))
+    assert isinstance(response, pb.RangeResponse)
+    return response.count == 1
 
 
 def keep_alive(node: NodeProcess) -> int | None:
@@ -69,10 +69,10 @@ def keep_alive(node: NodeProcess) -> int | None:
             pb.LeaseKeepAliveResponse.FromString,
         )
         try:
-            (answer,) = call(iter([pb.LeaseKeepAliveRequest(ID=LEASE)]), timeout=10)
+            (response,) = call(iter([pb.LeaseKeepAliveRequest(ID=LEASE)]), timeout=10)
         except grpc.RpcError as error:
             if error.code() is not grpc.StatusCode.UNAVAILABLE:
                 raise
             return None
-    ttl_seconds: int = answer.TTL
+    ttl_seconds: int = response.TTL
     return ttl_seconds

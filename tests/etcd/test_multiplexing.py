@@ -12,11 +12,11 @@ from anchor.etcd import etcd_pb2 as pb
 from tests.api.serving import serving
 from tests.cluster.processes import running_cluster
 from tests.cluster.secure import running_secure_cluster
-from tests.etcd.door_serving import DoorServer
+from tests.etcd.door_serving import FakeGrpcServer
 from tests.etcd.raw import WATCH
 from tests.etcd.test_door import call, connected, get
-from tests.etcd.test_go_client import told
-from tests.security.folders import made_in
+from tests.etcd.test_go_client import go_scenario
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,7 +36,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 )
 def test_all_calls_of_a_burst_from_the_go_client_succeed(node: NodeProcess, sizes: str) -> None:
     """The client interleaves their frames, and keeps a lease alive on the same connection."""
-    with told("burst", f"127.0.0.1:{node.http_port}", *sizes.split()):
+    with go_scenario("burst", f"127.0.0.1:{node.http_port}", *sizes.split()):
         pass
 
 
@@ -45,7 +45,7 @@ def test_all_watch_streams_of_a_connection_receive_a_put(
     node: NodeProcess, streams: int, size: int
 ) -> None:
     """The put uses the same connection."""
-    with told("fan-out", f"127.0.0.1:{node.http_port}", str(streams), str(size)):
+    with go_scenario("fan-out", f"127.0.0.1:{node.http_port}", str(streams), str(size)):
         pass
 
 
@@ -66,7 +66,7 @@ def test_bursts_and_large_events_pass_through_tls_and_workers(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     """The client is grpcio, and a front-end process relays its connection."""
-    directory = made_in(tmp_path_factory.mktemp("secure") / "credentials", "node1")
+    directory = create_pki(tmp_path_factory.mktemp("secure") / "credentials", "node1")
     with running_secure_cluster(directory, 1, "--workers", "2") as cluster:
         (node,) = cluster.nodes
         trust = grpc.ssl_channel_credentials((directory / "ca.crt").read_bytes())
@@ -87,8 +87,8 @@ def test_bursts_and_large_events_pass_through_tls_and_workers(
 
 def test_watch_streams_are_limited_by_the_watch_limit_of_the_node() -> None:
     """Other calls go on, and a closed stream makes room for a new one."""
-    with serving(kind=DoorServer, max_connections=40) as server:
-        assert isinstance(server, DoorServer)
+    with serving(kind=FakeGrpcServer, max_connections=40) as server:
+        assert isinstance(server, FakeGrpcServer)
         with connected(server) as channel, watch_streams(channel, 30) as streams:
             with pytest.raises(grpc.RpcError) as caught, watch_streams(channel, 1):
                 pass

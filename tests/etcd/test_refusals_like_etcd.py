@@ -13,7 +13,7 @@ import pytest
 
 from tests.cluster.processes import Cluster
 from tests.etcd.real import running_etcd
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -42,7 +42,7 @@ USERS: list[tuple[str, Fields]] = [
 ]
 PUT = {"key": b("app/k"), "value": b("v")}
 COMPARE = {"key": b("app/k"), "target": "VERSION", "version": 0}
-REFUSED: list[tuple[str, Fields]] = [
+DENIED: list[tuple[str, Fields]] = [
     ("kv/range", {"key": b("app/k")}),
     ("kv/range", {"key": b("app/"), "range_end": b("app0")}),
     ("kv/put", {"key": b("other"), "value": b("v")}),
@@ -55,18 +55,18 @@ REFUSED: list[tuple[str, Fields]] = [
 ]
 
 
-def ask(
+def post(
     connection: HTTPConnection, path: str, body: Fields, token: str | None
 ) -> tuple[int, Fields]:
     """Post a request. Return the status and the first response line without its header."""
     with closing(connection):
         fields = {} if token is None else {"Authorization": token}
         connection.request("POST", f"/v3/{path}", json.dumps(body), fields)
-        answer = connection.getresponse()
-        told: Fields = json.loads(answer.readline())
-        told.pop("error", None)  # newer gateways omit it, but some clients read it
-        told.get("result", told).pop("header", None)
-        return answer.status, told
+        response = connection.getresponse()
+        result: Fields = json.loads(response.readline())
+        result.pop("error", None)  # newer gateways omit it, but some clients read it
+        result.get("result", result).pop("header", None)
+        return response.status, result
 
 
 @pytest.fixture(scope="module")
@@ -75,47 +75,47 @@ def both(
 ) -> Iterator[list[tuple[Callable[[], HTTPConnection], str]]]:
     """Yield a connection factory and the sender's token, for etcd and for anchor."""
     directory = tmp_path_factory.mktemp("both")
-    folder = made_in(directory / "s", "node1")
-    cluster = Cluster(directory, 1, f"--secure={folder / 'node1'}")
+    credentials = create_pki(directory / "s", "node1")
+    cluster = Cluster(directory, 1, f"--secure={credentials / 'node1'}")
     (node,) = cluster.nodes
-    node.tls_context = ssl.create_default_context(cafile=folder / "ca.crt")
-    node.token = (folder / "admin.token").read_text().strip()
+    node.tls_context = ssl.create_default_context(cafile=credentials / "ca.crt")
+    node.token = (credentials / "admin.token").read_text().strip()
     with running_etcd(directory / "etcd") as etcd:
 
-        def reach_etcd() -> HTTPConnection:
+        def connect_to_etcd() -> HTTPConnection:
             return HTTPConnection(etcd.address, timeout=60)
 
         for path, body in USERS:
-            assert ask(reach_etcd(), f"auth/{path}", body, None)[0] == 200
+            assert post(connect_to_etcd(), f"auth/{path}", body, None)[0] == 200
         login = {"name": "sender", "password": PASSWORD}
-        theirs = ask(reach_etcd(), "auth/authenticate", login, None)[1]["token"]
+        theirs = post(connect_to_etcd(), "auth/authenticate", login, None)[1]["token"]
         try:
             cluster.start()
             grants = json.dumps({"write": [{"prefix": "app/"}]}).encode()
             ours = json.loads(node.request("POST", "/users/sender/tokens", grants)[2])["token"]
-            yield [(reach_etcd, theirs), (lambda: node.connection(10.0), ours)]
+            yield [(connect_to_etcd, theirs), (lambda: node.connection(10.0), ours)]
         finally:
             print(cluster.logs())
             cluster.kill_all()
 
 
 @pytest.mark.parametrize("caller", ["nobody", "unknown", "sender"])
-def test_who_may_not_is_told_so_as_by_etcd(
+def test_missing_wrong_and_insufficient_tokens_get_etcds_errors(
     both: list[tuple[Callable[[], HTTPConnection], str]], caller: str
 ) -> None:
-    for path, body in REFUSED:
+    for path, body in DENIED:
         theirs, ours = (
-            ask(reach(), path, body, {"nobody": None, "unknown": "wrong.7"}.get(caller, token))
-            for reach, token in both
+            post(connect(), path, body, {"nobody": None, "unknown": "wrong.7"}.get(caller, token))
+            for connect, token in both
         )
         assert (path, body, ours) == (path, body, theirs)
         assert ours[0] >= 400 or ours[1]["result"]["canceled"]
 
 
-def test_what_one_may_is_done_as_by_etcd(
+def test_permitted_writes_and_unknown_paths_match_etcd(
     both: list[tuple[Callable[[], HTTPConnection], str]],
 ) -> None:
     for path, body in (("kv/put", PUT), ("kv/txn", {"success": [{"request_put": PUT}]})):
-        assert [ask(reach(), path, body, token)[0] for reach, token in both] == [200, 200]
-    theirs, ours = (ask(reach(), "nothing", {}, None) for reach, _ in both)
+        assert [post(connect(), path, body, token)[0] for connect, token in both] == [200, 200]
+    theirs, ours = (post(connect(), "nothing", {}, None) for connect, _ in both)
     assert ours == theirs

@@ -13,12 +13,12 @@ if TYPE_CHECKING:
     from anchor.node.node import Node
 
 
-def test_there_is_a_method_for_every_call(node: Node) -> None:
+def test_service_implements_every_method(node: Node) -> None:
     service: Service = EtcdService(node)
     assert all(callable(getattr(service, call.name)) for call in METHODS.values())
 
 
-def test_the_definition_has_the_same_calls() -> None:
+def test_method_table_matches_the_proto_definition() -> None:
     defined = {
         f"/{service.full_name}/{call.name}": (call.input_type.name, call.client_streaming)
         for service in pb.DESCRIPTOR.services_by_name.values()

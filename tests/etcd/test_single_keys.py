@@ -11,7 +11,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services.callback_path import SingleKeys
 from anchor.replica.errors import NoLeader, Overloaded
-from tests.etcd.nodes import PATIENCE_SECONDS
+from tests.etcd.nodes import TIMEOUT_SECONDS
 
 if TYPE_CHECKING:
     from anchor.etcd.service import EtcdService
@@ -36,7 +36,7 @@ class Asker:
 
     def hear(self) -> bytes:
         """Wait for the answer; raises the EtcdError if there is none."""
-        answer = self.told.get(timeout=PATIENCE_SECONDS)
+        answer = self.told.get(timeout=TIMEOUT_SECONDS)
         assert answer is not None
         return answer
 
@@ -51,7 +51,7 @@ def single_keys(node: Node, service: EtcdService) -> SingleKeys:
     for key, value in KEYS.items():
         service.put(pb.PutRequest(key=key, value=value))
     node.serves_one = False
-    return SingleKeys(node, node.together.among_others, PATIENCE_SECONDS, 1 << 20)
+    return SingleKeys(node, node.together.among_others, TIMEOUT_SECONDS, 1 << 20)
 
 
 def test_reads_are_answered_as_ever(single_keys: SingleKeys, service: EtcdService) -> None:

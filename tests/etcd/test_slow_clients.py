@@ -25,7 +25,7 @@ from tests.etcd.raw import (
     RESET,
     SETTINGS,
     WINDOW,
-    Raw,
+    RawClient,
     frame,
     message,
 )
@@ -68,21 +68,21 @@ class Service:
         self.closed += 1
 
 
-class Client(Raw):
+class Client(RawClient):
     """A raw client on one end of a socket pair."""
 
     def __init__(self, sock: Any, window: int) -> None:  # noqa: ANN401 - a gevent socket
-        self.sock, self._heard = sock, b""
+        self.sock, self._buffer = sock, b""
         self.encoder, self.decoder = Encoder(), Decoder()
-        self.say(PREFACE + frame(SETTINGS, 0, 0, struct.pack(">HL", 4, window)))
-        self.widen(0, 1 << 30)
+        self.send(PREFACE + frame(SETTINGS, 0, 0, struct.pack(">HL", 4, window)))
+        self.open_window(0, 1 << 30)
 
-    def widen(self, number: int, size: int) -> None:
-        self.say(frame(WINDOW, 0, number, struct.pack(">L", size)))
+    def open_window(self, stream_id: int, size: int) -> None:
+        self.send(frame(WINDOW, 0, stream_id, struct.pack(">L", size)))
 
     def ping(self) -> int:
         """Return the number of DATA bytes that arrive before the acknowledgement of a PING."""
-        self.say(frame(PING, 0, 0, bytes(8)))
+        self.send(frame(PING, 0, 0, bytes(8)))
         received = 0
         for kind, _, _, content in self.frames():
             if kind == PING:
@@ -97,20 +97,22 @@ class Server:
     def __init__(self) -> None:
         self.service = Service()
         service: Any = self.service
-        self.door = GrpcServer(service, Mock())
+        self.grpc = GrpcServer(service, Mock())
 
     @contextmanager
     def client(self, window: int) -> Iterator[Client]:
         """Connect a client with this initial stream window."""
         ours, theirs = socket.socketpair()
-        below: Any = ours  # its inner socket does not block
-        line = Mock(socket=below._sock, send=ours.sendall, flush_soon=lambda each: each.flush())
+        gevent_socket: Any = ours  # its inner socket does not block
+        client_socket = Mock(
+            socket=gevent_socket._sock, send=ours.sendall, flush_soon=lambda each: each.flush()
+        )
         with ours:
             with theirs:
                 client = Client(theirs, window)
-                life = gevent.spawn(self.door.serve_connection, line, ours.recv(1000))
+                serving = gevent.spawn(self.grpc.serve_connection, client_socket, ours.recv(1000))
                 yield client
-            life.get()
+            serving.get()
 
 
 @pytest.fixture
@@ -119,7 +121,7 @@ def server() -> Iterator[Server]:
     server = Server()
     with gevent.Timeout(30):
         yield server
-        resources = server.door.resources
+        resources = server.grpc.resources
         until(lambda: resources.responses.used_bytes == resources.unreserved_request_bytes == 0)
 
 
@@ -132,13 +134,13 @@ def until(condition: Callable[[], bool]) -> None:
 def test_a_chunk_is_pulled_only_after_the_previous_one_was_sent(server: Server) -> None:
     """The response is complete once the client opens its window."""
     with server.client(window=100_000) as client:
-        client.say(client.ask(1, b"chunks-50"))
+        client.send(client.range_call(1, b"chunks-50"))
         received = 0
         while received < 100_000:
             received += client.ping()
         assert (server.service.pulled, server.service.closed) == (2, 0)
-        client.widen(1, 1 << 30)
-        headers, data = client.outcome(1)
+        client.open_window(1, 1 << 30)
+        headers, data = client.read_response(1)
         assert (headers["grpc-status"], received + len(data)) == ("0", 5 + 50 * len(CHUNK))
         assert server.service.closed == 1
 
@@ -146,11 +148,11 @@ def test_a_chunk_is_pulled_only_after_the_previous_one_was_sent(server: Server) 
 def test_pings_and_small_calls_overtake_a_large_response(server: Server) -> None:
     """The windows of this client never limit the response; only the socket does."""
     with server.client(window=1 << 30) as client:
-        client.say(client.ask(1, b"chunks-10000"))
+        client.send(client.range_call(1, b"chunks-10000"))
         until(lambda: server.service.pulled > 0)
         client.ping()
-        client.say(client.ask(3, b"10"))
-        assert client.outcome(3)[0]["grpc-status"] == "0"
+        client.send(client.range_call(3, b"10"))
+        assert client.read_response(3)[0]["grpc-status"] == "0"
         assert server.service.pulled < 1000
     until(lambda: server.service.closed == 1)
 
@@ -159,17 +161,17 @@ def test_pings_and_small_calls_overtake_a_large_response(server: Server) -> None
 def test_a_failing_chunked_response_is_closed(server: Server, key: bytes, status: str) -> None:
     """Its status follows the incomplete message."""
     with server.client(window=MIB) as client:
-        client.say(client.ask(1, key))
-        assert client.outcome(1)[0]["grpc-status"] == status
+        client.send(client.range_call(1, key))
+        assert client.read_response(1)[0]["grpc-status"] == status
         assert server.service.closed == 1
 
 
 def test_a_cancelled_chunked_response_is_closed(server: Server) -> None:
     """No further chunk is pulled."""
     with server.client(window=0) as client:
-        client.say(client.ask(1, b"chunks-9"))
+        client.send(client.range_call(1, b"chunks-9"))
         until(lambda: server.service.pulled == 1)
-        client.say(frame(RESET, 0, 1, struct.pack(">L", 8)))
+        client.send(frame(RESET, 0, 1, struct.pack(">L", 8)))
         until(lambda: server.service.closed == 1)
         assert server.service.pulled == 1
 
@@ -178,55 +180,55 @@ def test_a_cancelled_chunked_response_is_closed(server: Server) -> None:
 def test_a_call_that_is_not_read_ends_with_unavailable(server: Server, key: bytes) -> None:
     """After CANCELLED, etcd's clients would give a watch up and send a write again."""
     with server.client(window=0) as client:
-        client.say(client.ask(1, key))
+        client.send(client.range_call(1, key))
         client.ping()
-        server.door.sweep(writer.RESPONSE_LAG_SECONDS + 1)
-        assert client.outcome(1)[0]["grpc-status"] == "14"
+        server.grpc.sweep(writer.RESPONSE_LAG_SECONDS + 1)
+        assert client.read_response(1)[0]["grpc-status"] == "14"
 
 
 def test_a_slow_reader_is_not_disconnected(server: Server) -> None:
     """It takes several times the timeout, but reads faster than the minimum rate."""
     with server.client(window=0) as client:
-        client.say(client.ask(1, b"chunks-64"))
+        client.send(client.range_call(1, b"chunks-64"))
         for _ in range(8):
-            client.widen(1, MIB // 2)
+            client.open_window(1, MIB // 2)
             received = 0
             while received < MIB // 2:
                 received += client.ping()
-            server.door.sweep(writer.RESPONSE_LAG_SECONDS / 2)
-        client.widen(1, 5)
-        assert client.outcome(1)[0]["grpc-status"] == "0"
+            server.grpc.sweep(writer.RESPONSE_LAG_SECONDS / 2)
+        client.open_window(1, 5)
+        assert client.read_response(1)[0]["grpc-status"] == "0"
 
 
 def test_reads_wait_for_memory_and_displace_only_stalled_responses(server: Server) -> None:
     """Twelve clients ask for 360 MB and read nothing. A healthy client is still served."""
-    budget = server.door.resources.responses
+    budget = server.grpc.resources.responses
     with ExitStack() as stack:
         for _ in range(12):
             stalled = stack.enter_context(server.client(window=0))
-            stalled.say(b"".join(stalled.ask(2 * i + 1, b"1500000") for i in range(20)))
+            stalled.send(b"".join(stalled.range_call(2 * i + 1, b"1500000") for i in range(20)))
         until(lambda: server.service.executed == 240)
         healthy = stack.enter_context(server.client(window=1 << 30))
-        healthy.say(healthy.ask(1, b"1500000") + healthy.ask(3, b"20000"))
-        assert healthy.outcome(3)[0]["grpc-status"] == "0"
+        healthy.send(healthy.range_call(1, b"1500000") + healthy.range_call(3, b"20000"))
+        assert healthy.read_response(3)[0]["grpc-status"] == "0"
         assert budget.used_bytes <= budget.limit_bytes + 20_000
-        server.door.sweep(writer.CONTENDED_LAG_SECONDS + 1)
-        headers, data = healthy.outcome(1)
+        server.grpc.sweep(writer.CONTENDED_LAG_SECONDS + 1)
+        headers, data = healthy.read_response(1)
         assert (headers["grpc-status"], len(data)) == ("0", 1_500_005)
 
 
 def test_a_write_is_never_executed_twice(server: Server) -> None:
     """Its response overdraws the budget up to a limit instead of waiting."""
-    budget = server.door.resources.responses
+    budget = server.grpc.resources.responses
     with server.client(window=0) as client:
-        for number in range(1, 100, 2):
+        for stream_id in range(1, 100, 2):
             block = client.block("/etcdserverpb.KV/DeleteRange")
-            client.say(frame(HEADERS, END_HEADERS, number, block))
-            client.say(frame(DATA, END_STREAM, number, message(b"1500000")))
-        assert client.outcome(99)[0]["grpc-status"] == "14"
+            client.send(frame(HEADERS, END_HEADERS, stream_id, block))
+            client.send(frame(DATA, END_STREAM, stream_id, message(b"1500000")))
+        assert client.read_response(99)[0]["grpc-status"] == "14"
         assert budget.limit_bytes < budget.used_bytes <= 2 * budget.limit_bytes
-        client.widen(79, 2 * MIB)
-        assert client.outcome(79)[0]["grpc-status"] == "0"
+        client.open_window(79, 2 * MIB)
+        assert client.read_response(79)[0]["grpc-status"] == "0"
         assert server.service.executed == 50
 
 
@@ -236,11 +238,11 @@ def test_incomplete_requests_are_bounded_and_do_not_block_others(
     """Only the connection that holds the memory has calls rejected."""
     monkeypatch.setattr(flow_control, "NODE_UNRESERVED_BYTES", 2 * MIB)
     with server.client(window=MIB) as greedy, server.client(window=MIB) as other:
-        for number in range(1, 400, 2):
-            greedy.say(frame(HEADERS, END_HEADERS, number, greedy.block()))
-            greedy.say(frame(DATA, 0, number, message(bytes(16_000))[:-1]))
-        headers, _ = greedy.outcome(399)
+        for stream_id in range(1, 400, 2):
+            greedy.send(frame(HEADERS, END_HEADERS, stream_id, greedy.block()))
+            greedy.send(frame(DATA, 0, stream_id, message(bytes(16_000))[:-1]))
+        headers, _ = greedy.read_response(399)
         assert (headers["grpc-status"], headers["grpc-message"]) == ("8", write_throttle.TOO_MANY)
-        assert server.door.resources.unreserved_request_bytes < 2 * MIB + 20_000
-        other.say(other.ask(1, b"0" * 4000 + b"1"))
-        assert other.outcome(1)[0]["grpc-status"] == "0"
+        assert server.grpc.resources.unreserved_request_bytes < 2 * MIB + 20_000
+        other.send(other.range_call(1, b"0" * 4000 + b"1"))
+        assert other.read_response(1)[0]["grpc-status"] == "0"

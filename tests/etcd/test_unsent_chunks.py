@@ -14,13 +14,13 @@ from tests.etcd.test_slow_clients import CHUNK, MIB, Server, until
 def test_calls_beyond_the_budget_of_their_connection_hold_no_chunk() -> None:
     """They run again once the client reads."""
     server = Server()
-    budget = server.door.resources.responses
+    budget = server.grpc.resources.responses
     with gevent.Timeout(30):
         with server.client(window=0) as client:
-            client.say(b"".join(client.ask(2 * i + 1, b"chunks-1") for i in range(100)))
+            client.send(b"".join(client.range_call(2 * i + 1, b"chunks-1") for i in range(100)))
             until(lambda: server.service.executed == 100)
             assert budget.used_bytes == CONNECTION_RESPONSE_BYTES
             assert server.service.closed == 100 - CONNECTION_RESPONSE_BYTES // len(CHUNK)
-            client.say(frame(SETTINGS, 0, 0, struct.pack(">HL", 4, MIB)))
-            assert client.outcome(199)[0]["grpc-status"] == "0"
+            client.send(frame(SETTINGS, 0, 0, struct.pack(">HL", 4, MIB)))
+            assert client.read_response(199)[0]["grpc-status"] == "0"
         until(lambda: budget.used_bytes == 0)

@@ -25,8 +25,8 @@ from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_
 from anchor.security.passwords import hash_password, verify_password
 from anchor.security.permissions import Permissions
 from anchor.security.users import USER
-from anchor.system.context_spawn import spawn_on_behalf
-from tests.api.callers import Door
+from anchor.system.context_spawn import spawn_with_context
+from tests.api.callers import SecuredApp
 from tests.api.serving import serving
 from tests.etcd.real import program
 
@@ -46,23 +46,23 @@ class Etcd:
     """An etcd service with authorization enabled."""
 
     def __init__(self) -> None:
-        self.door = Door()
-        self.service = etcd_service(self.door.judged, Limits(request_timeout=1.0))
+        self.api = SecuredApp()
+        self.service = etcd_service(self.api.authorized_store, Limits(request_timeout=1.0))
 
-    def ask(self, user: str, name: str, request: object) -> object:
+    def call(self, user: str, name: str, request: object) -> object:
         """Call a method with this token."""
-        self.door.judge.authorize(user.encode(), "")
+        self.api.authorizer.authorize(user.encode(), "")
         return getattr(self.service, name)(request)
 
     def administer(self, name: str, request: object) -> object:
         """Call a method as the administrator."""
-        return self.ask("admin", name, request)
+        return self.call("admin", name, request)
 
     def log_in(self, name: str, password: str) -> str:
         """Authenticate and return the token."""
         request = pb.AuthenticateRequest(name=name, password=password)
-        answer = self.service.authenticate(request)
-        return answer.token
+        response = self.service.authenticate(request)
+        return response.token
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ def etcd() -> Iterator[Etcd]:
     current_caller.set(NO_CALLER)
 
 
-def test_who_knows_a_password_may_do_what_its_roles_may(etcd: Etcd) -> None:
+def test_login_has_the_roles_permissions_until_the_password_changes(etcd: Etcd) -> None:
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", password=SECRET))
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="app"))
     permission = pb.Permission(permType=READ, key=b"app/", range_end=b"app0")
@@ -80,78 +80,78 @@ def test_who_knows_a_password_may_do_what_its_roles_may(etcd: Etcd) -> None:
     etcd.administer("role_grant_permission", granted)
     etcd.administer("user_grant_role", pb.AuthUserGrantRoleRequest(user="ann", role="app"))
     token = etcd.log_in("ann", "secret")
-    answer = etcd.ask(token, "range", pb.RangeRequest(key=b"app/k"))
-    assert isinstance(answer, pb.RangeResponse)
-    assert answer.count == 1
+    response = etcd.call(token, "range", pb.RangeRequest(key=b"app/k"))
+    assert isinstance(response, pb.RangeResponse)
+    assert response.count == 1
     for name, request in (
         ("put", pb.PutRequest(key=b"app/k")),
         ("range", pb.RangeRequest(key=b"app/", range_end=b"app1")),
         ("range", pb.RangeRequest(key=b"other")),
     ):
-        with pytest.raises(EtcdError) as refused:
-            etcd.ask(token, name, request)
-        assert refused.value.code is Code.PERMISSION_DENIED
-    assert b"secret" not in b"".join(etcd.door.store.content().values())
+        with pytest.raises(EtcdError) as raised:
+            etcd.call(token, name, request)
+        assert raised.value.code is Code.PERMISSION_DENIED
+    assert b"secret" not in b"".join(etcd.api.store.content().values())
     changed = pb.AuthUserChangePasswordRequest(name="ann", password=SECRET[::-1])
     etcd.administer("user_change_password", changed)
-    assert etcd.door.judge.access.caller(token.encode()).permissions is None
+    assert etcd.api.authorizer.access.caller(token.encode()).permissions is None
 
 
-def test_who_is_removed_keeps_no_lease_any_more(etcd: Etcd) -> None:
+def test_deleted_user_cannot_renew_leases_on_an_open_stream(etcd: Etcd) -> None:
     """Otherwise that user's locks would be held forever."""
-    lease = etcd.ask("writer", "lease_grant", pb.LeaseGrantRequest(TTL=60))
+    lease = etcd.call("writer", "lease_grant", pb.LeaseGrantRequest(TTL=60))
     assert isinstance(lease, pb.LeaseGrantResponse)
-    answers: Queue[pb.LeaseKeepAliveResponse] = Queue()
+    responses: Queue[pb.LeaseKeepAliveResponse] = Queue()
 
     def requests() -> Iterator[pb.LeaseKeepAliveRequest]:
         yield pb.LeaseKeepAliveRequest(ID=lease.ID)
-        assert answers.get(timeout=60).TTL == 60
-        etcd.door.set_access(USER + b"writer", b"")
+        assert responses.get(timeout=60).TTL == 60
+        etcd.api.set_access(USER + b"writer", b"")
         yield pb.LeaseKeepAliveRequest(ID=lease.ID)
 
-    with pytest.raises(EtcdError) as refused:
-        etcd.service.lease_keep_alive(requests(), answers.put)
-    assert refused.value.code is Code.UNAUTHENTICATED
+    with pytest.raises(EtcdError) as raised:
+        etcd.service.lease_keep_alive(requests(), responses.put)
+    assert raised.value.code is Code.UNAUTHENTICATED
 
 
-def within(operation: pb.RequestOp) -> pb.TxnRequest:
+def nested(operation: pb.RequestOp) -> pb.TxnRequest:
     """Wrap an operation in the failure branch of a nested transaction."""
     inner = pb.RequestOp(request_txn=pb.TxnRequest(failure=[operation]))
     return pb.TxnRequest(success=[inner])
 
 
-TELLING = {
+REVEALING_WRITES = {
     "the old value": pb.PutRequest(key=b"app/k", value=b"new", prev_kv=True),
     "the old values": pb.DeleteRangeRequest(key=b"app/", range_end=b"app0", prev_kv=True),
-    "the old value, nested": within(
+    "the old value, nested": nested(
         pb.RequestOp(request_put=pb.PutRequest(key=b"app/k", prev_kv=True))
     ),
     "whether it is there": pb.PutRequest(key=b"app/none", ignore_value=True),
     "whether it is there, too": pb.PutRequest(key=b"app/none", ignore_lease=True),
-    "whether it is there, nested": within(
+    "whether it is there, nested": nested(
         pb.RequestOp(request_put=pb.PutRequest(key=b"app/none", ignore_value=True))
     ),
     "a comparison": pb.TxnRequest(compare=[pb.Compare(key=b"app/k")]),
-    "a comparison, nested": within(
+    "a comparison, nested": nested(
         pb.RequestOp(request_txn=pb.TxnRequest(compare=[pb.Compare(key=b"app/k")]))
     ),
 }
 
 
-@pytest.mark.parametrize("what", TELLING)
-def test_who_may_write_and_not_read_is_not_told_what_was_there(etcd: Etcd, what: str) -> None:
-    request = TELLING[what]
+@pytest.mark.parametrize("what", REVEALING_WRITES)
+def test_write_only_user_cannot_learn_existing_state(etcd: Etcd, what: str) -> None:
+    request = REVEALING_WRITES[what]
     kind = {call.request_type: call.name for call in METHODS.values()}[type(request)]
-    before = etcd.door.store.content()
-    with pytest.raises(EtcdError) as refused:
-        etcd.ask("sender", kind, request)
-    assert refused.value.code is Code.PERMISSION_DENIED
-    assert etcd.door.store.content() == before
-    etcd.ask("sender", "put", pb.PutRequest(key=b"app/k", value=b"new"))
+    before = etcd.api.store.content()
+    with pytest.raises(EtcdError) as raised:
+        etcd.call("sender", kind, request)
+    assert raised.value.code is Code.PERMISSION_DENIED
+    assert etcd.api.store.content() == before
+    etcd.call("sender", "put", pb.PutRequest(key=b"app/k", value=b"new"))
 
 
 @pytest.mark.parametrize(("name", "password"), [("ann", "wrong"), ("bob", "secret"), ("ann", "")])
-def test_a_wrong_password_and_a_wrong_name_are_told_alike(
+def test_wrong_password_and_unknown_user_get_the_same_error(
     etcd: Etcd, name: str, password: str
 ) -> None:
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", password=SECRET))
@@ -159,7 +159,7 @@ def test_a_wrong_password_and_a_wrong_name_are_told_alike(
         etcd.log_in(name, password)
 
 
-def test_a_token_will_do_for_a_password(etcd: Etcd) -> None:
+def test_own_api_token_works_as_a_password(etcd: Etcd) -> None:
     assert etcd.log_in("reader", "reader") == "reader"
     with pytest.raises(EtcdError):
         etcd.log_in("writer", "reader")
@@ -168,19 +168,19 @@ def test_a_token_will_do_for_a_password(etcd: Etcd) -> None:
 @pytest.mark.parametrize(
     ("key", "range_end"), [(b"a", b"c"), (b"a", b"\0"), (b"a", b"a"), (b"\xff", b"\0"), (b"", b"")]
 )
-def test_a_range_that_is_no_key_and_no_prefix_is_refused(
+def test_permission_for_an_arbitrary_range_is_rejected(
     etcd: Etcd, key: bytes, range_end: bytes
 ) -> None:
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="r"))
-    asked = pb.Permission(permType=BOTH, key=key, range_end=range_end)
-    with pytest.raises(EtcdError) as refused:
+    permission = pb.Permission(permType=BOTH, key=key, range_end=range_end)
+    with pytest.raises(EtcdError) as raised:
         etcd.administer(
-            "role_grant_permission", pb.AuthRoleGrantPermissionRequest(name="r", perm=asked)
+            "role_grant_permission", pb.AuthRoleGrantPermissionRequest(name="r", perm=permission)
         )
-    assert refused.value.code is Code.INVALID_ARGUMENT
+    assert raised.value.code is Code.INVALID_ARGUMENT
 
 
-def test_permissions_are_told_as_they_were_granted(etcd: Etcd) -> None:
+def test_role_get_returns_permissions_as_granted(etcd: Etcd) -> None:
     """A second grant for the same range replaces the first."""
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="r"))
     granted = [
@@ -191,20 +191,20 @@ def test_permissions_are_told_as_they_were_granted(etcd: Etcd) -> None:
     for each in (pb.Permission(permType=READ, key=b"k"), *granted):
         request = pb.AuthRoleGrantPermissionRequest(name="r", perm=each)
         etcd.administer("role_grant_permission", request)
-    answer = etcd.administer("role_get", pb.AuthRoleGetRequest(role="r"))
-    assert isinstance(answer, pb.AuthRoleGetResponse)
-    assert sorted(answer.perm, key=str) == sorted(granted, key=str)
+    response = etcd.administer("role_get", pb.AuthRoleGetRequest(role="r"))
+    assert isinstance(response, pb.AuthRoleGetResponse)
+    assert sorted(response.perm, key=str) == sorted(granted, key=str)
     revoked = pb.AuthRoleRevokePermissionRequest(role="r", key=b"k")
     etcd.administer("role_revoke_permission", revoked)
     with pytest.raises(EtcdError, match="permission is not granted to the role"):
         etcd.administer("role_revoke_permission", revoked)
 
 
-def test_a_password_is_kept_so_that_it_cannot_be_read() -> None:
-    kept = hash_password("secret")
-    assert verify_password("secret", kept)
-    assert kept != hash_password("secret")
-    assert not verify_password("secre", kept)
+def test_password_hashes_are_salted_and_verifiable() -> None:
+    password_hash = hash_password("secret")
+    assert verify_password("secret", password_hash)
+    assert password_hash != hash_password("secret")
+    assert not verify_password("secre", password_hash)
     assert not verify_password("", "")
 
 
@@ -234,25 +234,27 @@ CALLERS: dict[str, tuple[object, set[str]]] = {
 }
 
 
-LINE = cast("GrpcSocket", SimpleNamespace(user="", host="127.0.0.1"))
+CLIENT_SOCKET = cast("GrpcSocket", SimpleNamespace(user="", host="127.0.0.1"))
 
 
-def test_each_call_says_what_it_needs(etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_method_without_an_access_rule_is_denied_even_to_the_admin(
+    etcd: Etcd, monkeypatch: pytest.MonkeyPatch
+) -> None:
     calls = {call.name: call for call in (*METHODS.values(), *AUTH_METHODS.values())}
     assert calls.keys() == CALL_REQUIREMENTS.keys() == CALLERS.keys()
     monkeypatch.delitem(cast("dict[str, Requirement]", CALL_REQUIREMENTS), "status")
-    with pytest.raises(EtcdError) as refused:
-        authorize_grpc_call(etcd.door.judge, b"admin", LINE, "status")
-    assert refused.value.code is Code.PERMISSION_DENIED
-    assert etcd.door.ask("admin", "POST", "/v3/maintenance/status").status_code == 403
+    with pytest.raises(EtcdError) as raised:
+        authorize_grpc_call(etcd.api.authorizer, b"admin", CLIENT_SOCKET, "status")
+    assert raised.value.code is Code.PERMISSION_DENIED
+    assert etcd.api.request("admin", "POST", "/v3/maintenance/status").status_code == 403
 
 
-def test_each_caller_may_do_the_calls_that_it_may_and_no_others(etcd: Etcd) -> None:
+def test_each_method_is_allowed_for_exactly_its_callers(etcd: Etcd) -> None:
     streams = {call.name for call in METHODS.values() if call.is_streaming}
     for name, (request, allowed) in CALLERS.items():
         for user in sorted(EVERYBODY):
             try:
-                authorize_grpc_call(etcd.door.judge, user.encode(), LINE, name)
+                authorize_grpc_call(etcd.api.authorizer, user.encode(), CLIENT_SOCKET, name)
                 if name not in streams:
                     getattr(etcd.service, name)(request)
                 code = None
@@ -260,20 +262,20 @@ def test_each_caller_may_do_the_calls_that_it_may_and_no_others(etcd: Etcd) -> N
                 code = error.code
             except KeyError:  # the fake store's status is incomplete
                 code = None
-            refusal = Code.PERMISSION_DENIED if user in KNOWN else Code.UNAUTHENTICATED
-            is_refused = code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}
-            assert (name, user, is_refused) == (name, user, user not in allowed)
-            assert not is_refused or code is refusal
+            expected_code = Code.PERMISSION_DENIED if user in KNOWN else Code.UNAUTHENTICATED
+            is_denied = code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}
+            assert (name, user, is_denied) == (name, user, user not in allowed)
+            assert not is_denied or code is expected_code
 
 
-def test_who_brings_no_token_is_told_so_as_by_etcd(etcd: Etcd) -> None:
+def test_missing_token_gets_etcds_empty_user_name_error(etcd: Etcd) -> None:
     """Clients of etcd retry an invalid token a hundred times, but not a missing one."""
-    with pytest.raises(EtcdError, match="user name is empty") as refused:
-        authorize_grpc_call(etcd.door.judge, None, LINE, "range")
-    assert refused.value.code is Code.INVALID_ARGUMENT
+    with pytest.raises(EtcdError, match="user name is empty") as raised:
+        authorize_grpc_call(etcd.api.authorizer, None, CLIENT_SOCKET, "range")
+    assert raised.value.code is Code.INVALID_ARGUMENT
 
 
-REFUSALS = {
+DENIALS = {
     None: (400, 3, "etcdserver: user name is empty"),
     "unknown": (401, 16, "etcdserver: invalid auth token"),
     "known": (403, 7, "etcdserver: permission denied"),
@@ -281,37 +283,43 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_each_call_in_json_refuses_the_same_callers_in_etcds_words(etcd: Etcd, path: str) -> None:
+def test_gateway_denies_the_same_callers_with_etcds_messages(etcd: Etcd, path: str) -> None:
     name, streams = PATHS[path].name, PATHS[path].is_streaming
     request, allowed = CALLERS[name]
     if "unknown" in allowed:
         return
     for user in [None, *sorted(EVERYBODY - allowed)]:
-        answer = etcd.door.ask(user, "POST", f"/v3/{path}", MessageToJson(cast("Message", request)))
-        status, code, text = REFUSALS.get(user, REFUSALS["known"])
+        response = etcd.api.request(
+            user, "POST", f"/v3/{path}", MessageToJson(cast("Message", request))
+        )
+        status, code, text = DENIALS.get(user, DENIALS["known"])
         if name == "watch":  # the watch is created and cancelled in one response
-            told = answer.json["result"]
-            assert (answer.status_code, told["created"], told["canceled"]) == (200, True, True)
-            assert told["cancel_reason"].endswith(f" desc = {text}")
+            result = response.json["result"]
+            assert (response.status_code, result["created"], result["canceled"]) == (
+                200,
+                True,
+                True,
+            )
+            assert result["cancel_reason"].endswith(f" desc = {text}")
             continue
-        told = answer.json["error"] if streams else answer.json
-        assert (answer.status_code, told["message"]) == (status, text)
-        assert told["grpc_code" if streams else "code"] == code
+        result = response.json["error"] if streams else response.json
+        assert (response.status_code, result["message"]) == (status, text)
+        assert result["grpc_code" if streams else "code"] == code
 
 
-def test_who_asks_while_nobody_can_tell_who_it_is_tries_elsewhere(etcd: Etcd) -> None:
+def test_unverifiable_token_is_unavailable_without_a_leader(etcd: Etcd) -> None:
     """That status makes clients try another node."""
-    etcd.door.store.error = NoLeader("node7 is gone")
+    etcd.api.store.error = NoLeader("node7 is gone")
     for path in ("kv/range", "lease/keepalive", "watch"):
-        answer = etcd.door.ask("unknown", "POST", f"/v3/{path}")
-        assert (answer.status_code, "node7" in answer.text) == (503, False)
+        response = etcd.api.request("unknown", "POST", f"/v3/{path}")
+        assert (response.status_code, "node7" in response.text) == (503, False)
 
 
-def test_who_is_not_known_hears_nothing_of_the_cluster_from_etcds_calls(etcd: Etcd) -> None:
-    etcd.door.judge.clear_caller()
-    told = etcd.service.auth_status(pb.AuthStatusRequest())
-    assert told == pb.AuthStatusResponse(header=pb.ResponseHeader(), enabled=True)
-    known = etcd.ask("reader", "auth_status", pb.AuthStatusRequest())
+def test_auth_status_has_an_empty_header_for_unauthenticated_callers(etcd: Etcd) -> None:
+    etcd.api.authorizer.clear_caller()
+    result = etcd.service.auth_status(pb.AuthStatusRequest())
+    assert result == pb.AuthStatusResponse(header=pb.ResponseHeader(), enabled=True)
+    known = etcd.call("reader", "auth_status", pb.AuthStatusRequest())
     assert isinstance(known, pb.AuthStatusResponse)
     assert known.header.revision
 
@@ -340,25 +348,25 @@ def test_etcdctl_administers_users() -> None:
         assert etcdctl("root:root", "role", "get", "app")[1].count("app/") == 4
 
 
-def test_a_watch_is_told_only_what_its_user_may_read(etcd: Etcd) -> None:
+def test_watch_is_cancelled_without_read_permission(etcd: Etcd) -> None:
     """At creation or on revocation; other watches of the stream continue."""
-    etcd.door.judge.authorize(b"reader", "")
-    watch = WatchService(ServiceContext(etcd.door.judged, 1.0))
+    etcd.api.authorizer.authorize(b"reader", "")
+    watch = WatchService(ServiceContext(etcd.api.authorized_store, 1.0))
     requests: Queue[pb.WatchRequest] = Queue()
-    told: Queue[Any] = Queue()
-    stream = spawn_on_behalf(watch.watch, iter(requests.get, None), told.put)
+    result: Queue[Any] = Queue()
+    stream = spawn_with_context(watch.watch, iter(requests.get, None), result.put)
     try:
         for key, range_end in ((b"other/", b"other0"), (b"app/", b"app1"), (b"app/", b"app0")):
             create = pb.WatchCreateRequest(key=key, range_end=range_end)
             requests.put(pb.WatchRequest(create_request=create))
-        answers = [told.get(timeout=60) for _ in range(3)]
-        assert [answer.canceled for answer in answers] == [True, True, False]
-        assert all("PermissionDenied" in answer.cancel_reason for answer in answers[:2])
-        etcd.door.store.write(encode_put(b"app/k", b"seen"), b"app/k", 1)
-        assert pb.WatchResponse.FromString(told.get(timeout=60)).events[0].kv.value == b"seen"
-        etcd.door.grant("reader", Permissions())
-        etcd.door.store.write(encode_put(b"app/k", b"not seen"), b"app/k", 1)
-        ended = told.get(timeout=60)
+        responses = [result.get(timeout=60) for _ in range(3)]
+        assert [response.canceled for response in responses] == [True, True, False]
+        assert all("PermissionDenied" in response.cancel_reason for response in responses[:2])
+        etcd.api.store.write(encode_put(b"app/k", b"seen"), b"app/k", 1)
+        assert pb.WatchResponse.FromString(result.get(timeout=60)).events[0].kv.value == b"seen"
+        etcd.api.grant("reader", Permissions())
+        etcd.api.store.write(encode_put(b"app/k", b"not seen"), b"app/k", 1)
+        ended = result.get(timeout=60)
         assert (ended.canceled, [*ended.events]) == (True, [])
         assert "PermissionDenied" in ended.cancel_reason
     finally:

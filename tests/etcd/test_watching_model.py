@@ -14,7 +14,7 @@ from anchor.etcd.watch import service as under_test
 from anchor.etcd.watch.service import WatchService
 from anchor.node.watch import fan_out, unsynced
 from tests.etcd.memory import MemoryNode
-from tests.etcd.watching import WatchClient, events_of, watching
+from tests.etcd.watching import WatchClient, events_of, open_watch_stream
 
 if TYPE_CHECKING:
     from anchor.etcd import etcd_pb2 as pb
@@ -24,7 +24,7 @@ RANGES = [
     (b"a", b""), (b"a/2", b""), (b"a/", b"a0"), (b"a/1", b"b"), (b"a/2", b"\0"), (b"\0", b"\0"),
 ]  # fmt: skip
 
-Told = tuple[int, bytes, "bytes | None"]
+ChangeEvent = tuple[int, bytes, "bytes | None"]
 
 
 class Expected:
@@ -34,9 +34,9 @@ class Expected:
         self.key, self.range_end = key, range_end
         self.start = start
         self.filters = filters
-        self.told: list[Told] = []
+        self.received: list[ChangeEvent] = []
 
-    def wants(self, event: Told) -> bool:
+    def wants(self, event: ChangeEvent) -> bool:
         revision, key, value = event
         if revision < self.start or (1 if value is None else 0) in self.filters:
             return False
@@ -44,117 +44,117 @@ class Expected:
             return key == self.key
         return key >= self.key and (self.range_end == b"\0" or key < self.range_end)
 
-    def check(self, happened: list[Told], up_to: int | None = None) -> None:
+    def check(self, changes: list[ChangeEvent], up_to: int | None = None) -> None:
         """Check that it received a prefix of whole revisions, complete up to ``up_to`` if given."""
-        wanted = [event for event in happened if self.wants(event)]
-        assert self.told == wanted[: len(self.told)]
-        left = wanted[len(self.told) :]
-        if left and self.told:
-            assert left[0][0] > self.told[-1][0]
-        assert up_to is None or not left or left[0][0] > up_to
+        wanted = [event for event in changes if self.wants(event)]
+        assert self.received == wanted[: len(self.received)]
+        missing = wanted[len(self.received) :]
+        if missing and self.received:
+            assert missing[0][0] > self.received[-1][0]
+        assert up_to is None or not missing or missing[0][0] > up_to
 
-    def is_done(self, happened: list[Told]) -> bool:
+    def is_done(self, changes: list[ChangeEvent]) -> bool:
         """Return whether it has received all its events."""
-        return len(self.told) == sum(map(self.wants, happened))
+        return len(self.received) == sum(map(self.wants, changes))
 
 
-class Follower:
+class CheckedStream:
     """A watch stream and the model of each of its watches."""
 
     def __init__(self, client: WatchClient, node: MemoryNode) -> None:
         self.client = client
         self._node = node
-        self.asked: list[Expected] = []
+        self.pending: list[Expected] = []
         self.watches: dict[int, Expected] = {}
 
-    def create(self, chance: random.Random) -> None:
-        key, range_end = chance.choice(RANGES)
+    def create(self, rng: random.Random) -> None:
+        key, range_end = rng.choice(RANGES)
         now = self._node.revision
-        start = chance.choice([0, 0, chance.randint(1, now), now + chance.randint(1, 5)])
-        filters = chance.choice([[], [], [0], [1]])
-        self.asked.append(Expected(key, range_end, start, filters))
+        start = rng.choice([0, 0, rng.randint(1, now), now + rng.randint(1, 5)])
+        filters = rng.choice([[], [], [0], [1]])
+        self.pending.append(Expected(key, range_end, start, filters))
         self.client.create(key, range_end, start_revision=start, filters=filters)
 
-    def hear(self) -> pb.WatchResponse:
+    def read_and_check(self) -> pb.WatchResponse:
         """Read one response and check it."""
-        answer = self.client.read()
-        if answer.created:
-            expected = self.asked.pop(0)
-            expected.start = expected.start or answer.header.revision + 1
-            assert answer.watch_id not in self.watches
-            self.watches[answer.watch_id] = expected
-        elif answer.canceled:
-            expected = self.watches.pop(answer.watch_id)
-            expected.check(self._node.happened)
-            if answer.compact_revision:
-                self._check_compacted(expected, answer.compact_revision)
-        elif answer.events:
-            expected = self.watches[answer.watch_id]
-            expected.told += events_of(answer)
-            expected.check(self._node.happened)
+        response = self.client.read()
+        if response.created:
+            expected = self.pending.pop(0)
+            expected.start = expected.start or response.header.revision + 1
+            assert response.watch_id not in self.watches
+            self.watches[response.watch_id] = expected
+        elif response.canceled:
+            expected = self.watches.pop(response.watch_id)
+            expected.check(self._node.changes)
+            if response.compact_revision:
+                self._check_compacted(expected, response.compact_revision)
+        elif response.events:
+            expected = self.watches[response.watch_id]
+            expected.received += events_of(response)
+            expected.check(self._node.changes)
         else:
             for expected in self.watches.values():
-                expected.check(self._node.happened, up_to=answer.header.revision)
-        return answer
+                expected.check(self._node.changes, up_to=response.header.revision)
+        return response
 
     def _check_compacted(self, expected: Expected, oldest: int) -> None:
         """Check that the watch really needed a compacted revision."""
-        next_revision = expected.told[-1][0] + 1 if expected.told else expected.start
+        next_revision = expected.received[-1][0] + 1 if expected.received else expected.start
         assert next_revision < oldest <= max(self._node.compacted, next_revision + 1)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_each_watch_is_told_exactly_what_it_should_be(
-    seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_each_watch_receives_exactly_its_events(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under random creations, cancellations, compactions and slow reads."""
-    chance = random.Random(seed)
-    monkeypatch.setattr(under_test, "MAX_UNSENT_BYTES", chance.choice([1, 200, 64 << 10]))
-    monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", chance.choice([1, 64 << 10]))
-    monkeypatch.setattr(fragments, "RESPONSE_BYTES", chance.choice([1, 32 << 10]))
-    monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", chance.choice([1, 16 << 20]))
+    rng = random.Random(seed)
+    monkeypatch.setattr(under_test, "MAX_UNSENT_BYTES", rng.choice([1, 200, 64 << 10]))
+    monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", rng.choice([1, 64 << 10]))
+    monkeypatch.setattr(fragments, "RESPONSE_BYTES", rng.choice([1, 32 << 10]))
+    monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", rng.choice([1, 16 << 20]))
     node = MemoryNode()
-    node.machine.recent._max_changes = chance.choice([3, 8192])
-    call = WatchService(ServiceContext(node, 1.0))
-    with watching(call, holds=1) as one, watching(call, holds=3) as other, watching(call) as third:
-        followers = [Follower(client, node) for client in (one, other, third)]
-        for _ in range(400):
-            _step(chance, node, chance.choice(followers))
-            if chance.random() < 0.5:
-                gevent.sleep(0)
-        for follower in followers:
-            _finish(node, follower)
-
-
-def _step(chance: random.Random, node: MemoryNode, follower: Follower) -> None:
-    dice = chance.random()
-    if dice < 0.45:
-        node.put_together(*dict.fromkeys(_some(chance), b"%d" % node.revision).items())
-    elif dice < 0.55:
-        node.delete(chance.choice(KEYS))
-    elif dice < 0.62:
-        follower.create(chance)
-    elif dice < 0.65 and follower.watches:
-        follower.client.cancel(chance.choice(list(follower.watches)))
-    elif dice < 0.67:
-        node.compact(chance.randint(1, node.revision))
-    elif dice < 0.70:
-        follower.client.ask_progress()
-    elif follower.client.has_news:
-        follower.hear()
-
-
-def _some(chance: random.Random) -> list[bytes]:
-    return chance.sample(KEYS, chance.choice([1, 1, 3]))
-
-
-def _finish(node: MemoryNode, follower: Follower) -> None:
-    """Read all outstanding events, then cancel every watch and check for extra events."""
-    while follower.asked or not all(
-        each.is_done(node.happened) for each in follower.watches.values()
+    node.machine.recent._max_changes = rng.choice([3, 8192])
+    service = WatchService(ServiceContext(node, 1.0))
+    with (
+        open_watch_stream(service, capacity=1) as one,
+        open_watch_stream(service, capacity=3) as other,
+        open_watch_stream(service) as third,
     ):
-        follower.hear()
-    for number in follower.watches:
-        follower.client.cancel(number)
-    while follower.watches:
-        follower.hear()
+        streams = [CheckedStream(client, node) for client in (one, other, third)]
+        for _ in range(400):
+            _step(rng, node, rng.choice(streams))
+            if rng.random() < 0.5:
+                gevent.sleep(0)
+        for stream in streams:
+            _finish(node, stream)
+
+
+def _step(rng: random.Random, node: MemoryNode, stream: CheckedStream) -> None:
+    dice = rng.random()
+    if dice < 0.45:
+        node.put_in_txn(*dict.fromkeys(_random_keys(rng), b"%d" % node.revision).items())
+    elif dice < 0.55:
+        node.delete(rng.choice(KEYS))
+    elif dice < 0.62:
+        stream.create(rng)
+    elif dice < 0.65 and stream.watches:
+        stream.client.cancel(rng.choice(list(stream.watches)))
+    elif dice < 0.67:
+        node.compact(rng.randint(1, node.revision))
+    elif dice < 0.70:
+        stream.client.request_progress()
+    elif stream.client.has_response:
+        stream.read_and_check()
+
+
+def _random_keys(rng: random.Random) -> list[bytes]:
+    return rng.sample(KEYS, rng.choice([1, 1, 3]))
+
+
+def _finish(node: MemoryNode, stream: CheckedStream) -> None:
+    """Read all outstanding events, then cancel every watch and check for extra events."""
+    while stream.pending or not all(each.is_done(node.changes) for each in stream.watches.values()):
+        stream.read_and_check()
+    for number in stream.watches:
+        stream.client.cancel(number)
+    while stream.watches:
+        stream.read_and_check()

@@ -23,19 +23,22 @@ def etcdctl_watch(cluster: Cluster, log: Path) -> Iterator[subprocess.Popen[byte
     """Watch the prefix ``k/`` with all nodes as endpoints."""
     endpoints = ",".join(f"{node.host}:{node.http_port}" for node in cluster.nodes)
     command = [program("etcdctl"), "--endpoints", endpoints, "watch", "--prefix", "k/"]
-    with log.open("wb") as said, subprocess.Popen(command, stdout=said, stderr=said) as process:
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(command, stdout=output, stderr=output) as process,
+    ):
         try:
             yield process
         finally:
             process.kill()
 
 
-def told(log: Path) -> list[int]:
+def printed_keys(log: Path) -> list[int]:
     """Return the numbers of the keys that etcdctl has printed."""
     return [int(line[2:]) for line in log.read_text().splitlines() if line.startswith("k/")]
 
 
-def test_a_watch_goes_on_through_two_dead_leaders(tmp_path: Path) -> None:
+def test_watch_survives_two_failovers_and_ends_without_a_leader(tmp_path: Path) -> None:
     log = tmp_path / "log"
     written: list[int] = []
     numbers = count()
@@ -48,7 +51,7 @@ def test_a_watch_goes_on_through_two_dead_leaders(tmp_path: Path) -> None:
         return True
 
     with running_cluster(tmp_path, 3) as cluster, etcdctl_watch(cluster, log) as watch:
-        eventually("it watches", lambda: put(cluster.nodes[0]) and told(log))
+        eventually("it watches", lambda: put(cluster.nodes[0]) and printed_keys(log))
         for _ in range(2):
             leader = cluster.leader()
             leader.kill()
@@ -57,8 +60,8 @@ def test_a_watch_goes_on_through_two_dead_leaders(tmp_path: Path) -> None:
                 eventually("writes go on", partial(put, survivor))
             leader.start()
             cluster.wait_until_healthy()
-        eventually("all is told", lambda: told(log)[-1:] == written[-1:])
-        found = told(log)
+        eventually("all is told", lambda: printed_keys(log)[-1:] == written[-1:])
+        found = printed_keys(log)
         assert found == sorted(set(found))
         assert {number for number in written if number >= found[0]} <= set(found)
         for node in cluster.nodes[:2]:

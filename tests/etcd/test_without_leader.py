@@ -15,19 +15,19 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def test_only_serializable_reads_need_no_leader(tmp_path: Path) -> None:
+def test_only_serializable_reads_work_without_a_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, "--request-timeout", "1s") as cluster:
         first, *others = cluster.nodes
         with Stubs(f"127.0.0.1:{first.http_port}") as stubs:
-            stubs.ask(pb.PutRequest(key=b"a", value=b"here"))
+            stubs.call(pb.PutRequest(key=b"a", value=b"here"))
             for node in others:
                 node.kill()
             for request in (pb.RangeRequest(key=b"a"), pb.PutRequest(key=b"a")):
-                with pytest.raises(EtcdError) as refused:
-                    stubs.ask(request)
-                assert refused.value.code is Code.UNAVAILABLE
+                with pytest.raises(EtcdError) as raised:
+                    stubs.call(request)
+                assert raised.value.code is Code.UNAVAILABLE
             for range_end in (b"", b"b"):
-                asked = pb.RangeRequest(key=b"a", range_end=range_end, serializable=True)
-                answer = stubs.ask(asked)
-                assert isinstance(answer, pb.RangeResponse)
-                assert [each.value for each in answer.kvs] == [b"here"]
+                serializable = pb.RangeRequest(key=b"a", range_end=range_end, serializable=True)
+                response = stubs.call(serializable)
+                assert isinstance(response, pb.RangeResponse)
+                assert [each.value for each in response.kvs] == [b"here"]

@@ -19,113 +19,115 @@ if TYPE_CHECKING:
 
     from anchor.etcd.watch.service import WatchService
 
-PATIENCE_SECONDS = 60  # long enough that only a hang reaches it, even on a busy machine
+TIMEOUT_SECONDS = 60  # long enough that only a hang reaches it, even on a busy machine
 
 
-class Requests:
+class WatchRequests:
     """Builds and sends watch requests."""
 
     def request_vote(self, request: pb.WatchRequest) -> None:
         raise NotImplementedError
 
-    def create(self, key: bytes, range_end: bytes = b"", **asked: object) -> None:
-        request = pb.WatchCreateRequest(key=key, range_end=range_end, **asked)  # type: ignore[arg-type]
+    def create(self, key: bytes, range_end: bytes = b"", **fields: object) -> None:
+        request = pb.WatchCreateRequest(key=key, range_end=range_end, **fields)  # type: ignore[arg-type]
         self.request_vote(pb.WatchRequest(create_request=request))
 
-    def cancel(self, number: int) -> None:
-        self.request_vote(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=number)))
+    def cancel(self, watch_id: int) -> None:
+        self.request_vote(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch_id)))
 
-    def ask_progress(self) -> None:
+    def request_progress(self) -> None:
         self.request_vote(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
-    def ask_nothing(self) -> None:
+    def send_empty_request(self) -> None:
         self.request_vote(pb.WatchRequest())
 
 
-class WatchClient(Requests):
+class WatchClient(WatchRequests):
     """One watch stream, which buffers up to ``capacity`` unread responses."""
 
-    def __init__(self, call: WatchService, holds: int = 1000) -> None:
-        self._asked: Queue[pb.WatchRequest | None] = Queue()
-        self._told: deque[pb.WatchResponse] = deque()
-        self._holds = holds
-        self._has_read, self._is_told = Event(), Event()
-        self.greenlet = gevent.spawn(call.watch, iter(self._asked.get, None), self._take)
-        self.greenlet.link(lambda _: self._is_told.set())
+    def __init__(self, service: WatchService, capacity: int = 1000) -> None:
+        self._requests: Queue[pb.WatchRequest | None] = Queue()
+        self._responses: deque[pb.WatchResponse] = deque()
+        self._capacity = capacity
+        self._has_read, self._has_response = Event(), Event()
+        self.greenlet = gevent.spawn(
+            service.watch, iter(self._requests.get, None), self._on_response
+        )
+        self.greenlet.link(lambda _: self._has_response.set())
 
-    def _take(self, answer: pb.WatchResponse | bytes | ChunkedMessage) -> None:
-        while len(self._told) >= self._holds:
+    def _on_response(self, response: pb.WatchResponse | bytes | ChunkedMessage) -> None:
+        while len(self._responses) >= self._capacity:
             self._has_read.clear()
             self._has_read.wait()
-        if isinstance(answer, ChunkedMessage):
-            length, answer = answer.length, b"".join(answer.chunks)
-            assert len(answer) == length
-        if isinstance(answer, bytes):
-            answer = pb.WatchResponse.FromString(answer)
-        self._told.append(answer)
-        self._is_told.set()
+        if isinstance(response, ChunkedMessage):
+            length, response = response.length, b"".join(response.chunks)
+            assert len(response) == length
+        if isinstance(response, bytes):
+            response = pb.WatchResponse.FromString(response)
+        self._responses.append(response)
+        self._has_response.set()
 
     def request_vote(self, request: pb.WatchRequest) -> None:
-        self._asked.put(request)
+        self._requests.put(request)
 
-    def say_no_more(self) -> None:
-        self._asked.put(None)
+    def half_close(self) -> None:
+        self._requests.put(None)
 
     @property
-    def has_news(self) -> bool:
+    def has_response(self) -> bool:
         """Whether a response is buffered."""
-        return bool(self._told)
+        return bool(self._responses)
 
     def read(self) -> pb.WatchResponse:
         """Wait for the next response. Raises the error that ended the stream."""
-        with gevent.Timeout(PATIENCE_SECONDS):
-            while not self._told:
+        with gevent.Timeout(TIMEOUT_SECONDS):
+            while not self._responses:
                 if self.greenlet.ready():
                     self.greenlet.get()
                     raise AssertionError("it returned")
-                self._is_told.clear()
-                self._is_told.wait()
+                self._has_response.clear()
+                self._has_response.wait()
         self._has_read.set()
-        return self._told.popleft()
+        return self._responses.popleft()
 
     def created(self) -> int:
         """Read a ``created`` response and return its watch ID."""
-        answer = self.read()
-        assert answer.created, answer
-        assert not answer.canceled, answer
-        return answer.watch_id
+        response = self.read()
+        assert response.created, response
+        assert not response.canceled, response
+        return response.watch_id
 
     def read_events(self, count: int) -> list[tuple[int, bytes, bytes | None]]:
         """Read this many events, as (revision, key, value or None)."""
         found: list[tuple[int, bytes, bytes | None]] = []
         while len(found) < count:
-            answer = self.read()
-            assert answer.events, answer
-            found += events_of(answer)
+            response = self.read()
+            assert response.events, response
+            found += events_of(response)
         return found
 
 
-def events_of(answer: pb.WatchResponse) -> list[tuple[int, bytes, bytes | None]]:
+def events_of(response: pb.WatchResponse) -> list[tuple[int, bytes, bytes | None]]:
     """Return a response's events as (revision, key, value or None)."""
     return [
         (each.kv.mod_revision, each.kv.key, None if each.type else each.kv.value)
-        for each in answer.events
+        for each in response.events
     ]
 
 
 @contextmanager
-def watching(call: WatchService, holds: int = 1000) -> Iterator[WatchClient]:
+def open_watch_stream(service: WatchService, capacity: int = 1000) -> Iterator[WatchClient]:
     """Open a stream, and kill it on exit."""
-    client = WatchClient(call, holds)
+    client = WatchClient(service, capacity)
     try:
         yield client
     finally:
-        client.greenlet.kill(timeout=PATIENCE_SECONDS)
+        client.greenlet.kill(timeout=TIMEOUT_SECONDS)
 
 
-def ended_by(client: WatchClient, what: Callable[[], object]) -> EtcdError:
+def ended_by(client: WatchClient, action: Callable[[], object]) -> EtcdError:
     """Run an action that ends the stream, and return the stream's error."""
-    what()
+    action()
     try:
         while True:
             client.read()

@@ -72,6 +72,6 @@ def entry_of(
     return Entry(index, term, LogEntryKind.COMMAND, content)
 
 
-def held(value: bytes, create_index: int, mod_index: int, version: int) -> KeyValue:
+def legacy_value(value: bytes, create_index: int, mod_index: int, version: int) -> KeyValue:
     """Return the KeyValue of a key that was written before revisions were enabled."""
     return KeyValue(value, create_index, mod_index, version, create_index, mod_index)

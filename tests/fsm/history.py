@@ -30,7 +30,7 @@ TOKEN = 77
 TTL_MS = 10_000
 
 
-class History:
+class Driver:
     """One member that applies each entry as soon as it is appended."""
 
     def __init__(self, *, has_revisions: bool = False) -> None:
@@ -41,7 +41,7 @@ class History:
         self.clock_ms = 1
         self.term = 1
 
-    def do(self, *commands: Command) -> list[Result | SessionResult]:
+    def execute(self, *commands: Command) -> list[Result | SessionResult]:
         """Apply the commands as one entry and return their results."""
         entry = entry_of(
             len(self.log) + 1,
@@ -57,7 +57,7 @@ class History:
 
     def open(self, *, ttl_ms: int = TTL_MS, max_sessions: int = 100) -> int:
         """Open a session and return its number."""
-        (result,) = self.do(OpenSession(ttl_ms, TOKEN, max_sessions))
+        (result,) = self.execute(OpenSession(ttl_ms, TOKEN, max_sessions))
         assert isinstance(result, SessionResult)
         assert result.status is Status.DONE
         return result.number
@@ -76,33 +76,38 @@ class History:
         """Write in a session."""
         kept = max(0, min(sequence - acknowledged, MAX_CACHED_RESULTS))
         fingerprint = fingerprint_of(encode_write(Write(key, value, condition)))
-        once = SessionSequence(session_id(session, token), sequence, kept, fingerprint)
-        return self.write_once(Write(key, value, condition, once))
+        dedup = SessionSequence(session_id(session, token), sequence, kept, fingerprint)
+        return self.apply_write(Write(key, value, condition, dedup))
 
     def write_by_key(
-        self, digest: bytes, *, key: bytes = b"k", value: bytes = b"v", ends: Lifetime | None = None
+        self,
+        digest: bytes,
+        *,
+        key: bytes = b"k",
+        value: bytes = b"v",
+        lifetime: Lifetime | None = None,
     ) -> Result:
         """Write with an idempotency key."""
-        once = IdempotencyKey(digest.rjust(16), fingerprint_of(encode_write(Write(key, value))))
-        return self.write_once(Write(key, value, None, once, ends))
+        dedup = IdempotencyKey(digest.rjust(16), fingerprint_of(encode_write(Write(key, value))))
+        return self.apply_write(Write(key, value, None, dedup, lifetime))
 
-    def write_once(self, write: Write) -> Result:
+    def apply_write(self, write: Write) -> Result:
         """Apply one write as one entry."""
-        (result,) = self.do(write)
+        (result,) = self.execute(write)
         assert isinstance(result, Result)
         return result
 
-    def pass_time(self, ms: int) -> None:
+    def advance_clock(self, ms: int) -> None:
         """Advance the leader's clock and apply an empty entry with the new time."""
         self.clock_ms += ms
-        self.do()
+        self.execute()
 
     def version(self, key: bytes = b"k") -> int:
         """Return a key's version, or 0 if it does not exist."""
         found = self.machine.get(key)
         return 0 if found is None else found.version
 
-    def unchanged_but_for_progress(self, before: dict[bytes, bytes]) -> bool:
+    def only_applied_changed(self, before: dict[bytes, bytes]) -> bool:
         """Return whether only the applied record differs from ``before``."""
         now = dict(self.store.records)
         return {**now, b"mapplied": b""} == {**before, b"mapplied": b""}

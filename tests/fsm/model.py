@@ -43,23 +43,23 @@ class Model:
     revision: int = 0
     compacted: int = 0
     index: int = 0
-    is_written: bool = False  # true even if all keys were deleted since
+    has_writes: bool = False  # true even if all keys were deleted since
     clock_ms: int = 0
-    ended: set[int] = field(default_factory=set)  # the revisions at which keys expired
+    expired: set[int] = field(default_factory=set)  # the revisions at which keys expired
     sessions: dict[int, bytes] = field(default_factory=dict)  # session IDs by number
     access: dict[bytes, bytes] = field(default_factory=dict)
     access_version: int = 0
 
-    def begin(self, by_clock: int) -> None:
+    def enable_revisions(self, by_clock: int) -> None:
         """Enable revisions."""
         if not self.revision:
-            self.go_on_unseen(self.index, by_clock)
-            if not self.keys and not self.is_written:
+            self.bump_revision(self.index, by_clock)
+            if not self.keys and not self.has_writes:
                 self.revision = 1
             self.compacted = self.revision
             self.summary()
 
-    def go_on_unseen(self, known: int, by_clock: int) -> None:
+    def bump_revision(self, known: int, by_clock: int) -> None:
         """Jump to an unused revision."""
         self.revision = by_clock if by_clock > known else known + 1_000_000_000
 
@@ -67,25 +67,25 @@ class Model:
         """Record the keys at the current revision."""
         self.states[self.revision] = dict(self.keys)
 
-    def end(self, keys: Iterable[bytes]) -> None:
+    def expire(self, keys: Iterable[bytes]) -> None:
         """Expire these keys at one revision."""
         self.revision += 1
-        self.ended.add(self.revision)
+        self.expired.add(self.revision)
         for key in sorted(keys):
             self.put(key, None, self.revision)
         self.summary()
 
-    def ending(self, ends: Lifetime, before: KeyValue | None) -> Expiry:
+    def compute_expiry(self, lifetime: Lifetime, before: KeyValue | None) -> Expiry:
         """Return a key's expiry. Its queue position stays unless that would be too late."""
-        if ends.session:
-            number = int.from_bytes(ends.session[:8], "big")
-            return Expiry(session=self.sessions.get(number, ends.session))
-        end_ms = self.clock_ms + ends.ttl_ms
-        place_ms = before.expiry.due_ms if before and before.expiry else 0
-        return Expiry(ends.ttl_ms, self.clock_ms, min(place_ms or end_ms, end_ms))
+        if lifetime.session:
+            number = int.from_bytes(lifetime.session[:8], "big")
+            return Expiry(session=self.sessions.get(number, lifetime.session))
+        expires_at_ms = self.clock_ms + lifetime.ttl_ms
+        due_ms = before.expiry.due_ms if before and before.expiry else 0
+        return Expiry(lifetime.ttl_ms, self.clock_ms, min(due_ms or expires_at_ms, expires_at_ms))
 
     def put(
-        self, key: bytes, value: bytes | None, revision: int, ends: Lifetime | None = None
+        self, key: bytes, value: bytes | None, revision: int, lifetime: Lifetime | None = None
     ) -> int:
         """Put or delete a key and return its version."""
         before = self.keys.get(key)
@@ -95,14 +95,14 @@ class Model:
         else:
             first = (self.index, revision) if before is None else (before[1], before[4])
             version = 1 if before is None else before.version + 1
-            ending = None if ends is None else self.ending(ends, before)
-            after = KeyValue(value, first[0], self.index, version, first[1], revision, ending)
+            expiry = None if lifetime is None else self.compute_expiry(lifetime, before)
+            after = KeyValue(value, first[0], self.index, version, first[1], revision, expiry)
             self.keys[key] = after
         if before or after:
             self.changes.append((revision, key, after, before))
         return after.version if after else 0
 
-    def write_uncounted(self, commands: Iterable[Command]) -> None:
+    def write_without_revisions(self, commands: Iterable[Command]) -> None:
         """Write before revisions are enabled, using log indexes as revisions."""
         for command in commands:
             if isinstance(command, Write):
@@ -117,7 +117,7 @@ class Model:
             each for each in self.keys if key <= each and (range_end == b"\0" or each < range_end)
         )
 
-    def do(self, command: Command) -> Result | None:
+    def execute(self, command: Command) -> Result | None:
         """Execute a command. Return its result, or None if the model does not predict one."""
         if isinstance(command, Write):
             return self.write(command)
@@ -128,7 +128,7 @@ class Model:
         if isinstance(command, Compact):
             self.compacted = max(self.compacted, min(command.revision, self.revision))
         elif isinstance(command, BumpRevision):
-            self.go_on_unseen(self.revision, command.by_clock)
+            self.bump_revision(self.revision, command.by_clock)
             self.compacted = self.revision
             self.summary()
         return None
@@ -159,8 +159,8 @@ class Model:
             self.revision += 1
         version = self.put(write.key, write.value, self.revision, write.lifetime)
         self.summary()
-        held = self.keys.get(write.key)
-        create_index = held.create_index if held else 0
+        current = self.keys.get(write.key)
+        create_index = current.create_index if current else 0
         return Result(existed, create_index, self.index, version, revision=self.revision)
 
     def transact(self, transaction: Transaction) -> Result:
@@ -168,18 +168,18 @@ class Model:
         steps: list[bool | Operation] = []
         holds = self.choose(transaction, steps)
         for step in sorted(steps, key=lambda step: isinstance(step, Range)):
-            why = self.why_not(step)
-            if why is not None:
+            reason = self.abort_reason(step)
+            if reason is not None:
                 return Result(
                     existed=False,
                     create_index=0,
                     mod_index=0,
-                    version=why,
+                    version=reason,
                     status=Status.ABORTED,
                     revision=self.revision,
                 )
         known = len(self.changes)
-        counts = [self.do_step(step, self.revision + 1) for step in steps]
+        counts = [self.execute_step(step, self.revision + 1) for step in steps]
         self.revision += len(self.changes) > known
         self.summary()
         result = Result(holds, 0, self.index, 0, revision=self.revision)
@@ -207,16 +207,16 @@ class Model:
         }[comparison.relation]
         keys = self.within(comparison.key, comparison.range_end) or [b"nobody"]
         for key in keys:
-            held = self.keys.get(key)
+            current = self.keys.get(key)
             found: Any = 0
-            if held is not None:
+            if current is not None:
                 found = {
-                    Target.VERSION: held.version,
-                    Target.CREATE_REVISION: held.create_revision,
-                    Target.MOD_REVISION: held.mod_revision,
-                    Target.MOD_INDEX: held.mod_index,
-                    Target.VALUE: held.value,
-                    Target.LEASE: held.expiry.lease if held.expiry else 0,
+                    Target.VERSION: current.version,
+                    Target.CREATE_REVISION: current.create_revision,
+                    Target.MOD_REVISION: current.mod_revision,
+                    Target.MOD_INDEX: current.mod_index,
+                    Target.VALUE: current.value,
+                    Target.LEASE: current.expiry.lease if current.expiry else 0,
                 }[comparison.target]
             elif comparison.target is Target.VALUE:
                 return False
@@ -224,7 +224,7 @@ class Model:
                 return False
         return True
 
-    def why_not(self, step: bool | Operation) -> AbortReason | None:  # noqa: FBT001 - a step
+    def abort_reason(self, step: bool | Operation) -> AbortReason | None:  # noqa: FBT001 - a step
         """Return why the step aborts the transaction, or None."""
         if isinstance(step, Put) and step.value is None and step.key not in self.keys:
             return AbortReason.NO_VALUE
@@ -234,7 +234,7 @@ class Model:
             return AbortReason.COMPACTED
         return None
 
-    def do_step(self, step: bool | Operation, revision: int) -> int:  # noqa: FBT001 - a step
+    def execute_step(self, step: bool | Operation, revision: int) -> int:  # noqa: FBT001 - a step
         """Execute a step and return its count."""
         if isinstance(step, Put):
             value = self.keys[step.key].value if step.value is None else step.value

@@ -18,26 +18,28 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-def check_places(records: Mapping[bytes, bytes]) -> None:
+def check_expiry_index(records: Mapping[bytes, bytes]) -> None:
     """Check that exactly the expiring keys are indexed, and that sessions' totals are right."""
-    places: set[bytes] = set()
-    held: dict[bytes, AttachedKeys] = defaultdict(lambda: NO_KEYS)
+    index_keys: set[bytes] = set()
+    attached: dict[bytes, AttachedKeys] = defaultdict(lambda: NO_KEYS)
     for stored_key, record in records.items():
         if not stored_key.startswith(KEY_PREFIX):
             continue
-        ending = decode_value(record).expiry
-        if ending is None:
+        expiry = decode_value(record).expiry
+        if expiry is None:
             continue
-        if ending.ttl_ms:
-            places.add(TTL_QUEUE_PREFIX + ending.due_ms.to_bytes(8, "big") + stored_key)
+        if expiry.ttl_ms:
+            index_keys.add(TTL_QUEUE_PREFIX + expiry.due_ms.to_bytes(8, "big") + stored_key)
         else:
-            places.add(ATTACHED_PREFIX + ending.session + stored_key)
-            keys, size_bytes = held[ending.session]
-            held[ending.session] = AttachedKeys(keys + 1, size_bytes + len(record))
-    assert places == {key for key in records if key.startswith((TTL_QUEUE_PREFIX, ATTACHED_PREFIX))}
+            index_keys.add(ATTACHED_PREFIX + expiry.session + stored_key)
+            keys, size_bytes = attached[expiry.session]
+            attached[expiry.session] = AttachedKeys(keys + 1, size_bytes + len(record))
+    assert index_keys == {
+        key for key in records if key.startswith((TTL_QUEUE_PREFIX, ATTACHED_PREFIX))
+    }
     counted = {
         key[1:]: decode_attached(record)
         for key, record in records.items()
         if key.startswith(SESSION_PREFIX)
     }
-    assert {called: each for called, each in counted.items() if each.keys} == dict(held)
+    assert {full_id: each for full_id, each in counted.items() if each.keys} == dict(attached)

@@ -18,7 +18,7 @@ class DictStore:
 
     records: dict[bytes, bytes] = field(default_factory=dict)
     writes: int = 0
-    refuse_writes: bool = False
+    fail_writes: bool = False
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``."""
@@ -30,7 +30,7 @@ class DictStore:
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Apply all changes atomically."""
-        if self.refuse_writes:
+        if self.fail_writes:
             raise OSError("no space left")
         self.writes += 1
         for key, record in changes.items():

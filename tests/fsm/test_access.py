@@ -18,10 +18,10 @@ from tests.fsm.stores import DictStore
 from tests.fsm.test_history import Member
 
 
-def test_records_are_set_together_by_who_knows_the_newest() -> None:
+def test_an_update_is_a_compare_and_swap_on_the_version() -> None:
     """A stale update changes nothing and returns the current version."""
     member = Member()
-    first, late, second = member.do(
+    first, late, second = member.execute(
         SetAccess(0, ((b"a", b"1"), (b"b", b"2"))),
         SetAccess(0, ((b"a", b"late"),)),
         SetAccess(1, ((b"b", b""), (b"c", b"3"))),
@@ -36,46 +36,46 @@ def test_records_are_set_together_by_who_knows_the_newest() -> None:
     assert member.machine.access_version == 2
 
 
-def test_they_are_no_keys_and_have_no_revisions() -> None:
+def test_access_records_are_not_keys_and_have_no_revisions() -> None:
     member = Member()
-    member.do(Write(b"a", b"value"))
+    member.execute(Write(b"a", b"value"))
     revision = member.machine.revision
-    member.do(SetAccess(0, ((b"a", b"secret"),)))
+    member.execute(SetAccess(0, ((b"a", b"secret"),)))
     assert member.machine.revision == revision
     found = member.machine.get(b"a")
     assert found is not None
     assert found.value == b"value"
 
 
-def test_they_are_there_after_a_restart_and_in_a_backup() -> None:
+def test_access_records_and_their_version_survive_restart_and_backup() -> None:
     member = Member()
-    member.do(SetAccess(0, ((b"a", b"1"),)))
+    member.execute(SetAccess(0, ((b"a", b"1"),)))
     restored = DictStore(dict(records_without_history(member.store)))
     for machine in (StateMachine(member.store), StateMachine(restored)):
         assert (machine.access_version, machine.access()) == (1, {b"a": b"1"})
 
 
-def test_what_logins_are_signed_with_is_in_no_backup() -> None:
+def test_the_login_signing_key_is_not_in_backups() -> None:
     """Otherwise anyone with a backup could log in as any user."""
     member = Member()
-    member.do(SetAccess(0, ((b"a", b"1"), (b"~logins", b"2"))))
+    member.execute(SetAccess(0, ((b"a", b"1"), (b"~logins", b"2"))))
     restored = StateMachine(DictStore(dict(records_without_history(member.store))))
     assert restored.access() == {b"a": b"1"}
 
 
-def test_members_with_other_records_have_other_digests() -> None:
+def test_different_access_records_give_different_digests() -> None:
     members = Member(), Member()
     members[1].machine.load(DictStore({b"maccess": b"\x01" + bytes(7) + b"\x05"}))
     for member in members:
-        member.do(SetAccess(0, ((b"a", b"1"),)))
+        member.execute(SetAccess(0, ((b"a", b"1"),)))
     assert members[0].machine.digest != members[1].machine.digest
 
 
-def test_a_right_can_be_taken_back_while_a_disk_is_full() -> None:
+def test_a_permission_can_be_revoked_while_the_disk_is_full() -> None:
     assert not batch_takes_space(entry_of(1, SetAccess(0, ((b"a", b"1"),))).payload)
 
 
-def test_records_of_a_newer_version_are_no_guess() -> None:
+def test_unknown_or_corrupt_access_records_are_errors() -> None:
     with pytest.raises(MalformedStateError, match="format 2"):
         StateMachine(DictStore({b"aname": b"\x02..."})).access()
     with pytest.raises(MalformedStateError, match="version of the access records"):

@@ -19,59 +19,61 @@ def store_of(*entries: list[tuple[int, bytes]]) -> DictStore:
     """Return a store with these history entries, each a list of (revision, changed key)."""
     store = DictStore()
     for entry in entries:
-        happened = [(revision, key, b"new", b"%d" % revision) for revision, key in entry]
-        store.records[history_key(entry[-1][0])] = encode_changes(0, 0, happened)
+        events = [(revision, key, b"new", b"%d" % revision) for revision, key in entry]
+        store.records[history_key(entry[-1][0])] = encode_changes(0, 0, events)
     return store
 
 
-def revision_after(there: ReadAhead, key: bytes, revision: int) -> int | None:
+def revision_after(buffer: ReadAhead, key: bytes, revision: int) -> int | None:
     """Return the revision of a key's next change, or None if it is too far ahead."""
-    found = there.next_change(key, revision)
+    found = buffer.next_change(key, revision)
     return None if found is None else found.revision
 
 
-def test_the_next_change_of_a_key_is_found_behind_others(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_finds_the_next_change_in_the_same_or_a_later_entry(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Entries that the reader has passed are evicted."""
     monkeypatch.setattr(read_ahead, "FIRST_READ_CHANGES", 1)  # an entry at a time
     store = store_of([(2, b"a"), (3, b"b"), (4, b"a")], [(5, b"b")], [(6, b"a")])
-    there = ReadAhead(store.iterate, 1)
-    assert [revision_after(there, b"a", revision) for revision in (1, 2, 3)] == [2, 4, 4]
-    assert [revision_after(there, b"b", revision) for revision in (3, 4)] == [5, 5]
-    assert revision_after(there, b"a", 4) == 6
-    assert there.since == 4
-    assert revision_after(there, b"b", 5) is None
+    buffer = ReadAhead(store.iterate, 1)
+    assert [revision_after(buffer, b"a", revision) for revision in (1, 2, 3)] == [2, 4, 4]
+    assert [revision_after(buffer, b"b", revision) for revision in (3, 4)] == [5, 5]
+    assert revision_after(buffer, b"a", 4) == 6
+    assert buffer.since == 4
+    assert revision_after(buffer, b"b", 5) is None
 
 
-def test_what_comes_later_is_read_when_it_is_there() -> None:
+def test_reads_history_that_is_appended_later() -> None:
     store = store_of([(2, b"a")])
-    there = ReadAhead(store.iterate, 1)
-    assert revision_after(there, b"a", 2) is None
+    buffer = ReadAhead(store.iterate, 1)
+    assert revision_after(buffer, b"a", 2) is None
     store.records |= store_of([(3, b"a")]).records
-    assert revision_after(there, b"a", 2) == 3
+    assert revision_after(buffer, b"a", 2) == 3
 
 
-def test_no_more_lies_ahead_than_fits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_buffer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A more distant change is not found until earlier entries have been evicted."""
     monkeypatch.setattr(read_ahead, "FIRST_READ_CHANGES", 1)
     monkeypatch.setattr(read_ahead, "MAX_BUFFER_BYTES", 1000)  # two entries
     store = store_of(*([(revision, b"%d" % revision)] for revision in range(2, 20)))
-    there = ReadAhead(store.iterate, 1)
-    assert [revision_after(there, b"9", 1) for _ in range(5)] == [None] * 5
-    assert there.last < 5
-    found = [revision_after(there, b"9", revision) for revision in range(2, 9)]
+    buffer = ReadAhead(store.iterate, 1)
+    assert [revision_after(buffer, b"9", 1) for _ in range(5)] == [None] * 5
+    assert buffer.last < 5
+    found = [revision_after(buffer, b"9", revision) for revision in range(2, 9)]
     assert found[-1] == 9
 
 
-def test_each_change_is_read_once_however_often_it_is_passed_over() -> None:
+def test_each_record_is_read_only_once() -> None:
     store = store_of(*([(revision, b"%d" % (revision % 40))] for revision in range(2, 200)))
-    given: list[bytes] = []
+    read_keys: list[bytes] = []
 
     def iterate(prefix: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         for key, record in store.iterate(prefix, start):
-            given.append(key)
+            read_keys.append(key)
             yield key, record
 
-    there = ReadAhead(iterate, 1)
+    buffer = ReadAhead(iterate, 1)
     for revision in range(2, 150):
-        assert revision_after(there, b"%d" % (revision % 40), revision) == revision + 40
-    assert len(given) == len(set(given))
+        assert revision_after(buffer, b"%d" % (revision % 40), revision) == revision + 40
+    assert len(read_keys) == len(set(read_keys))

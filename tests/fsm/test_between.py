@@ -23,21 +23,21 @@ from tests.fsm.test_history import Member
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]
 
 
-def _operation(chance: random.Random, key: bytes) -> Put | DeleteRange:
-    return Put(key, b"%d" % chance.randrange(9)) if chance.random() < 0.6 else DeleteRange(key)
+def _operation(rng: random.Random, key: bytes) -> Put | DeleteRange:
+    return Put(key, b"%d" % rng.randrange(9)) if rng.random() < 0.6 else DeleteRange(key)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_range_is_told_as_it_was_at_any_revision(seed: int) -> None:
+def test_ranges_and_replaced_records_match_the_state_at_each_revision(seed: int) -> None:
     """They are read from memory or from the store."""
-    chance, member, state = random.Random(seed), Member(), dict[bytes, bytes]()
+    rng, member, state = random.Random(seed), Member(), dict[bytes, bytes]()
     machine = member.machine
     machine.recent = RecentChanges(0, max_changes=20)
-    member.do(Write(b"first", None))
+    member.execute(Write(b"first", None))
     states, replaced = {machine.revision: dict(state)}, {}
     for _ in range(60):
-        operations = [_operation(chance, key) for key in chance.sample(KEYS, chance.randint(1, 3))]
-        member.do(Transaction((), tuple(operations)))
+        operations = [_operation(rng, key) for key in rng.sample(KEYS, rng.randint(1, 3))]
+        member.execute(Transaction((), tuple(operations)))
         if machine.revision in states:
             continue
         changed = [each.key for each in operations if isinstance(each, Put) or each.key in state]
@@ -48,20 +48,20 @@ def test_a_range_is_told_as_it_was_at_any_revision(seed: int) -> None:
             else:
                 state.pop(each.key, None)
         states[machine.revision] = dict(state)
-    told = 0
+    served = 0
     for revision, expected in states.items():
         found = machine.get_range((b"b", b"d"), revision)
         if found is not None:
-            told += 1
+            served += 1
             values = [(key, decode_value(record).value) for key, record in found]
             assert values == sorted(each for each in expected.items() if b"b" <= each[0] < b"d")
-    assert 5 < told < len(states)
-    for revision, befores in replaced.items():
+    assert 5 < served < len(states)
+    for revision, previous in replaced.items():
         records = machine.replaced_at(revision)
-        assert [(k, v and decode_value(v).value) for k, v in records] == befores
+        assert [(k, v and decode_value(v).value) for k, v in records] == previous
 
 
-def test_nothing_is_replaced_where_nothing_changed() -> None:
+def test_a_future_revision_has_no_replaced_records() -> None:
     member = Member()
     member.put(b"a")
     assert member.machine.replaced_at(3) == []
@@ -69,17 +69,17 @@ def test_nothing_is_replaced_where_nothing_changed() -> None:
     assert member.machine.replaced_at(3) == []
 
 
-def test_what_takes_long_is_not_told_in_one_go() -> None:
+def test_get_range_declines_too_many_keys_or_bytes() -> None:
     member = Member()
-    member.do(*(Write(b"%d" % number, b"") for number in range(MAX_RANGE_KEYS + 1)))
-    member.do(Write(b"large", bytes(MAX_RANGE_BYTES)))
+    member.execute(*(Write(b"%d" % number, b"") for number in range(MAX_RANGE_KEYS + 1)))
+    member.execute(Write(b"large", bytes(MAX_RANGE_BYTES)))
     machine = member.machine
     assert machine.get_range((b"", b"a"), machine.revision) is None
     assert machine.get_range((b"a", None), machine.revision) is None
     assert machine.get_range((b"m", None), machine.revision) == []
 
 
-def test_a_transaction_tells_which_keys_it_may_write() -> None:
+def test_written_keys_covers_both_branches_and_nested_transactions() -> None:
     """It is None if a range is deleted."""
     inner = Transaction((), (Put(b"a", b""), Range(b"r")), (DeleteRange(b"b"),))
     assert written_keys(Transaction((), (inner,), (Put(b"c", b""),))) == frozenset(
@@ -92,11 +92,11 @@ def test_a_transaction_tells_which_keys_it_may_write() -> None:
 def test_a_copy_of_the_recent_changes_ignores_later_ones() -> None:
     """A read snapshot undoes the changes between its revision and the one that is read."""
     member = Member()
-    member.do(Write(b"a", b"1"))
+    member.execute(Write(b"a", b"1"))
     machine, revision = member.machine, member.machine.revision
-    member.do(Write(b"a", b"2"))
-    member.do(Write(b"a", b"3"))
+    member.execute(Write(b"a", b"2"))
+    member.execute(Write(b"a", b"3"))
     copy = machine.recent.copy_after(revision)
-    member.do(Write(b"b", b"later"))
+    member.execute(Write(b"b", b"later"))
     assert copy.since == revision
     assert copy.previous_records(revision) == {b"ka": machine.record_as_of(b"a", revision)}

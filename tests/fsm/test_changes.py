@@ -21,7 +21,7 @@ CHANGES: list[Change] = [
 ]
 
 
-def test_a_record_of_changes_is_read_as_it_was_written() -> None:
+def test_a_history_record_round_trips_without_the_new_values() -> None:
     record = encode_changes(5, 1000, CHANGES)
     assert decode_history_header(record) == (5, 1000, 7)
     assert decode_changes(record) == [
@@ -29,7 +29,7 @@ def test_a_record_of_changes_is_read_as_it_was_written() -> None:
     ]
 
 
-def test_a_damaged_record_of_changes_is_not_read() -> None:
+def test_a_corrupt_history_record_is_rejected() -> None:
     """It may be truncated, have trailing bytes or have an unknown format."""
     record = encode_changes(5, 1000, CHANGES)
     cut = [record[:size_bytes] for size_bytes in range(len(record))]
@@ -43,7 +43,7 @@ def entry(revision: int, size_bytes: int = 1) -> tuple[list[Change], int]:
     return [(revision, b"k", b"v", None)], size_bytes
 
 
-def test_old_changes_make_room_for_new_ones() -> None:
+def test_old_changes_are_evicted_by_count_and_size() -> None:
     newest = RecentChanges(10, max_changes=3)
     newest.add([entry(11), entry(12), entry(13)])
     assert newest.since == 10
@@ -62,7 +62,7 @@ def test_old_changes_make_room_for_new_ones() -> None:
     assert list(newest.after(17)) == []
 
 
-def test_little_is_remembered_where_nobody_follows() -> None:
+def test_few_changes_are_cached_without_watchers() -> None:
     """Changes that the store has no history of are an exception."""
     newest = RecentChanges(10)
     newest.add([entry(11, recent_changes.MAX_UNWATCHED_BYTES)], memory_only=True)

@@ -57,7 +57,7 @@ NUMBERS = st.integers(0, 2**64 - 1)
 CONDITIONS = st.builds(
     Condition, st.lists(NUMBERS, max_size=3).map(tuple), st.booleans(), st.booleans()
 )
-ONCE = st.builds(
+DEDUP = st.builds(
     SessionSequence,
     st.binary(min_size=16, max_size=16),
     NUMBERS,
@@ -69,7 +69,7 @@ ONCE = st.builds(
     NUMBERS,
     st.just(b"") | st.binary(min_size=16, max_size=16),
 )
-ENDS = (
+LIFETIMES = (
     st.none()
     | st.builds(Lifetime, st.integers(1, MAX_TTL_MS), st.just(b""))
     | st.builds(Lifetime, st.just(0), st.binary(min_size=16, max_size=16))
@@ -79,9 +79,9 @@ WRITES = st.builds(
     st.binary(),
     st.none() | st.binary(),
     st.none() | CONDITIONS,
-    st.none() | ONCE,
+    st.none() | DEDUP,
     st.none(),
-) | st.builds(Write, st.binary(), st.binary(), st.none() | CONDITIONS, st.none() | ONCE, ENDS)
+) | st.builds(Write, st.binary(), st.binary(), st.none() | CONDITIONS, st.none() | DEDUP, LIFETIMES)
 COMMANDS = (
     WRITES
     | st.builds(OpenSession, NUMBERS, NUMBERS, NUMBERS, NUMBERS, st.binary())
@@ -92,7 +92,7 @@ COMMANDS = (
     | st.builds(
         SetAccess, NUMBERS, st.lists(st.tuples(st.binary(), st.binary()), max_size=3).map(tuple)
     )
-    | st.builds(Transaction._replace, transactions(), once=st.none() | ONCE)
+    | st.builds(Transaction._replace, transactions(), once=st.none() | DEDUP)
 )
 
 
@@ -103,7 +103,7 @@ def read(encoded: bytes) -> tuple[int, int, int, list[AnyCommand]]:
 
 
 @given(NUMBERS, NUMBERS, OPERATIONS)
-def test_a_batch_is_read_as_it_was_written(
+def test_a_batch_round_trips(
     origin: int, number: int, operations: list[tuple[bytes, bytes | None]]
 ) -> None:
     encoded = payload(operations, origin=origin, number=number)
@@ -111,7 +111,7 @@ def test_a_batch_is_read_as_it_was_written(
 
 
 @given(NUMBERS, NUMBERS, OPERATIONS)
-def test_a_batch_is_what_protobuf_would_write(
+def test_a_hand_encoded_batch_equals_protobufs_encoding(
     origin: int, number: int, operations: list[tuple[bytes, bytes | None]]
 ) -> None:
     encoded = payload(operations, origin=origin, number=number)
@@ -123,28 +123,28 @@ SHORT_WRITES = st.builds(
     st.binary(min_size=1, max_size=20),
     st.none() | st.binary(min_size=1, max_size=20),
     st.none(),
-    st.none() | ONCE,
+    st.none() | DEDUP,
     st.none(),
-) | st.builds(Write, st.just(b"key"), st.just(b"value"), st.none(), st.none(), ENDS)
+) | st.builds(Write, st.just(b"key"), st.just(b"value"), st.none(), st.none(), LIFETIMES)
 LONGER_WRITES = st.builds(
     Write,
     st.binary(min_size=1, max_size=20),
     st.builds(bytes.ljust, st.binary(min_size=1, max_size=3), st.integers(90, 300)),
     st.none(),
-    st.none() | ONCE,
+    st.none() | DEDUP,
     st.none(),
 )
 
 
-def judge(encoded: bytes) -> tuple[object, ...]:
+def decode_and_check(encoded: bytes) -> tuple[object, ...]:
     """Return the result or error text of decoding a batch, and of checking it."""
-    judgements: list[object] = []
-    for judge_by in (read, check_batch):
+    outcomes: list[object] = []
+    for function in (read, check_batch):
         try:
-            judgements.append(judge_by(encoded))
+            outcomes.append(function(encoded))
         except MalformedPayloadError as error:
-            judgements.append(str(error))
-    return tuple(judgements)
+            outcomes.append(str(error))
+    return tuple(outcomes)
 
 
 @given(
@@ -153,16 +153,16 @@ def judge(encoded: bytes) -> tuple[object, ...]:
     st.integers(0, 3),
     st.binary(max_size=3),
 )
-def test_usual_writes_are_read_as_protobuf_reads_them(
-    commands: list[AnyCommand], at: int, instead_of: int, noise: bytes
+def test_the_fast_path_decodes_like_protobuf(
+    commands: list[AnyCommand], at: int, replaced: int, noise: bytes
 ) -> None:
     """Intact or corrupt input gives the same commands or the same error."""
     whole = entry_of(1, *commands, origin=5, number=6).payload
-    encoded = whole[:at] + noise + whole[at + instead_of :]
-    by_hand = judge(encoded)
+    encoded = whole[:at] + noise + whole[at + replaced :]
+    fast_path_outcome = decode_and_check(encoded)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(codec, "read_writes", lambda _: ([], 0))
-        assert judge(encoded) == by_hand
+        assert decode_and_check(encoded) == fast_path_outcome
 
 
 IN_SESSION = SessionSequence(bytes(16), 3, 4, 5)
@@ -189,13 +189,13 @@ BY_KEY = IdempotencyKey(bytes(16), 5)
         pytest.param(Write(b"k", b"v" * 999, lifetime=Lifetime(15_000)), id="longer, with a TTL"),
     ],
 )
-def test_usual_writes_need_no_protobuf(write: Write) -> None:
+def test_common_writes_use_the_fast_path(write: Write) -> None:
     encoded = encode_batch(0, 0, [encode_write(write)])
     writes, end = read_writes(encoded * 3)
     assert ([*map(write_from_fields, writes)], end) == ([write] * 3, 3 * len(encoded))
 
 
-def test_only_so_many_layouts_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cache_of_longer_layouts_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fast_path, "_longer_layouts", {})
     monkeypatch.setattr(fast_path, "_MAX_LONGER_LAYOUTS", 2)
     batches = [encode_batch(0, 0, [encode_put(b"k", bytes(size))]) for size in (200, 201, 202)]
@@ -204,7 +204,7 @@ def test_only_so_many_layouts_are_remembered(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize("value", [b"value", b"v" * 200], ids=["short", "longer"])
-def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
+def test_a_truncated_write_is_left_to_protobuf(value: bytes) -> None:
     """The complete write before it is still decoded."""
     whole = encode_batch(0, 0, [encode_write(Write(b"key", value, None, IN_SESSION))])
     for size in range(len(whole)):
@@ -212,7 +212,7 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    "odd",
+    "unusual",
     [
         pytest.param(encode_write(Write(b"k" * 50, b"v" * 72)), id="neither short nor longer"),
         pytest.param(encode_write(Write(b"k", b"v" * (1 << 14))), id="too long"),
@@ -241,10 +241,10 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
         pytest.param(b"\x1a\x04\x0a\x02kk", id="another operation"),
         *(
             pytest.param(
-                encode_write(Write(b"k", b"v", None, once)).replace(known, other),
+                encode_write(Write(b"k", b"v", None, dedup)).replace(known, other),
                 id=f"another {what}",
             )
-            for once, known, other, what in (
+            for dedup, known, other, what in (
                 (IN_SESSION, b"\x12\x01v", b"\x12\x02v", "size of the value, in a session"),
                 (BY_KEY, b"\x12\x01v", b"\x12\x02v", "size of the value, by key"),
                 (IN_SESSION, b"\x3a", b"\x4a", "field than the session sequence"),
@@ -254,10 +254,10 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
         ),
         *(
             pytest.param(
-                encode_write(Write(b"k", b"v", lifetime=ends)).replace(known, other),
+                encode_write(Write(b"k", b"v", lifetime=lifetime)).replace(known, other),
                 id=f"expires {how}",
             )
-            for ends, known, other, how in (
+            for lifetime, known, other, how in (
                 (Lifetime(5), b"\x12\x01v", b"\x12\x02v", "with another size of the value"),
                 (Lifetime(5), b"\x61", b"\x69", "in another field"),
                 (Lifetime(5), b"\x61\x05", b"\x61\x00", "at once"),
@@ -267,14 +267,14 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
         ),
     ],
 )
-def test_whatever_else_there_is_is_left_to_protobuf(odd: bytes) -> None:
-    usual = encode_batch(0, 0, [encode_put(b"k", b"v")])
-    batch = usual + encode_batch(1, 1, [odd, encode_put(b"k", b"v")])
-    assert read_writes(batch) == ([(b"k", b"v", None, None)], len(usual))
+def test_other_commands_and_all_after_them_are_left_to_protobuf(unusual: bytes) -> None:
+    common = encode_batch(0, 0, [encode_put(b"k", b"v")])
+    batch = common + encode_batch(1, 1, [unusual, encode_put(b"k", b"v")])
+    assert read_writes(batch) == ([(b"k", b"v", None, None)], len(common))
 
 
 @given(st.binary(max_size=80))
-def test_bytes_of_any_kind_are_a_batch_or_malformed(noise: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_malformed_payload(noise: bytes) -> None:
     try:
         batch = decode_batch(noise)
     except MalformedPayloadError:
@@ -282,7 +282,7 @@ def test_bytes_of_any_kind_are_a_batch_or_malformed(noise: bytes) -> None:
     assert batch.number >= 0
 
 
-def test_an_operation_of_a_newer_version_is_refused() -> None:
+def test_an_unknown_operation_is_rejected() -> None:
     unknown = b"\x62\x03\x0a\x01k"  # field 12, as a future version might add
     for command in (unknown, b""):
         with pytest.raises(MalformedPayloadError, match="does not know"):
@@ -298,26 +298,26 @@ def test_an_operation_of_a_newer_version_is_refused() -> None:
         ),
     ],
 )
-def test_a_field_of_a_newer_version_is_refused(addition: object) -> None:
+def test_an_unknown_field_is_rejected(addition: object) -> None:
     """Ignoring it could give a different state than on a member that knows it."""
     assert callable(addition)
     with pytest.raises(MalformedPayloadError, match="fields this version does not know"):
         check_batch(addition(encode_batch(1, 1, [encode_delete(b"k")])))
 
 
-def test_a_good_batch_passes_the_check() -> None:
+def test_a_valid_batch_passes_the_check() -> None:
     check_batch(payload([(b"k", b"v"), (b"l", None)]))
     assert Command.FromString(encode_put(b"k", b"v")).put.value == b"v"
 
 
 @pytest.mark.parametrize("key", [b"", b"k", b"\x12" * 200])
-def test_a_deletion_is_told_from_a_write_by_its_first_byte(key: bytes) -> None:
+def test_takes_space_distinguishes_puts_from_deletes_for_any_key(key: bytes) -> None:
     assert not takes_space(encode_delete(key))
     assert takes_space(encode_put(key, b"value"))
 
 
 @given(st.lists(COMMANDS, max_size=5), NUMBERS, NUMBERS, st.integers(0, MAX_CLOCK_MS))
-def test_commands_of_all_kinds_are_read_as_they_were_written(
+def test_commands_of_all_types_round_trip(
     commands: list[AnyCommand], origin: int, number: int, clock_ms: int
 ) -> None:
     entry = entry_of(1, *commands, origin=origin, number=number, clock_ms=clock_ms)
@@ -325,12 +325,12 @@ def test_commands_of_all_kinds_are_read_as_they_were_written(
     assert Batch.FromString(entry.payload).SerializeToString() == entry.payload
 
 
-def test_nobody_but_its_leader_puts_a_time_into_a_batch() -> None:
+def test_a_forwarded_batch_must_not_have_a_clock() -> None:
     with pytest.raises(MalformedPayloadError, match="only the leader"):
         check_batch(payload([(b"k", b"v")]) + clock_suffix(5))
 
 
-def test_a_time_that_no_clock_gets_to_is_refused() -> None:
+def test_a_clock_out_of_range_is_rejected() -> None:
     """Expiry times derived from it would overflow."""
     batch = payload([(b"k", b"v")])
     assert decode_batch(batch + clock_suffix(MAX_CLOCK_MS)).clock_ms == MAX_CLOCK_MS
@@ -338,22 +338,22 @@ def test_a_time_that_no_clock_gets_to_is_refused() -> None:
         decode_batch(batch + clock_suffix(MAX_CLOCK_MS + 1))
 
 
-def test_a_command_about_a_session_has_no_conditions() -> None:
-    odd = Command(in_session=bytes(29))
-    odd.keep_alive.session = 1
+def test_a_session_command_with_conditions_is_rejected() -> None:
+    unusual = Command(in_session=bytes(29))
+    unusual.keep_alive.session = 1
     with pytest.raises(MalformedPayloadError, match="conditions"):
-        check_batch(encode_batch(1, 1, [odd.SerializeToString()]))
+        check_batch(encode_batch(1, 1, [unusual.SerializeToString()]))
 
 
-def test_a_place_in_a_session_of_another_length_is_refused() -> None:
-    odd = Command(in_session=bytes(28))
-    odd.put.key = b"k"
+def test_a_session_sequence_of_the_wrong_length_is_rejected() -> None:
+    unusual = Command(in_session=bytes(28))
+    unusual.put.key = b"k"
     with pytest.raises(MalformedPayloadError, match="28 bytes"):
-        check_batch(encode_batch(1, 1, [odd.SerializeToString()]))
+        check_batch(encode_batch(1, 1, [unusual.SerializeToString()]))
 
 
 @pytest.mark.parametrize("digests", [(bytes(15), 1), (bytes(16), 1, bytes(15))])
-def test_a_digest_of_another_length_is_refused(digests: tuple[bytes, int]) -> None:
+def test_a_digest_of_the_wrong_length_is_rejected(digests: tuple[bytes, int]) -> None:
     with pytest.raises(MalformedPayloadError, match="15 bytes"):
         check_batch(entry_of(1, Write(b"k", b"v", None, IdempotencyKey(*digests))).payload)
 
@@ -369,7 +369,7 @@ def test_a_digest_of_another_length_is_refused(digests: tuple[bytes, int]) -> No
         pytest.param(OpenSession(1, 1, 1, 0, b"o" * 256), id="owner too long"),
     ],
 )
-def test_a_session_that_no_node_would_open_is_refused(command: OpenSession) -> None:
+def test_an_invalid_open_session_is_rejected(command: OpenSession) -> None:
     """Otherwise a forwarded command could stall every member."""
     with pytest.raises(MalformedPayloadError, match="invalid session"):
         check_batch(entry_of(1, command).payload)
@@ -378,18 +378,20 @@ def test_a_session_that_no_node_would_open_is_refused(command: OpenSession) -> N
 
 @pytest.mark.parametrize("value", [None, b"", b"v" * 99, b"v" * 130, b"v" * 20_000, b"v" * 2**21])
 @pytest.mark.parametrize(
-    "more", [(None, None, None), (Condition((5,)), BY_KEY, None), (None, IN_SESSION, None)]
+    "options", [(None, None, None), (Condition((5,)), BY_KEY, None), (None, IN_SESSION, None)]
 )
-def test_what_a_write_says_besides_can_be_told(value: bytes | None, more: WriteOptions) -> None:
-    command = encode_write(Write(b"key", value, *more))
-    begins = write_options_offset(command)
-    assert command[:begins] == encode_write(Write(b"key", value))
-    assert decode_write_options(command[begins:]) == more
-    assert encode_write_options(*more) == command[begins:]
-    assert session_of_options(command[begins:]) == (bytes(16) if more[1] is IN_SESSION else b"")
+def test_write_options_round_trip_for_any_value_size(
+    value: bytes | None, options: WriteOptions
+) -> None:
+    command = encode_write(Write(b"key", value, *options))
+    offset = write_options_offset(command)
+    assert command[:offset] == encode_write(Write(b"key", value))
+    assert decode_write_options(command[offset:]) == options
+    assert encode_write_options(*options) == command[offset:]
+    assert session_of_options(command[offset:]) == (bytes(16) if options[1] is IN_SESSION else b"")
 
 
-def test_the_keys_of_writes_can_be_told() -> None:
+def test_keys_written_accepts_only_puts_and_deletes() -> None:
     writes = [Write(b"a", b"1"), Write(b"b", None), Write(b"c", b"2", Condition((5,)))]
     assert keys_written([encode_write(each) for each in writes]) == [b"a", b"b", b"c"]
     with pytest.raises(MalformedPayloadError, match="not a put or delete"):
@@ -397,7 +399,7 @@ def test_the_keys_of_writes_can_be_told() -> None:
     assert decode_command(encode_command(KeepAlive(1, 1))) == KeepAlive(1, 1)
 
 
-def test_a_batch_has_no_more_commands_than_places(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_commands_per_batch_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise two sessions could get the same number."""
     monkeypatch.setattr(codec, "MAX_BATCH_COMMANDS", 2)
     check_batch(payload([(b"a", b"v"), (b"b", b"v")]))
@@ -405,7 +407,7 @@ def test_a_batch_has_no_more_commands_than_places(monkeypatch: pytest.MonkeyPatc
         check_batch(payload([(b"a", b"v"), (b"b", b"v"), (b"c", b"v")]))
 
 
-def test_a_batch_is_written_in_one_way_only() -> None:
+def test_a_non_canonical_batch_is_rejected() -> None:
     """A shorter encoding could hide unknown fields."""
     unpacked = b"\x32\x02\x08\x05"  # one byte less than a packed list of one
     commands = [encode_put(key, b"v") + unpacked for key in (b"a", b"b")]
@@ -415,14 +417,14 @@ def test_a_batch_is_written_in_one_way_only() -> None:
 
 
 @pytest.mark.parametrize("before", [[], [KeepAlive(1, 1)]])
-def test_a_batch_takes_space_if_one_of_its_commands_does(before: list[AnyCommand]) -> None:
+def test_a_batch_takes_space_if_any_command_does(before: list[AnyCommand]) -> None:
     deletion, value = Write(b"k", None), Write(b"k", b"v")
     assert not batch_takes_space(entry_of(1, *before, deletion).payload)
     assert batch_takes_space(entry_of(1, *before, deletion, value).payload)
     assert not batch_takes_space(entry_of(1, *before).payload)
 
 
-def test_values_may_wait_unless_a_session_would_wait_with_them() -> None:
+def test_only_batches_with_values_and_without_session_commands_may_be_delayed() -> None:
     value, deletion, kept = (
         entry_of(1, command).payload
         for command in (Write(b"k", b"v"), Write(b"k", None), KeepAlive(1, 2))
@@ -432,31 +434,31 @@ def test_values_may_wait_unless_a_session_would_wait_with_them() -> None:
     assert not may_delay([value, kept])
 
 
-def test_a_transaction_takes_space_if_it_may_store_a_value() -> None:
-    look = Transaction((), (Range(b"k"), DeleteRange(b"k")))
-    inner = Transaction((), (look,), (Put(b"k", b"v"),))
-    assert not takes_space(encode_command(look))
-    assert takes_space(encode_command(Transaction((), (look,), (inner,))))
-    assert not batch_takes_space(entry_of(1, look).payload)
+def test_a_transaction_takes_space_if_any_branch_has_a_put() -> None:
+    no_puts = Transaction((), (Range(b"k"), DeleteRange(b"k")))
+    inner = Transaction((), (no_puts,), (Put(b"k", b"v"),))
+    assert not takes_space(encode_command(no_puts))
+    assert takes_space(encode_command(Transaction((), (no_puts,), (inner,))))
+    assert not batch_takes_space(entry_of(1, no_puts).payload)
 
 
 @pytest.mark.parametrize(
     "command", [BumpRevision(1), Transaction((), (Put(b"k", b"v"), Put(b"k", b"w")))]
 )
-def test_what_no_node_would_gather_is_refused(command: AnyCommand) -> None:
+def test_commands_that_no_node_would_forward_are_rejected(command: AnyCommand) -> None:
     """They would skip revisions or write a key twice."""
     with pytest.raises(MalformedPayloadError):
         check_batch(entry_of(1, command).payload)
 
 
 @pytest.mark.parametrize(
-    "odd",
+    "unusual",
     [
         pytest.param({"comparisons": [{"target": 6}]}, id="unknown target"),
         pytest.param({"success": [{}]}, id="unknown operation"),
     ],
 )
-def test_a_transaction_of_a_newer_version_is_refused(odd: dict[str, object]) -> None:
-    command = Command(transaction=odd)
+def test_a_transaction_with_unknown_parts_is_rejected(unusual: dict[str, object]) -> None:
+    command = Command(transaction=unusual)
     with pytest.raises(MalformedPayloadError, match="this version does not know"):
         decode_batch(encode_batch(1, 1, [command.SerializeToString()]))

@@ -30,7 +30,7 @@ from anchor.fsm import (
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.fsm.entries import entry_of
-from tests.fsm.places import check_places
+from tests.fsm.places import check_expiry_index
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class Model:
 
     keys: dict[bytes, ModelKey] = field(default_factory=dict)
     sessions: dict[bytes, ModelSession] = field(default_factory=dict)
-    ended: list[set[bytes]] = field(default_factory=list)  # the keys of each expiry revision
+    expired: list[set[bytes]] = field(default_factory=list)  # the keys of each expiry revision
     revision: int = 1
     clock_ms: int = 0
     grace_ms: int = 0
@@ -77,72 +77,72 @@ class Model:
         if term != self.term:
             self.term, self.grace_ms = term, self.clock_ms
         self.clock_ms = max(self.clock_ms, clock_ms)
-        self.end(self.clock_ms // 1000 * 1000)
-        return [self.execute(place, command) for place, command in enumerate(commands)]
+        self.expire(self.clock_ms // 1000 * 1000)
+        return [self.execute(position, command) for position, command in enumerate(commands)]
 
-    def end(self, due_ms: int) -> None:
+    def expire(self, due_ms: int) -> None:
         """Expire everything that is due by ``due_ms``."""
-        for called, session in sorted(self.sessions.items()):
+        for full_id, session in sorted(self.sessions.items()):
             if max(session.used_ms, self.grace_ms) + session.ttl_ms <= due_ms:
-                self.end_session(called)
-        for key, (_, written_ms, ends) in list(self.keys.items()):
-            ttl_ms = ends.ttl_ms if ends else 0
+                self.remove_session(full_id)
+        for key, (_, written_ms, lifetime) in list(self.keys.items()):
+            ttl_ms = lifetime.ttl_ms if lifetime else 0
             if ttl_ms and max(written_ms, self.grace_ms) + ttl_ms <= due_ms:
-                self.end_keys({key})
+                self.delete_keys({key})
 
-    def end_session(self, called: bytes) -> None:
+    def remove_session(self, full_id: bytes) -> None:
         """Remove a session and its keys."""
-        del self.sessions[called]
-        self.end_keys({key for key, each in self.keys.items() if ends_with(each, called)})
+        del self.sessions[full_id]
+        self.delete_keys({key for key, each in self.keys.items() if is_attached_to(each, full_id)})
 
-    def end_keys(self, keys: set[bytes]) -> None:
+    def delete_keys(self, keys: set[bytes]) -> None:
         """Delete keys at one revision."""
         for key in keys:
             del self.keys[key]
         if keys:
             self.revision += 1
-            self.ended.append(keys)
+            self.expired.append(keys)
 
-    def find(self, called: bytes) -> bytes:
+    def find(self, full_id: bytes) -> bytes:
         """Return the full ID of a session that may be named by its number alone."""
-        if called[8:] != bytes(8):
-            return called
-        return next((each for each in self.sessions if each[:8] == called[:8]), called)
+        if full_id[8:] != bytes(8):
+            return full_id
+        return next((each for each in self.sessions if each[:8] == full_id[:8]), full_id)
 
-    def execute(self, place: int, command: Command) -> object:
+    def execute(self, position: int, command: Command) -> object:
         """Execute a command and return its status or abort reason."""
         if isinstance(command, OpenSession):
-            return self.open(place, command)
+            return self.open(position, command)
         if isinstance(command, KeepAlive | CloseSession):
-            called = self.find(session_id(command.session, command.token))
-            if called not in self.sessions:
+            full_id = self.find(session_id(command.session, command.token))
+            if full_id not in self.sessions:
                 return Status.NO_SESSION
             if isinstance(command, CloseSession):
-                self.end_session(called)
+                self.remove_session(full_id)
             else:
                 used = {"used_ms": self.clock_ms, "used_at": self.index}
-                self.sessions[called] = self.sessions[called]._replace(**used)
+                self.sessions[full_id] = self.sessions[full_id]._replace(**used)
             return Status.DONE
         if isinstance(command, Write):
             return self.store([Put(command.key, command.value, command.lifetime)])
         assert isinstance(command, Transaction)
         return self.store(list(command.success))
 
-    def open(self, place: int, command: OpenSession) -> Status:
+    def open(self, position: int, command: OpenSession) -> Status:
         """Open a session with a unique number, evicting only sessions without keys."""
         if command.number and self.contains(command.number):
             return Status.REUSED
-        holding = {each.lifetime.session for each in self.keys.values() if each.lifetime} - {b""}
-        if len(holding) >= command.max_sessions:
+        with_keys = {each.lifetime.session for each in self.keys.values() if each.lifetime} - {b""}
+        if len(with_keys) >= command.max_sessions:
             return Status.ABORTED
         while len(self.sessions) >= command.max_sessions:
-            free = self.sessions.keys() - holding
+            free = self.sessions.keys() - with_keys
             del self.sessions[min(free, key=lambda each: (self.sessions[each].used_index, each))]
-        number = command.number or self.index << 20 | place
+        number = command.number or self.index << 20 | position
         while self.contains(number):
             number += 1
-        called = session_id(number, TOKEN)
-        self.sessions[called] = ModelSession(command.ttl_ms, self.clock_ms, self.index)
+        full_id = session_id(number, TOKEN)
+        self.sessions[full_id] = ModelSession(command.ttl_ms, self.clock_ms, self.index)
         return Status.DONE
 
     def contains(self, number: int) -> bool:
@@ -161,24 +161,24 @@ class Model:
             assert step.value is not None
             if step.keeps_lifetime and step.key not in known:
                 return AbortReason.NO_VALUE
-            ends = known[step.key] if step.keeps_lifetime else step.lifetime
-            if ends is not None and ends.session:
-                ends = Lifetime(session=self.find(ends.session))
-            if ends is not None and ends.session and ends.session not in self.sessions:
+            lifetime = known[step.key] if step.keeps_lifetime else step.lifetime
+            if lifetime is not None and lifetime.session:
+                lifetime = Lifetime(session=self.find(lifetime.session))
+            if lifetime is not None and lifetime.session and lifetime.session not in self.sessions:
                 return AbortReason.NO_SESSION
-            after[step.key] = ModelKey(step.value, self.clock_ms, ends)
+            after[step.key] = ModelKey(step.value, self.clock_ms, lifetime)
         changes = [step for step in steps if isinstance(step, Put) and step.value is not None]
         self.revision += bool(changes) or after.keys() != self.keys.keys()
         self.keys = after
         return Status.DONE
 
 
-def ends_with(key: ModelKey, called: bytes) -> bool:
+def is_attached_to(key: ModelKey, full_id: bytes) -> bool:
     """Return whether the key is attached to this session."""
-    return key.lifetime is not None and key.lifetime.session == called
+    return key.lifetime is not None and key.lifetime.session == full_id
 
 
-def said(result: Result | SessionResult) -> object:
+def summary_of(result: Result | SessionResult) -> object:
     """Return the part of a result that the model predicts."""
     if isinstance(result, Result) and result.status is Status.ABORTED:
         return AbortReason(result.version)
@@ -193,9 +193,9 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
     whole = [*model.sessions, session_id(1, TOKEN)]
     sessions = st.sampled_from(whole + [each[:8] + bytes(8) for each in whole])
     # The numbers that the next sessions would derive from their log position.
-    taken = [(model.index + 1 << 20) + place for place in range(3)]
+    taken = [(model.index + 1 << 20) + position for position in range(3)]
     chosen = st.sampled_from([0, 0, 0, 1, 2**63, *taken])
-    ends = (
+    lifetime = (
         st.none()
         | st.builds(Lifetime, TTLS_MS, st.just(b""))
         | st.builds(Lifetime, st.just(0), sessions)
@@ -204,35 +204,37 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
         kind = draw(
             st.sampled_from(["write"] * 6 + ["txn", "txn", "open", "open", "keep", "close"])
         )
-        called = draw(sessions)
-        named = int.from_bytes(called[:8], "big"), int.from_bytes(called[8:], "big")
+        full_id = draw(sessions)
+        named = int.from_bytes(full_id[:8], "big"), int.from_bytes(full_id[8:], "big")
         if kind == "open":
-            most = draw(st.integers(1, 3))
-            drawn.append(OpenSession(draw(TTLS_MS), TOKEN, most, draw(chosen)))
+            limit = draw(st.integers(1, 3))
+            drawn.append(OpenSession(draw(TTLS_MS), TOKEN, limit, draw(chosen)))
         elif kind in {"keep", "close"}:
             drawn.append((KeepAlive if kind == "keep" else CloseSession)(*named))
         elif free and kind == "write":
             value = draw(st.sampled_from([None, b"", b"x", b"yy"]))
             drawn.append(
-                Write(free.pop(), value, None, None, None if value is None else draw(ends))
+                Write(free.pop(), value, None, None, None if value is None else draw(lifetime))
             )
         elif len(free) > 1:
-            stored = Put(free.pop(), b"t", draw(ends), draw(st.sampled_from([False, False, True])))
+            stored = Put(
+                free.pop(), b"t", draw(lifetime), draw(st.sampled_from([False, False, True]))
+            )
             drawn.append(Transaction((), (stored, DeleteRange(free.pop()))))
     return drawn
 
 
-@pytest.mark.parametrize("most", [AttachedKeys(10_000, 16 << 20), AttachedKeys(2, 70)])
+@pytest.mark.parametrize("limit", [AttachedKeys(10_000, 16 << 20), AttachedKeys(2, 70)])
 @given(data=st.data())
-def test_keys_end_as_the_model_says_however_the_log_is_cut(
-    most: AttachedKeys, data: st.DataObject
+def test_expiry_matches_the_model_however_the_log_is_split(
+    limit: AttachedKeys, data: st.DataObject
 ) -> None:
     """Keys expire at the same times and revisions, despite restarts and discarded entries.
 
     With a low limit per entry, everything that is due expires a few entries later.
     """
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", most)
+        patch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", limit)
         model, store = Model(), DictStore()
         log: list[Entry] = []
         machine = StateMachine(
@@ -248,23 +250,23 @@ def test_keys_end_as_the_model_says_however_the_log_is_cut(
             if data.draw(st.booleans(), label="another prepared"):
                 other = data.draw(commands(model), label="never committed")
                 ahead_ms = clock_ms + data.draw(st.sampled_from([0, 70_000]))
-                overruled = entry_of(
+                uncommitted = entry_of(
                     index, *other, term=term, clock_ms=ahead_ms, has_revisions=True
                 )
-                machine.prepare([overruled])
+                machine.prepare([uncommitted])
             (outcome,) = machine.apply(log[-1:])
             assert outcome is not None
             while machine.has_more_to_expire:
                 log.append(entry_of(len(log) + 1, term=term, clock_ms=clock_ms))
                 machine.apply(log[-1:])
-            if most.keys < 10_000:
+            if limit.keys < 10_000:
                 continue
-            assert [said(result) for result in outcome.results] == model.apply(
+            assert [summary_of(result) for result in outcome.results] == model.apply(
                 term, clock_ms, batch
             )
             check_against(machine, model)
         machine.flush()
-        check_places(store.records)
+        check_expiry_index(store.records)
         pieces = DictStore()
         position = 0
         while position < len(log):
@@ -281,14 +283,14 @@ def check_against(machine: StateMachine, model: Model) -> None:
         key: each.value for key, each in model.keys.items()
     }
     assert (machine.revision, machine.session_count) == (model.revision, len(model.sessions))
-    held = {each.id: machine.keys_of_session(each.id) for each in machine.sessions()}
-    assert held == {
-        called: sorted(key for key, each in model.keys.items() if ends_with(each, called))
-        for called in model.sessions
+    attached = {each.id: machine.keys_of_session(each.id) for each in machine.sessions()}
+    assert attached == {
+        full_id: sorted(key for key, each in model.keys.items() if is_attached_to(each, full_id))
+        for full_id in model.sessions
     }
-    ended: dict[int, set[bytes]] = {}
+    expired: dict[int, set[bytes]] = {}
     for changes in machine.recent.after(machine.recent.since):
         for revision, stored_key, after, before in changes:
             if after is None and before is not None and has_expired(before):
-                ended.setdefault(revision, set()).add(stored_key[1:])
-    assert sorted(map(sorted, ended.values())) == sorted(map(sorted, model.ended))
+                expired.setdefault(revision, set()).add(stored_key[1:])
+    assert sorted(map(sorted, expired.values())) == sorted(map(sorted, model.expired))

@@ -54,7 +54,9 @@ class Member:
         self.store = store or DictStore()
         self.machine = StateMachine(self.store)
 
-    def do(self, *commands: Command, has_revisions: bool = True) -> list[Result | SessionResult]:
+    def execute(
+        self, *commands: Command, has_revisions: bool = True
+    ) -> list[Result | SessionResult]:
         """Apply the commands as one entry and return their results."""
         index = self.machine.applied_index + 1
         (outcome,) = self.machine.apply([entry_of(index, *commands, has_revisions=has_revisions)])
@@ -64,19 +66,19 @@ class Member:
     def put(self, *keys: bytes) -> None:
         """Put each key in an entry of its own."""
         for key in keys:
-            self.do(Write(key, b"%d" % self.machine.applied_index))
+            self.execute(Write(key, b"%d" % self.machine.applied_index))
 
-    def records_of_changes(self) -> int:
+    def history_record_count(self) -> int:
         """Return the number of history records in the store."""
         return sum(key.startswith(b"h") for key in self.store.records)
 
 
-def test_changes_have_revisions_once_a_leader_says_so() -> None:
+def test_revisions_start_when_a_leader_enables_them() -> None:
     """Older keys keep their log indexes as revisions, and new revisions start far higher."""
     member = Member()
-    member.do(BumpRevision(5000), Write(b"old", b"1"), has_revisions=False)
+    member.execute(BumpRevision(5000), Write(b"old", b"1"), has_revisions=False)
     assert member.machine.revision == 0
-    member.do(Write(b"new", b"2"))
+    member.execute(Write(b"new", b"2"))
     old, new = member.machine.get(b"old"), member.machine.get(b"new")
     assert old is not None
     assert new is not None
@@ -84,39 +86,41 @@ def test_changes_have_revisions_once_a_leader_says_so() -> None:
     assert (member.machine.compacted, new.mod_revision) == (BY_CLOCK, BY_CLOCK + 1)
 
 
-def test_what_is_forgotten_goes_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_compaction_is_immediate_but_trimming_is_incremental(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(history, "MAX_TRIMMED_RECORDS", 4)
     member = Member()
     member.put(*[b"k"] * 10)
     assert member.machine.history_bytes() > 0
     left = []
-    forget = Compact(member.machine.revision)
-    while member.machine.would_compact(forget):
-        member.do(forget)
+    compact = Compact(member.machine.revision)
+    while member.machine.would_compact(compact):
+        member.execute(compact)
         assert member.machine.compacted == member.machine.revision
-        left.append(member.records_of_changes())
+        left.append(member.history_record_count())
     assert left == [7, 3, 1]  # the changes at the compaction revision stay
     member.put(b"k")
-    member.do(Compact(kept_bytes=1))
-    assert member.records_of_changes() == 1  # the newest changes are never removed
+    member.execute(Compact(kept_bytes=1))
+    assert member.history_record_count() == 1  # the newest changes are never removed
 
 
-def test_where_nothing_is_kept_the_last_of_the_past_goes_too() -> None:
+def test_all_history_records_are_removed_once_history_is_disabled() -> None:
     member = Member()
     member.put(b"k")
     entry = entry_of(member.machine.applied_index + 1, Write(b"k", b"v"))
     member.machine.apply([replace(entry, payload=entry.payload + no_history_suffix())])
     assert member.machine.would_compact(Compact(kept_bytes=1))
-    member.do(Compact(kept_bytes=1))
-    assert member.records_of_changes() == 0
+    member.execute(Compact(kept_bytes=1))
+    assert member.history_record_count() == 0
     assert not member.machine.would_compact(Compact(kept_bytes=1))
 
 
-def test_who_had_a_restart_reads_changes_from_the_store() -> None:
+def test_changes_from_the_store_equal_those_from_memory() -> None:
     """This includes reads that start inside an entry and reads filtered by key."""
     member = Member()
     member.put(b"a", b"b")
-    member.do(Write(b"a", b"x"), Write(b"b", None), Transaction((), (Put(b"b", b"y"),)))
+    member.execute(Write(b"a", b"x"), Write(b"b", None), Transaction((), (Put(b"b", b"y"),)))
     restarted = StateMachine(member.store)
     for revision in range(1, 7):
         for wanted in (b"ka", b"kb"):
@@ -132,7 +136,7 @@ def test_who_had_a_restart_reads_changes_from_the_store() -> None:
             assert all(change[0] > revision and change[1] == wanted for change in known)
 
 
-def test_a_key_is_found_from_both_sides() -> None:
+def test_old_values_are_found_by_the_forward_and_backward_searches() -> None:
     member = Member()
     member.put(b"a", b"b", b"b", b"b", b"a", b"a", b"a", b"a")
     for machine in (member.machine, StateMachine(member.store)):  # with an empty cache
@@ -140,10 +144,10 @@ def test_a_key_is_found_from_both_sides() -> None:
         assert [each and each.version for each in found] == [1, 1, 1, 1, 2, 3, 4, 5]
 
 
-def test_what_has_just_happened_is_remembered_though_it_is_forgotten() -> None:
+def test_recent_compacted_revisions_are_readable_until_a_restart() -> None:
     member = Member()
     member.put(b"a", b"a", b"a")
-    member.do(Compact(4))
+    member.execute(Compact(4))
     found = member.machine.get_as_of(b"a", 2)
     assert found is not None
     assert found.version == 1
@@ -152,12 +156,12 @@ def test_what_has_just_happened_is_remembered_though_it_is_forgotten() -> None:
         assert [machine.can_read(revision) for revision in (oldest - 1, oldest)] == [False, True]
 
 
-def test_it_is_known_when_a_key_was_deleted() -> None:
+def test_last_deletion_and_first_key_are_found() -> None:
     member = Member()
     member.put(b"a", b"ab")
-    member.do(Write(b"a", None))
+    member.execute(Write(b"a", None))
     member.put(b"a")
-    member.do(Write(b"a", None))
+    member.execute(Write(b"a", None))
     machine = member.machine
     deleted = [machine.last_deletion(b"a", revision) for revision in range(3, 7)]
     assert deleted == [None, 4, 4, 6]
@@ -165,38 +169,38 @@ def test_it_is_known_when_a_key_was_deleted() -> None:
     assert machine.get_first(b"b") is None
 
 
-def test_a_key_that_is_gone_is_listed_where_it_was() -> None:
+def test_a_listing_at_an_old_revision_includes_deleted_keys_in_order() -> None:
     member = Member()
     member.put(b"a", b"b", b"c", b"d", b"e")
     revision = member.machine.revision
-    member.do(*(Write(key, None) for key in (b"a", b"c", b"e")), Write(b"f", b"new"))
+    member.execute(*(Write(key, None) for key in (b"a", b"c", b"e")), Write(b"f", b"new"))
     keys = KeysAtRevision(member.store, HistoryReader(member.store), revision, b"k")
     assert len(list(keys.scan_changes())) == 1
     assert [each.name for each in list_keys(keys, ListQuery())] == [b"a", b"b", b"c", b"d", b"e"]
     assert [each.name for each in list_keys(keys, ListQuery(after=b"b"))] == [b"c", b"d", b"e"]
 
 
-def test_who_lists_what_was_reads_the_changes_since_in_one_go(
+def test_a_listing_at_an_old_revision_scans_the_history_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A lookup per change would take minutes for a million changes."""
     member = Member()
     member.put(b"a", b"b", b"c", b"d")
     keys = KeysAtRevision(member.store, HistoryReader(member.store), 2, b"k")
-    iterate, begun = member.store.iterate, []
+    iterate, seeks = member.store.iterate, []
 
     def count(prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        begun.append(start)
+        seeks.append(start)
         return iterate(prefix, start)
 
     monkeypatch.setattr(member.store, "iterate", count)
-    assert (len(list(keys.scan_changes())), len(begun)) == (3, 1)
+    assert (len(list(keys.scan_changes())), len(seeks)) == (3, 1)
 
 
 @pytest.mark.parametrize("changes", [1, 100])
-def test_what_is_known_of_the_past_takes_no_more_memory_than_it_may(changes: int) -> None:
-    happened = [(number, b"key %d" % number, b"v", b"old value") for number in range(changes)]
-    record = encode_changes(0, 0, happened)
+def test_the_cache_size_estimate_is_close_to_the_real_memory_use(changes: int) -> None:
+    events = [(number, b"key %d" % number, b"v", b"old value") for number in range(changes)]
+    record = encode_changes(0, 0, events)
     tracemalloc.start()
     try:
         entries = [reader.HistoryEntry(0, changes, record) for _ in range(100)]
@@ -207,7 +211,7 @@ def test_what_is_known_of_the_past_takes_no_more_memory_than_it_may(changes: int
 
 
 @pytest.mark.parametrize("lost", [b"h", b"h" + (4).to_bytes(8, "big")])
-def test_a_change_that_is_missing_is_not_guessed_at(lost: bytes) -> None:
+def test_a_missing_history_record_is_an_error(lost: bytes) -> None:
     member = Member()
     member.put(b"a", b"b", b"a", b"c")
     for key in [key for key in member.store.records if key.startswith(lost)]:
@@ -216,10 +220,10 @@ def test_a_change_that_is_missing_is_not_guessed_at(lost: bytes) -> None:
         StateMachine(member.store).get_as_of(b"a", 2)  # with an empty cache
 
 
-def test_a_backup_has_no_past() -> None:
+def test_a_backup_has_no_history_and_is_marked_as_compacted() -> None:
     member = Member()
     member.put(b"a", b"b", b"a")
-    member.do(Write(b"b", None))
+    member.execute(Write(b"b", None))
     copy = DictStore(dict(records_without_history(member.store)))
     assert not [key for key in copy.records if key[:1] in (b"h", b"d")]
     machine = StateMachine(copy)
@@ -228,14 +232,14 @@ def test_a_backup_has_no_past() -> None:
     assert machine.history_bytes() == 0
 
 
-def test_a_transaction_of_a_session_is_done_once() -> None:
+def test_a_transaction_in_a_session_is_applied_once() -> None:
     """The retry gets the cached result, including the per-operation counts."""
     member = Member()
-    (opened,) = member.do(OpenSession(1000, 7, 10))
+    (opened,) = member.execute(OpenSession(1000, 7, 10))
     assert isinstance(opened, SessionResult)
-    once = SessionSequence(session_id(opened.number, 7), 1, 1, 99)
+    dedup = SessionSequence(session_id(opened.number, 7), 1, 1, 99)
     twice = [
-        member.do(Transaction((), (Put(b"a", b"1"), DeleteRange(b"b")), (), once))[0]
+        member.execute(Transaction((), (Put(b"a", b"1"), DeleteRange(b"b")), (), dedup))[0]
         for _ in range(2)
     ]
     first, second = twice
@@ -244,59 +248,61 @@ def test_a_transaction_of_a_session_is_done_once() -> None:
     assert decode_counts(first.counts) == (1, 0)
 
 
-def test_a_transaction_that_cannot_be_done_whole_does_nothing() -> None:
+def test_an_aborted_transaction_has_no_effect() -> None:
     member = Member()
-    for impossible, why in (
+    for operation, reason in (
         (Range(b"a", b"", 99), AbortReason.FUTURE_REVISION),
         (Put(b"nobody", None), AbortReason.NO_VALUE),
     ):
-        inner = Transaction((), (impossible,))
-        (result,) = member.do(Transaction((), (Put(b"a", b"1"), inner)))
+        inner = Transaction((), (operation,))
+        (result,) = member.execute(Transaction((), (Put(b"a", b"1"), inner)))
         assert isinstance(result, Result)
-        assert (result.status, result.version) == (Status.ABORTED, why)
+        assert (result.status, result.version) == (Status.ABORTED, reason)
         assert (member.machine.get(b"a"), member.machine.revision) == (None, 1)
 
 
-def test_no_transaction_looks_at_too_much(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_transaction_that_scans_too_much_is_aborted_unless_it_has_a_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     member = Member()
-    member.do(*(Write(b"%05d" % number, b"") for number in range(MAX_SCANNED_KEYS + 1)))
+    member.execute(*(Write(b"%05d" % number, b"") for number in range(MAX_SCANNED_KEYS + 1)))
     all_of_them = DeleteRange(b"", FROM_KEY)
-    (result,) = member.do(Transaction((), (Put(b"a", b""), all_of_them._replace(key=b"0"))))
+    (result,) = member.execute(Transaction((), (Put(b"a", b""), all_of_them._replace(key=b"0"))))
     assert isinstance(result, Result)
     assert (result.status, result.version) == (Status.ABORTED, AbortReason.TOO_LARGE)
     assert member.machine.get(b"a") is None
-    (result,) = member.do(Transaction((), (all_of_them._replace(limit=MAX_SCANNED_KEYS),)))
+    (result,) = member.execute(Transaction((), (all_of_them._replace(limit=MAX_SCANNED_KEYS),)))
     assert isinstance(result, Result)
     assert decode_counts(result.counts) == (MAX_SCANNED_KEYS,)
     member.put(b"a", b"b", b"c")
     monkeypatch.setattr(txn, "MAX_SCANNED_BYTES", 150)
-    (result,) = member.do(Transaction((), (all_of_them._replace(limit=MAX_SCANNED_KEYS),)))
+    (result,) = member.execute(Transaction((), (all_of_them._replace(limit=MAX_SCANNED_KEYS),)))
     assert isinstance(result, Result)
     assert decode_counts(result.counts) == (2,)
 
 
-def test_each_key_is_deleted_once_however_many_ranges_have_it() -> None:
+def test_overlapping_ranges_delete_each_key_once() -> None:
     member = Member()
     member.put(b"a", b"b", b"c")
-    (result,) = member.do(
+    (result,) = member.execute(
         Transaction((), (DeleteRange(b"b"), DeleteRange(b"a", b"c"), DeleteRange(b"b")))
     )
     assert isinstance(result, Result)
     assert decode_counts(result.counts) == (1, 1, 0)
-    (result,) = member.do(Transaction((), (Range(b"a", b"", 2), Range(b"a", b"", 1))))
+    (result,) = member.execute(Transaction((), (Range(b"a", b"", 2), Range(b"a", b"", 1))))
     assert isinstance(result, Result)
     assert result.status is Status.DONE
 
 
-def test_what_a_change_made_is_found_however_far_the_next_one_is(
+def test_the_value_of_a_change_is_found_however_distant_the_next_change_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(read_ahead, "MAX_BUFFER_BYTES", 1)  # an entry
     monkeypatch.setattr(reader, "MAX_CACHE_BYTES", 2000)  # two or three entries
     member = Member()
-    member.do(Write(b"a", b"1"), Write(b"a", b"2"), Write(b"gone", b"1"), Write(b"b", b"1"))
+    member.execute(Write(b"a", b"1"), Write(b"a", b"2"), Write(b"gone", b"1"), Write(b"b", b"1"))
     member.put(b"c", b"d", b"a", b"e", b"f", b"a", b"b")
-    member.do(Write(b"gone", None))
+    member.execute(Write(b"gone", None))
     restarted = StateMachine(member.store)  # with an empty cache
     found = [
         (change, revision)
@@ -310,15 +316,19 @@ def test_what_a_change_made_is_found_however_far_the_next_one_is(
     assert [revision for _, revision in found] == [change[0] for change in known]
 
 
-def test_an_entry_that_is_known_is_found_by_each_of_its_revisions() -> None:
+def test_a_cached_entry_is_found_by_each_of_its_revisions() -> None:
     member = Member()
-    member.do(*(Write(b"%d" % number, b"v") for number in range(5)))
-    looked_at = HistoryReader(member.store)
-    assert looked_at.entry_after(5) is looked_at.entry_after(2) is looked_at.entry_after(3)
-    assert looked_at.entry_after(6) is None
+    member.execute(*(Write(b"%d" % number, b"v") for number in range(5)))
+    history_reader = HistoryReader(member.store)
+    assert (
+        history_reader.entry_after(5)
+        is history_reader.entry_after(2)
+        is history_reader.entry_after(3)
+    )
+    assert history_reader.entry_after(6) is None
 
 
-def test_a_batch_says_the_revision_of_its_last_write() -> None:
+def test_a_batch_reports_the_revision_of_its_last_write() -> None:
     """It is 0 for a batch without writes."""
     machine = StateMachine(DictStore())
     for index, has_revisions, revision in ((1, True, 3), (2, False, 5)):
@@ -331,35 +341,35 @@ def test_a_batch_says_the_revision_of_its_last_write() -> None:
     assert outcome.revision == 0
 
 
-def test_what_is_removed_of_the_past_is_known_by_size_and_place() -> None:
+def test_the_size_and_key_range_of_trimmed_history_are_reported() -> None:
     """The caller uses them to reclaim disk space."""
     member = Member()
     member.put(b"a", b"a", b"a", b"a")
     assert member.machine.trimmed_history()[0] == 0
-    member.do(Compact(4))
-    forgotten_bytes, (start, end) = member.machine.trimmed_history()
-    assert forgotten_bytes > 0
+    member.execute(Compact(4))
+    trimmed_bytes, (start, end) = member.machine.trimmed_history()
+    assert trimmed_bytes > 0
     assert not [key for key in member.store.records if start <= key < end]
     assert [key for key in member.store.records if key >= end and key.startswith(b"h")]
 
 
-def test_a_key_that_came_later_is_not_listed() -> None:
+def test_a_listing_at_an_old_revision_omits_later_keys_and_values() -> None:
     member = Member()
     member.put(b"b", b"d")
     revision = member.machine.revision
     member.put(b"a", b"b", b"c", b"e")
-    member.do(Write(b"d", None), Write(b"c", None))
+    member.execute(Write(b"d", None), Write(b"c", None))
     keys = KeysAtRevision(member.store, HistoryReader(member.store), revision, b"k")
     list(keys.scan_changes())
     found = [(key, unpack_header(record)[4]) for key, record in keys.iterate(b"k")]
     assert found == [(b"kb", 2), (b"kd", 3)]
 
 
-def test_the_last_key_of_all_is_listed_though_it_is_gone() -> None:
+def test_a_listing_includes_a_deleted_last_key_and_respects_the_prefix() -> None:
     member = Member()
     member.put(b"a", b"b", b"x")
     revision = member.machine.revision
-    member.do(Write(b"b", None), Write(b"x", None))
+    member.execute(Write(b"b", None), Write(b"x", None))
     keys = KeysAtRevision(member.store, HistoryReader(member.store), revision, b"k")
     list(keys.scan_changes())
     assert [each.name for each in list_keys(keys, ListQuery())] == [b"a", b"b", b"x"]
@@ -368,10 +378,10 @@ def test_the_last_key_of_all_is_listed_though_it_is_gone() -> None:
     assert [each.name for each in list_keys(below, ListQuery(b"b"))] == [b"b"]
 
 
-def test_a_cluster_that_went_back_in_time_names_nothing_twice() -> None:
+def test_a_revision_bump_skips_ahead_and_compacts_the_history() -> None:
     member = Member()
     member.put(b"a", b"b")
-    member.do(BumpRevision(1003))
+    member.execute(BumpRevision(1003))
     assert (member.machine.revision, member.machine.compacted) == (1003, 1003)
     assert (member.machine.can_read(1002), list(member.machine.recent.after(1003))) == (False, [])
     member.put(b"a")
@@ -380,37 +390,37 @@ def test_a_cluster_that_went_back_in_time_names_nothing_twice() -> None:
     assert (found.create_revision, found.mod_revision) == (2, 1004)
 
 
-def test_what_is_known_of_a_deletion_goes_with_it() -> None:
+def test_compaction_removes_tombstones() -> None:
     """Otherwise the store would grow with every key ever deleted."""
     member = Member()
     member.put(b"a")
-    member.do(Write(b"a", None))
+    member.execute(Write(b"a", None))
     assert [key for key in member.store.records if key.startswith(b"d")]
     member.put(b"b")
-    member.do(Compact(member.machine.revision))
+    member.execute(Compact(member.machine.revision))
     assert not [key for key in member.store.records if key.startswith(b"d")]
 
 
-def test_those_who_begin_with_the_oldest_revision_are_told_its_changes() -> None:
+def test_changes_at_the_compaction_revision_are_available() -> None:
     """They are not if a size limit removed them."""
     member = Member()
     member.put(b"a", b"b")
-    member.do(Write(b"a", None), Write(b"b", b"v"))
+    member.execute(Write(b"a", None), Write(b"b", b"v"))
     member.put(b"c")
     for compacted in (4, 5):  # one of them is inside an entry
-        member.do(Compact(compacted))
+        member.execute(Compact(compacted))
         restarted = StateMachine(member.store)
-        told = [
+        available = [
             restarted.has_changes_after(revision)
             for revision in range(compacted - 2, compacted + 1)
         ]
-        assert told == [False, True, True]
+        assert available == [False, True, True]
         first, *_ = restarted.changes_after(compacted - 1, lambda _: True)
         assert [change[:2] for change in first[1]] == [
             (compacted, b"ka" if compacted == 4 else b"kb")
         ]
     member.put(b"d")
-    member.do(Compact(kept_bytes=1))
+    member.execute(Compact(kept_bytes=1))
     restarted = StateMachine(member.store)
     compacted = restarted.compacted
     assert [restarted.has_changes_after(each) for each in (compacted - 1, compacted)] == [
@@ -422,27 +432,27 @@ def test_those_who_begin_with_the_oldest_revision_are_told_its_changes() -> None
 def _upgraded() -> DictStore:
     """Return a store that was written to before revisions were enabled."""
     member = Member()
-    member.do(Write(b"a", b"v"), has_revisions=False)
-    member.do()
+    member.execute(Write(b"a", b"v"), has_revisions=False)
+    member.execute()
     return member.store
 
 
-def _restored(*, has_past: bool) -> DictStore:
+def _restored(*, has_history: bool) -> DictStore:
     """Return a store that was restored from a backup or recovered from one member."""
     member = Member()
     member.put(b"a", b"b")
     restored = Member(
-        member.store if has_past else DictStore(dict(records_without_history(member.store)))
+        member.store if has_history else DictStore(dict(records_without_history(member.store)))
     )
-    restored.do(BumpRevision(5000))
+    restored.execute(BumpRevision(5000))
     return restored.store
 
 
-def _thrifty() -> DictStore:
+def _compacted() -> DictStore:
     """Return a store whose history was compacted to a size limit of one byte."""
     member = Member()
     member.put(b"a", b"b")
-    member.do(Compact(kept_bytes=1))
+    member.execute(Compact(kept_bytes=1))
     return member.store
 
 
@@ -450,13 +460,13 @@ def _thrifty() -> DictStore:
     ("store", "changed"),
     [
         (_upgraded(), []),
-        (_restored(has_past=False), []),
-        (_restored(has_past=True), []),
-        (_thrifty(), [b"kb"]),
+        (_restored(has_history=False), []),
+        (_restored(has_history=True), []),
+        (_compacted(), [b"kb"]),
     ],
     ids=["upgraded", "restored", "recovered", "compacted"],
 )
-def test_whoever_asks_how_all_is_may_be_told_of_changes_from_that_revision_on(
+def test_a_watch_can_start_at_the_current_revision_without_any_history(
     store: DictStore, changed: list[bytes]
 ) -> None:
     """Clients of etcd do this after a range read, possibly after further changes."""
@@ -469,12 +479,12 @@ def test_whoever_asks_how_all_is_may_be_told_of_changes_from_that_revision_on(
                 False, True, True,
             ]  # fmt: skip
             found = machine.changes_after(now - 1, lambda _: True)
-            told = [change[:2] for _, changes in found for change in changes]
+            available = [change[:2] for _, changes in found for change in changes]
             later = [b"kc", b"kd"][: machine.revision - now]
-            assert told == [*((now, key) for key in changed), *enumerate(later, now + 1)]
+            assert available == [*((now, key) for key in changed), *enumerate(later, now + 1)]
 
 
-def test_two_may_read_on_from_places_far_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_readers_can_replay_from_distant_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(read_ahead, "READ_CHANGES", 1)
     member = Member()
     for _ in range(5):
@@ -484,17 +494,17 @@ def test_two_may_read_on_from_places_far_apart(monkeypatch: pytest.MonkeyPatch) 
         change for changes in reversed(list(member.machine.recent.after(1))) for change in changes
     ]
     early, late = (restarted.changes_after(revision, lambda _: True) for revision in (1, 6))
-    for place in range(10):
-        assert next(early)[1] == known[place : place + 1]
-        assert next(late)[1] == known[place + 5 : place + 6]
+    for position in range(10):
+        assert next(early)[1] == known[position : position + 1]
+        assert next(late)[1] == known[position + 5 : position + 6]
 
 
-def test_a_key_that_was_deleted_twice_is_found_before_both() -> None:
+def test_old_values_are_found_across_two_deletions() -> None:
     """The backward search follows the tombstones."""
     member = Member()
     member.put(b"a", b"b")
     for _ in range(2):
-        member.do(Write(b"a", None))
+        member.execute(Write(b"a", None))
         member.put(b"b", b"b", b"b", b"a")
     restarted = StateMachine(member.store)
     found = [restarted.get_as_of(b"a", revision) for revision in range(2, 14)]
@@ -507,7 +517,7 @@ def test_a_key_that_was_deleted_twice_is_found_before_both() -> None:
     ]
 
 
-def test_there_is_nothing_to_forget_where_nothing_has_changed() -> None:
+def test_a_new_store_has_nothing_to_compact() -> None:
     member = Member()
-    member.do()
+    member.execute()
     assert not member.machine.would_compact(Compact(revision=9))

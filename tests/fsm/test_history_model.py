@@ -106,7 +106,7 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
 
 
 @given(st.data())
-def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> None:
+def test_history_matches_the_model_however_the_log_is_split(data: st.DataObject) -> None:
     """Keys, listings and changes match at every uncompacted revision, and members agree."""
     model, store, log = Model(), DictStore(), []
     machine = StateMachine(store, entries_per_write=data.draw(st.integers(1, 4), label="buffered"))
@@ -119,15 +119,15 @@ def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> No
         )
         log.append(entry_of(index, *commands, has_revisions=has_revisions))
         if has_revisions:
-            model.begin(BY_CLOCK)
+            model.enable_revisions(BY_CLOCK)
         known = len(model.changes)
-        expected = [model.do(command) if has_revisions else None for command in commands]
+        expected = [model.execute(command) if has_revisions else None for command in commands]
         if has_revisions and data.draw(st.integers(0, 5), label="no history") == 5:
             log[-1] = replace(log[-1], payload=log[-1].payload + no_history_suffix())
             if len(model.changes) > known:
                 model.compacted = model.revision
         if not has_revisions:
-            model.write_uncounted(commands)
+            model.write_without_revisions(commands)
         if data.draw(st.booleans(), label="prepared"):
             machine.prepare(log[-1:])
         (outcome,) = machine.apply(log[-1:])
@@ -139,7 +139,7 @@ def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> No
     check_recent(machine, model)
     machine.flush()
     if model.revision:
-        check_past(machine, store, model)
+        check_history(machine, store, model)
     pieces = DictStore()
     position = 0
     while position < len(log):
@@ -164,14 +164,14 @@ def check_recent(machine: StateMachine, model: Model) -> None:
     assert recent == [change for change in model.changes if change[0] > machine.recent.since]
 
 
-def check_past(machine: StateMachine, store: DictStore, model: Model) -> None:
+def check_history(machine: StateMachine, store: DictStore, model: Model) -> None:
     """Check every uncompacted revision using only the store, as after a snapshot."""
-    past = HistoryReader(store)
+    history = HistoryReader(store)
     for revision in [r for r in model.states if r >= model.compacted]:
         state = model.states[revision]
         for key in (b"a", b"ab", b"b", b"\xff", b"nobody"):
             assert machine.get_as_of(key, revision) == state.get(key)
-        keys = KeysAtRevision(store, past, revision, b"k")
+        keys = KeysAtRevision(store, history, revision, b"k")
         for _ in keys.scan_changes():
             pass
         listed = list(list_keys(keys, ListQuery(b"", b"a")))
@@ -179,7 +179,7 @@ def check_past(machine: StateMachine, store: DictStore, model: Model) -> None:
         assert all(isinstance(each, ListedKey) for each in listed)
         found = [
             (at, key[1:], after, before)
-            for _, changes in past.changes_after(revision, lambda _: True)
+            for _, changes in history.changes_after(revision, lambda _: True)
             for at, key, after, before in changes
         ]
         assert [
@@ -188,7 +188,7 @@ def check_past(machine: StateMachine, store: DictStore, model: Model) -> None:
         ] == [change for change in model.changes if change[0] > revision]
 
 
-def test_what_is_beyond_the_limits_is_forgotten_and_removed() -> None:
+def test_compaction_by_age_count_size_and_revision() -> None:
     store = DictStore()
     machine = StateMachine(store)
     for index in range(1, 101):
@@ -198,26 +198,26 @@ def test_what_is_beyond_the_limits_is_forgotten_and_removed() -> None:
         machine.apply([entry])
     index = 100
 
-    def forget(limits: Compact) -> int:
+    def compact(limits: Compact) -> int:
         nonlocal index
         index += 1
-        would = machine.would_compact(limits)
+        predicted = machine.would_compact(limits)
         before = machine.compacted, len(store.records)
         machine.apply([entry_of(index, limits)])
-        assert would == ((machine.compacted, len(store.records)) != before)
+        assert predicted == ((machine.compacted, len(store.records)) != before)
         return machine.compacted
 
-    assert forget(Compact(kept_ms=90_000, kept_revisions=95)) == 6
-    assert forget(Compact(kept_ms=90_000, kept_revisions=10)) == 11
-    assert forget(Compact(kept_ms=90_000, kept_revisions=10)) == 11
-    assert forget(Compact(kept_bytes=20 * KIB)) > 80
+    assert compact(Compact(kept_ms=90_000, kept_revisions=95)) == 6
+    assert compact(Compact(kept_ms=90_000, kept_revisions=10)) == 11
+    assert compact(Compact(kept_ms=90_000, kept_revisions=10)) == 11
+    assert compact(Compact(kept_bytes=20 * KIB)) > 80
     for limits in (Compact(revision=1000), Compact(kept_bytes=1)):
-        assert forget(limits) == machine.revision == 101
+        assert compact(limits) == machine.revision == 101
         # The changes at the compaction revision stay, for watches that start there.
         assert len([key for key in store.records if key.startswith((b"h", b"d"))]) == 1
 
 
-def test_without_room_for_the_past_changes_are_told_and_not_kept() -> None:
+def test_with_history_disabled_changes_reach_watchers_but_are_not_stored() -> None:
     """Otherwise deletes could not free disk space."""
     store = DictStore()
     machine = StateMachine(store)
@@ -231,10 +231,10 @@ def test_without_room_for_the_past_changes_are_told_and_not_kept() -> None:
     assert change[:3] == (3, b"kk", None)
 
 
-def test_a_transaction_is_done_once_and_its_answer_kept() -> None:
+def test_a_transaction_with_an_idempotency_key_is_applied_once() -> None:
     machine = StateMachine(DictStore())
-    once = IdempotencyKey(b"x" * 16, 1)
-    transaction = Transaction((), (Put(b"a", b"1"), DeleteRange(b"b")), (), once)
+    dedup = IdempotencyKey(b"x" * 16, 1)
+    transaction = Transaction((), (Put(b"a", b"1"), DeleteRange(b"b")), (), dedup)
     for index in (1, 2):
         (outcome,) = machine.apply([entry_of(index, transaction, has_revisions=index == 1)])
         assert outcome is not None

@@ -33,12 +33,12 @@ REVOKE = CloseSession(LEASE, TOKEN)
 WITH_LEASE = Lifetime(session=session_id(LEASE, TOKEN))
 
 
-def filled(ends: Lifetime | None, *, may_pause: bool) -> tuple[StateMachine, DictStore]:
+def filled(lifetime: Lifetime | None, *, may_pause: bool) -> tuple[StateMachine, DictStore]:
     """Return a state machine with one lease and all of ``KEYS``, and its store."""
     store = DictStore()
     machine = StateMachine(store)
     machine.may_pause = may_pause
-    puts = [Transaction(success=(Put(key, b"value", ends),)) for key in KEYS]
+    puts = [Transaction(success=(Put(key, b"value", lifetime),)) for key in KEYS]
     lease = OpenSession(60_000, TOKEN, 10, LEASE)
     machine.apply([entry_of(1, lease, *puts, has_revisions=True)])
     return machine, store
@@ -50,7 +50,7 @@ def followed_by_a_put(command: Command) -> list[Entry]:
 
 
 @pytest.mark.parametrize(
-    ("command", "ends", "digest"),
+    ("command", "lifetime", "digest"),
     [
         (DELETE_ALL, None, "176672fdec8f4c071839e1b2ae18e7e7"),
         (DELETE_ALL, Lifetime(ttl_ms=60_000), "f539d2e5d69ba977cffc51ae75fe4b1a"),
@@ -59,13 +59,13 @@ def followed_by_a_put(command: Command) -> list[Entry]:
     ],
 )
 def test_a_large_deletion_is_invisible_until_its_last_call(
-    command: Command, ends: Lifetime | None, digest: str
+    command: Command, lifetime: Lifetime | None, digest: str
 ) -> None:
     """The digests are those that the release of protocol 4 computes."""
     entries = followed_by_a_put(command)
-    at_once, expected = filled(ends, may_pause=False)
+    at_once, expected = filled(lifetime, may_pause=False)
     assert len(at_once.apply(entries)) == 2
-    machine, store = filled(ends, may_pause=True)
+    machine, store = filled(lifetime, may_pause=True)
     before = dict(store.records)
     for _ in range(LARGE_ENTRY_PAUSES):
         assert machine.apply(entries) == []
@@ -90,7 +90,7 @@ def test_a_revocation_finishes_although_each_pause_discards_its_work() -> None:
     assert store.records == expected.records
 
 
-def test_reading_a_lease_keeps_a_draft_that_changes_no_lease() -> None:
+def test_reading_a_lease_keeps_staged_entries_that_change_no_lease() -> None:
     """Renewals on the leader do not make a deletion start again."""
     entries = [entry_of(2, DELETE_ALL)]
     machine, _ = filled(None, may_pause=True)

@@ -25,12 +25,12 @@ def store_of(keys: Iterable[bytes]) -> DictStore:
     return store
 
 
-def names(store: DictStore, asked: ListQuery) -> list[bytes]:
+def names(store: DictStore, query: ListQuery) -> list[bytes]:
     """Return only the names in a listing."""
-    return [each.name for each in list_keys(store, asked)]
+    return [each.name for each in list_keys(store, query)]
 
 
-def test_a_key_comes_with_what_is_known_of_it() -> None:
+def test_a_listed_key_has_its_metadata_but_no_value() -> None:
     store = store_of([b"a", b"b"])
     StateMachine(store).apply([command(2, put(b"b", b""))])
     assert list(list_keys(store, ListQuery())) == [
@@ -39,7 +39,7 @@ def test_a_key_comes_with_what_is_known_of_it() -> None:
     ]
 
 
-def test_keys_are_below_a_prefix_and_behind_a_key() -> None:
+def test_a_listing_respects_prefix_and_start_key() -> None:
     """The start key need not exist or have the prefix."""
     store = store_of([b"a", b"a/1", b"a/2", b"a0", b"b"])
     assert names(store, ListQuery(b"a/")) == [b"a/1", b"a/2"]
@@ -49,20 +49,20 @@ def test_keys_are_below_a_prefix_and_behind_a_key() -> None:
     assert names(store, ListQuery(b"a/", b"b")) == []
 
 
-def test_a_listing_goes_on_behind_a_common_prefix() -> None:
+def test_a_start_key_inside_a_common_prefix_skips_that_prefix() -> None:
     store = store_of([b"a/1", b"a/2", b"a/3", b"b"])
     assert names(store, ListQuery(b"", b"a/2", b"/")) == [b"b"]
     assert names(store, ListQuery(b"", b"a/2")) == [b"a/3", b"b"]
 
 
-def test_all_below_a_prefix_come_with_their_values() -> None:
+def test_export_returns_the_keys_and_values_with_a_prefix_in_order() -> None:
     store = store_of([b"b/2", b"a", b"b/1"])
     assert list(export_entries(store, b"b/")) == [(b"b/1", b"value"), (b"b/2", b"value")]
     assert len(list(export_entries(store, b""))) == 3
 
 
 @given(st.sets(KEYS, max_size=12), KEYS | st.just(b""), KEYS | st.just(b""))
-def test_a_delimiter_makes_one_of_all_that_begin_alike(
+def test_a_delimiter_collapses_keys_into_common_prefixes(
     keys: set[bytes], prefix: bytes, after: bytes
 ) -> None:
     expected = set()
@@ -77,16 +77,16 @@ def test_a_delimiter_makes_one_of_all_that_begin_alike(
         assert isinstance(each, CommonPrefix if is_common else ListedKey)
 
 
-def test_what_a_common_prefix_stands_for_is_passed_over() -> None:
+def test_a_common_prefix_costs_one_read() -> None:
 
     class Counting(DictStore):
-        looks = 0
+        reads = 0
 
         def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
             for item in super().iterate(prefix, start):
-                self.looks += 1
+                self.reads += 1
                 yield item
 
     store = Counting(store_of(b"%d/%d" % (i % 3, i) for i in range(300)).records)
     assert names(store, ListQuery(delimiter=b"/")) == [b"0/", b"1/", b"2/"]
-    assert store.looks == 3
+    assert store.reads == 3

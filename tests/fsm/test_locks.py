@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 from anchor.fsm import Lifetime, ListQuery, Status, Write, list_locks, session_id
-from tests.fsm.history import TOKEN, History
+from tests.fsm.history import TOKEN, Driver
 
 
-def test_one_look_at_each_session_finds_all_locks() -> None:
+def test_listing_locks_reads_one_key_per_session() -> None:
     """Other keys, attached or not, cost nothing.
 
     etcd clients write the session number without leading zeros.
     """
-    history = History(has_revisions=True)
-    numbers = [history.open() for _ in range(3)]
+    driver = Driver(has_revisions=True)
+    numbers = [driver.open() for _ in range(3)]
     for key in range(100):
-        assert history.write_once(Write(b"plain/%d" % key, b"")).status is Status.DONE
-    for number, count, place in zip(numbers, (100, 1, 1), (b"%x", b"%016x", b"%x"), strict=True):
+        assert driver.apply_write(Write(b"plain/%d" % key, b"")).status is Status.DONE
+    for number, count, suffix in zip(numbers, (100, 1, 1), (b"%x", b"%016x", b"%x"), strict=True):
         for key in range(count):
-            name = b"nightly/" + place % number if count == 1 else b"workers/%d" % key
-            ends = Lifetime(session=session_id(number, TOKEN))
-            assert history.write_once(Write(name, b"", lifetime=ends)).status is Status.DONE
-    found = list(list_locks(history.store, ListQuery()))
+            name = b"nightly/" + suffix % number if count == 1 else b"workers/%d" % key
+            lifetime = Lifetime(session=session_id(number, TOKEN))
+            assert driver.apply_write(Write(name, b"", lifetime=lifetime)).status is Status.DONE
+    found = list(list_locks(driver.store, ListQuery()))
     (lock,) = filter(None, found)
     assert (lock.name, len(lock.queue)) == (b"nightly", 2)
     assert len(found) == 3 + 2 + 1  # sessions, queue entries, locks

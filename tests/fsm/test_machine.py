@@ -27,7 +27,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply import batch as draft_module
 from anchor.raft.entry import EntryKind as LogEntryKind
-from tests.fsm.entries import Operation, command, delete, entry, entry_of, held, put
+from tests.fsm.entries import Operation, command, delete, entry, entry_of, legacy_value, put
 from tests.fsm.stores import DictStore
 
 
@@ -43,7 +43,7 @@ def machine(store: DictStore) -> StateMachine:
     return StateMachine(store)
 
 
-def test_the_kinds_of_entries_are_those_of_the_log() -> None:
+def test_entry_kinds_match_the_raft_log() -> None:
     """The state machine's numbers and the log's are the same, so raft.Entry can be applied."""
     assert {kind.name: kind.value for kind in EntryKind} == {
         kind.name: kind.value for kind in LogEntryKind
@@ -58,12 +58,12 @@ def test_an_empty_state_has_applied_nothing(machine: StateMachine) -> None:
     assert machine.apply([]) == []
 
 
-def test_a_key_knows_when_it_was_created_and_changed_and_how_often(machine: StateMachine) -> None:
+def test_a_key_tracks_create_index_mod_index_and_version(machine: StateMachine) -> None:
     machine.apply([command(1, put(b"k", b"a")), command(2, put(b"k", b"b"))])
-    assert machine.get(b"k") == held(b"b", 1, 2, 2)
+    assert machine.get(b"k") == legacy_value(b"b", 1, 2, 2)
 
 
-def test_many_keys_are_read_at_once(machine: StateMachine) -> None:
+def test_get_records_returns_records_in_request_order(machine: StateMachine) -> None:
     machine.apply([command(1, put(b"a", b"1")), command(2, put(b"b", b"2"))])
     found = machine.get_records([b"b", b"none", b"a"])
     assert [record and decode_value(record) for record in found] == [
@@ -78,7 +78,7 @@ def test_a_deleted_key_starts_over(machine: StateMachine) -> None:
     outcomes = machine.apply(
         [command(1, put(b"k", b"a")), command(2, delete(b"k")), command(3, put(b"k", b"b"))]
     )
-    assert machine.get(b"k") == held(b"b", 3, 3, 1)
+    assert machine.get(b"k") == legacy_value(b"b", 3, 3, 1)
     results = [outcome.results for outcome in outcomes if outcome]
     assert results == [
         [Result(existed=False, create_index=1, mod_index=1, version=1)],
@@ -87,7 +87,9 @@ def test_a_deleted_key_starts_over(machine: StateMachine) -> None:
     ]
 
 
-def test_deleting_what_is_not_there_says_so(machine: StateMachine, store: DictStore) -> None:
+def test_deleting_an_absent_key_reports_that_it_did_not_exist(
+    machine: StateMachine, store: DictStore
+) -> None:
     (outcome,) = machine.apply([command(1, delete(b"k"))])
     assert outcome is not None
     assert outcome.results == [Result(existed=False, create_index=0, mod_index=1, version=0)]
@@ -96,15 +98,15 @@ def test_deleting_what_is_not_there_says_so(machine: StateMachine, store: DictSt
 
 def test_commands_of_one_batch_see_each_other(machine: StateMachine) -> None:
     machine.apply([command(1, put(b"k", b"a"), delete(b"k"), put(b"k", b"b"), put(b"k", b"c"))])
-    assert machine.get(b"k") == held(b"c", 1, 1, 2)
+    assert machine.get(b"k") == legacy_value(b"c", 1, 1, 2)
 
 
 def test_keys_and_values_are_any_bytes(machine: StateMachine) -> None:
     """Empty, NUL and long ones, kept apart from the state machine's own records."""
     for index, key in enumerate((b"", b"\0", b"mapplied", b"\xff" * 5000), start=1):
         machine.apply([command(index, put(key, key[::-1]))])
-    assert machine.get(b"") == held(b"", 1, 1, 1)
-    assert machine.get(b"\xff" * 5000) == held(b"\xff" * 5000, 4, 4, 1)
+    assert machine.get(b"") == legacy_value(b"", 1, 1, 1)
+    assert machine.get(b"\xff" * 5000) == legacy_value(b"\xff" * 5000, 4, 4, 1)
     assert machine.applied_index == 4
 
 
@@ -122,7 +124,7 @@ def test_entries_given_together_are_one_write(machine: StateMachine, store: Dict
     assert (again.applied_index, again.applied_term) == (3, 1)
     assert (again.configuration, again.configuration_index) == (b"conf", 1)
     assert again.digest == machine.digest
-    assert again.get(b"k") == held(b"v", 3, 3, 1)
+    assert again.get(b"k") == legacy_value(b"v", 3, 3, 1)
 
 
 def test_only_command_entries_have_outcomes(machine: StateMachine) -> None:
@@ -133,19 +135,17 @@ def test_only_command_entries_have_outcomes(machine: StateMachine) -> None:
     assert (outcomes[1].origin, outcomes[1].number, outcomes[1].replayed) == (5, 2, False)
 
 
-def test_a_batch_that_comes_twice_is_applied_once(machine: StateMachine) -> None:
+def test_a_duplicate_batch_is_applied_once(machine: StateMachine) -> None:
     """Pitfall 13: the second copy has no effect and is marked as replayed."""
     first, copy = command(1, put(b"k", b"v"), number=9), command(2, put(b"k", b"v"), number=9)
     (_, outcome) = machine.apply([first, copy])
     assert outcome is not None
     assert outcome.replayed
     assert outcome.results == []
-    assert machine.get(b"k") == held(b"v", 1, 1, 1)
+    assert machine.get(b"k") == legacy_value(b"v", 1, 1, 1)
 
 
-def test_batches_seen_are_remembered_through_a_restart(
-    machine: StateMachine, store: DictStore
-) -> None:
+def test_duplicates_are_detected_after_a_restart(machine: StateMachine, store: DictStore) -> None:
     machine.apply([command(1, put(b"k", b"v"), number=9)])
     again = StateMachine(store)
     (old, new) = again.apply(
@@ -156,7 +156,7 @@ def test_batches_seen_are_remembered_through_a_restart(
     assert (old.replayed, new.replayed) == (True, False)
 
 
-def test_the_origin_not_heard_of_for_longest_is_forgotten(
+def test_the_least_recently_applied_origin_is_evicted(
     machine: StateMachine, store: DictStore
 ) -> None:
     for index in range(1, MAX_ORIGINS + 1):
@@ -166,15 +166,15 @@ def test_the_origin_not_heard_of_for_longest_is_forgotten(
     again.apply([command(MAX_ORIGINS + 2, origin=9999)])
     origins = [key for key in store.records if key.startswith(b"o")]
     assert len(origins) == MAX_ORIGINS
-    (kept, forgotten) = again.apply(
+    (kept, evicted) = again.apply(
         [
             command(MAX_ORIGINS + 3, put(b"k", b"v"), origin=1, number=1),
             command(MAX_ORIGINS + 4, put(b"k", b"v"), origin=2, number=2),
         ]
     )
     assert kept is not None
-    assert forgotten is not None
-    assert (kept.replayed, forgotten.replayed) == (True, False)
+    assert evicted is not None
+    assert (kept.replayed, evicted.replayed) == (True, False)
 
 
 def test_the_newest_configuration_is_kept_with_its_index(machine: StateMachine) -> None:
@@ -186,31 +186,33 @@ def test_the_newest_configuration_is_kept_with_its_index(machine: StateMachine) 
     assert (machine.configuration, machine.configuration_index) == (b"b", 2)
 
 
-def test_a_store_says_how_far_it_is(store: DictStore, machine: StateMachine) -> None:
+def test_a_stores_position_can_be_read_without_a_state_machine(
+    store: DictStore, machine: StateMachine
+) -> None:
     assert read_position(store) == (0, 0, None, 0)
     machine.apply([entry(1, EntryKind.CONFIGURATION, b"a"), command(2, put(b"k", b"v"))])
     assert read_position(store) == (2, machine.applied_term, b"a", 1)
 
 
 @pytest.mark.parametrize("index", [0, 1, 2, 4, 100])
-def test_an_entry_out_of_order_is_refused(machine: StateMachine, index: int) -> None:
+def test_an_entry_out_of_order_is_rejected(machine: StateMachine, index: int) -> None:
     machine.apply([entry(1, EntryKind.NOOP), entry(2, EntryKind.NOOP)])
     with pytest.raises(OutOfOrderError, match=f"entry {index} cannot"):
         machine.apply([entry(index, EntryKind.NOOP)])
 
 
-def test_a_term_that_falls_is_refused(machine: StateMachine) -> None:
+def test_a_decreasing_term_is_rejected(machine: StateMachine) -> None:
     machine.apply([entry(1, EntryKind.NOOP, term=3)])
     with pytest.raises(OutOfOrderError, match="of term 2"):
         machine.apply([entry(2, EntryKind.NOOP, term=2)])
 
 
-def test_a_malformed_payload_is_refused_and_named(machine: StateMachine) -> None:
+def test_a_malformed_payload_is_rejected_with_its_index(machine: StateMachine) -> None:
     with pytest.raises(MalformedPayloadError, match=r"^entry 1: "):
         machine.apply([entry(1, EntryKind.COMMAND, b"\xff")])
 
 
-def test_a_kind_of_a_newer_version_is_refused(machine: StateMachine) -> None:
+def test_an_unknown_entry_kind_is_rejected(machine: StateMachine) -> None:
 
     class NewerEntry:
         index, term, kind, payload = 1, 1, 9, b""
@@ -219,27 +221,25 @@ def test_a_kind_of_a_newer_version_is_refused(machine: StateMachine) -> None:
         machine.apply([NewerEntry()])
 
 
-def test_what_cannot_be_applied_whole_changes_nothing(
-    machine: StateMachine, store: DictStore
-) -> None:
+def test_a_failed_apply_changes_nothing(machine: StateMachine, store: DictStore) -> None:
     """This covers both a bad entry after good ones and a full disk."""
     machine.apply([command(1, put(b"k", b"v"))])
     before = (dict(store.records), machine.digest, machine.applied_index)
     good = [command(2, put(b"k", b"w"), origin=1), entry(3, EntryKind.CONFIGURATION, b"c")]
     with pytest.raises(MalformedPayloadError):
         machine.apply([*good, entry(4, EntryKind.COMMAND, b"\xff")])
-    store.refuse_writes = True
+    store.fail_writes = True
     with pytest.raises(OSError, match="no space"):
         machine.apply(good)
     assert (store.records, machine.digest, machine.applied_index) == before
     assert machine.configuration is None
-    store.refuse_writes = False
+    store.fail_writes = False
     outcomes = machine.apply(good)
     assert outcomes[0] is not None
     assert not outcomes[0].replayed
 
 
-def test_what_is_prepared_shows_only_once_it_is_applied(
+def test_prepared_entries_are_invisible_until_applied(
     machine: StateMachine, store: DictStore
 ) -> None:
     """They affect neither reads nor the store and raise nothing, as they may never commit."""
@@ -249,7 +249,7 @@ def test_what_is_prepared_shows_only_once_it_is_applied(
     session = entry(2, EntryKind.COMMAND, encode_batch(7, 2, [opened]))
     for entries in ([command(2, put(b"k", b"w"))], [session], [entry(2, EntryKind.COMMAND, b"?")]):
         machine.prepare(entries)
-        assert machine.get(b"k") == held(b"v", 1, 1, 1)
+        assert machine.get(b"k") == legacy_value(b"v", 1, 1, 1)
         assert machine.session_count == 0
         machine.flush()
         assert (store.records, machine.digest, machine.applied_index) == before
@@ -257,15 +257,15 @@ def test_what_is_prepared_shows_only_once_it_is_applied(
     machine.prepare([session])
     machine.apply([command(2, put(b"k", b"w"))])
     assert machine.session_count == 0
-    assert machine.get(b"k") == held(b"w", 1, 2, 2)
+    assert machine.get(b"k") == legacy_value(b"w", 1, 2, 2)
     machine.prepare([command(3, put(b"k", b"x"))])
-    store.refuse_writes = True
+    store.fail_writes = True
     with pytest.raises(OSError, match="no space"):
         machine.apply([command(3, put(b"k", b"x"))])
-    assert machine.get(b"k") == held(b"w", 1, 2, 2)
+    assert machine.get(b"k") == legacy_value(b"w", 1, 2, 2)
 
 
-def test_what_was_prepared_is_not_worked_out_again(machine: StateMachine, store: DictStore) -> None:
+def test_prepared_entries_are_not_executed_again(machine: StateMachine, store: DictStore) -> None:
     entries = [command(index, put(b"k%d" % index, b"v")) for index in (1, 2, 3)]
     machine.prepare(entries[:2])
     looked_up: list[bytes] = []
@@ -274,7 +274,7 @@ def test_what_was_prepared_is_not_worked_out_again(machine: StateMachine, store:
     assert looked_up == [b"kk3"]
 
 
-def test_only_what_comes_next_is_prepared_and_once(store: DictStore) -> None:
+def test_only_the_next_entries_are_prepared(store: DictStore) -> None:
     """Preparing flushes a write buffer that would soon be full."""
     machine = StateMachine(store, entries_per_write=4)
     entries = [command(index, put(b"k", b"%d" % index)) for index in (1, 2, 3)]
@@ -285,10 +285,10 @@ def test_only_what_comes_next_is_prepared_and_once(store: DictStore) -> None:
     machine.prepare([])
     assert StateMachine(store).applied_index == 2
     machine.apply(entries[2:])
-    assert machine.get(b"k") == held(b"3", 1, 3, 3)
+    assert machine.get(b"k") == legacy_value(b"3", 1, 3, 3)
 
 
-def test_the_digest_tells_any_difference_of_the_log() -> None:
+def test_the_digest_covers_term_kind_and_payload() -> None:
     digests = {StateMachine(DictStore()).digest}
     for first in (
         entry(1, EntryKind.NOOP),
@@ -308,7 +308,7 @@ def test_the_digest_tells_any_difference_of_the_log() -> None:
 
 
 @pytest.mark.parametrize("operation", [put(b"k", b"v"), delete(b"k")])
-def test_the_digest_tells_what_an_entry_found(operation: Operation) -> None:
+def test_the_digest_covers_the_state_that_an_entry_touches(operation: Operation) -> None:
     digests = set()
     for record in (None, bytes([1]) + bytes(24), bytes([1]) + bytes(23) + b"\x05"):
         machine = StateMachine(DictStore({} if record is None else {b"kk": record}))
@@ -318,16 +318,16 @@ def test_the_digest_tells_what_an_entry_found(operation: Operation) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 2000, 2047, 5000, 100_000])
-def test_the_digest_is_one_of_all_there_is(machine: StateMachine, size: int) -> None:
+def test_the_digest_definition_is_stable(machine: StateMachine, size: int) -> None:
     """Members of all versions compare digests."""
     batch = command(1, put(b"k", b"v" * size))
     machine.apply([batch])
     header = b"\x01" + 3 * (1).to_bytes(8, "big")
-    said = b"1 1 1 %d " % len(batch.payload) + batch.payload + header + b"a"
-    assert machine.digest == blake2b(bytes(16) + said, digest_size=16).digest()
+    hashed = b"1 1 1 %d " % len(batch.payload) + batch.payload + header + b"a"
+    assert machine.digest == blake2b(bytes(16) + hashed, digest_size=16).digest()
 
 
-def test_digests_of_the_last_entries_are_known(machine: StateMachine, store: DictStore) -> None:
+def test_recent_digests_are_retained(machine: StateMachine, store: DictStore) -> None:
     """Only the newest survives a restart."""
     digests = [machine.digest]
     count = MAX_DIGESTS + 5
@@ -353,13 +353,13 @@ def test_digests_of_the_last_entries_are_known(machine: StateMachine, store: Dic
         (b"o" + bytes(8), b"\x01" + bytes(3)),
     ],
 )
-def test_records_of_another_format_stop_the_start(key: bytes, record: bytes) -> None:
+def test_corrupt_or_unknown_records_prevent_start_up(key: bytes, record: bytes) -> None:
     with pytest.raises(MalformedStateError):
         StateMachine(DictStore({key: record}))
 
 
 @pytest.mark.parametrize("record", [b"", b"\x02" + bytes(30), b"\x03" + bytes(60)])
-def test_a_value_of_another_format_is_not_served(record: bytes) -> None:
+def test_a_value_of_an_unknown_format_is_neither_read_nor_overwritten(record: bytes) -> None:
     machine = StateMachine(DictStore({b"kk": record}))
     with pytest.raises(MalformedStateError):
         machine.get(b"k")
@@ -367,7 +367,7 @@ def test_a_value_of_another_format_is_not_served(record: bytes) -> None:
         machine.apply([command(1, put(b"k", b"v"))])
 
 
-def test_a_machine_that_loads_another_store_is_as_if_it_had_always_had_it() -> None:
+def test_load_replaces_all_state() -> None:
     machine = StateMachine(DictStore())
     machine.apply([command(1, put(b"old", b"v"), origin=5)])
     store = DictStore()
@@ -382,7 +382,7 @@ def test_a_machine_that_loads_another_store_is_as_if_it_had_always_had_it() -> N
     assert machine.digest_at(1) is None
 
 
-def test_the_last_batch_of_an_origin_is_known() -> None:
+def test_the_last_batch_number_of_an_origin_survives_a_restart() -> None:
     store = DictStore()
     machine = StateMachine(store)
     machine.apply([command(1, put(b"k", b"v"), origin=7, number=3)])
@@ -390,7 +390,7 @@ def test_the_last_batch_of_an_origin_is_known() -> None:
         assert (each.last_number(7), each.last_number(8)) == (3, 0)
 
 
-def test_many_writes_do_what_each_does_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bulk_writes_have_the_same_effect_as_single_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(5)
     writes = [
         Write(

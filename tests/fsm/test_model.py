@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.fsm import EntryKind, OutOfOrderError, StateMachine
-from tests.fsm.entries import Operation, command, entry, held
+from tests.fsm.entries import Operation, command, entry, legacy_value
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ def test_the_split_into_calls_and_restarts_changes_nothing(
         machine.apply(log[position : position + step])
         position += step
     assert {key: machine.get(key) for key in model.keys} == {
-        key: held(*fields) for key, fields in model.keys.items()
+        key: legacy_value(*fields) for key, fields in model.keys.items()
     }
     assert {key[1:] for key in pieces.records if key.startswith(b"k")} == set(model.keys)
     assert pieces.records == whole.records

@@ -51,7 +51,7 @@ class ModelSession:
     ttl_ms: int
     used_ms: int
     used_index: int
-    answers: dict[int, tuple[int, Result]] = field(default_factory=dict)
+    results: dict[int, tuple[int, Result]] = field(default_factory=dict)
     last: int = 0
 
 
@@ -61,7 +61,7 @@ class Model:
 
     keys: dict[bytes, Result] = field(default_factory=dict)
     sessions: dict[int, ModelSession] = field(default_factory=dict)
-    remembered: dict[bytes, tuple[int, int, Result]] = field(default_factory=dict)
+    idempotency_keys: dict[bytes, tuple[int, int, Result]] = field(default_factory=dict)
     clock_ms: int = 0
     grace_ms: int = 0
     term: int = 0
@@ -111,35 +111,35 @@ class Model:
             return self.write_by_key(write, write.dedup)
         session = self.sessions.get(number_of(write.dedup))
         if session is None:
-            return refused(Status.NO_SESSION)
+            return rejected(Status.NO_SESSION)
         if write.dedup.sequence <= session.last:
-            return first_answer(session, write.dedup)
+            return cached_result(session, write.dedup)
         if write.dedup.sequence > session.last + 1:
-            return refused(Status.SEQUENCE_GAP)
+            return rejected(Status.SEQUENCE_GAP)
         result = self.write_if(write)
         session.last += 1
-        session.answers[session.last] = (write.dedup.fingerprint, result)
-        for forgotten in sorted(session.answers)[
+        session.results[session.last] = (write.dedup.fingerprint, result)
+        for evicted in sorted(session.results)[
             : -max(1, min(write.dedup.kept, MAX_CACHED_RESULTS))
         ]:
-            del session.answers[forgotten]
+            del session.results[evicted]
         session.used_ms, session.used_index = self.clock_ms, self.index
         return result
 
-    def write_by_key(self, write: Write, once: IdempotencyKey) -> Result:
+    def write_by_key(self, write: Write, dedup: IdempotencyKey) -> Result:
         """Execute a write once per idempotency key."""
-        if once.digest in self.remembered:
-            expires_ms, fingerprint, first = self.remembered[once.digest]
+        if dedup.digest in self.idempotency_keys:
+            expires_ms, fingerprint, first = self.idempotency_keys[dedup.digest]
             if expires_ms > self.clock_ms:
-                return answer(once.fingerprint, fingerprint, first)
-        if once.other_digest in self.remembered:
-            expires_ms, fingerprint, first = self.remembered[once.other_digest]
-            if expires_ms > self.clock_ms and fingerprint == once.fingerprint:
-                return answer(once.fingerprint, fingerprint, first)
+                return replayed(dedup.fingerprint, fingerprint, first)
+        if dedup.other_digest in self.idempotency_keys:
+            expires_ms, fingerprint, first = self.idempotency_keys[dedup.other_digest]
+            if expires_ms > self.clock_ms and fingerprint == dedup.fingerprint:
+                return replayed(dedup.fingerprint, fingerprint, first)
         result = self.write_if(write)
-        self.remembered[once.digest] = (
+        self.idempotency_keys[dedup.digest] = (
             self.clock_ms + IDEMPOTENCY_TTL_MS,
-            once.fingerprint,
+            dedup.fingerprint,
             result,
         )
         return result
@@ -155,7 +155,7 @@ class Model:
                 or (absent and mod_index)
                 or (present and not mod_index)
             ):
-                known = found or refused(Status.DONE)
+                known = found or rejected(Status.DONE)
                 return known._replace(
                     existed=found is not None, status=Status.CONDITION_FAILED, replayed=False
                 )
@@ -168,27 +168,27 @@ class Model:
         return self.keys[write.key]
 
 
-def number_of(once: SessionSequence) -> int:
+def number_of(dedup: SessionSequence) -> int:
     """Return the number of the write's session."""
-    return int.from_bytes(once.session[:8], "big")
+    return int.from_bytes(dedup.session[:8], "big")
 
 
-def refused(status: Status) -> Result:
+def rejected(status: Status) -> Result:
     """Return the result of a rejected write."""
     return Result(existed=False, create_index=0, mod_index=0, version=0, status=status)
 
 
-def first_answer(session: ModelSession, once: SessionSequence) -> Result:
+def cached_result(session: ModelSession, dedup: SessionSequence) -> Result:
     """Return the result for a sequence number that the session has already applied."""
-    if once.sequence not in session.answers:
-        return refused(Status.SEQUENCE_TOO_OLD)
-    return answer(once.fingerprint, *session.answers[once.sequence])
+    if dedup.sequence not in session.results:
+        return rejected(Status.SEQUENCE_TOO_OLD)
+    return replayed(dedup.fingerprint, *session.results[dedup.sequence])
 
 
-def answer(fingerprint: int, remembered: int, first: Result) -> Result:
+def replayed(fingerprint: int, cached_fingerprint: int, first: Result) -> Result:
     """Return the cached result if the fingerprints match, otherwise REUSED."""
-    if fingerprint != remembered:
-        return refused(Status.REUSED)
+    if fingerprint != cached_fingerprint:
+        return rejected(Status.REUSED)
     return first._replace(replayed=True)
 
 
@@ -208,23 +208,23 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
             drawn.append(CloseSession(draw(numbers), 5))
         elif free:
             key = free.pop(draw(st.integers(0, len(free) - 1)))
-            once: SessionSequence | IdempotencyKey | None = None
+            dedup: SessionSequence | IdempotencyKey | None = None
             fingerprint = draw(st.sampled_from([1, 1, 1, 2]))
             if draw(st.booleans()):
                 number = draw(numbers)
                 last = model.sessions[number].last if number in model.sessions else 0
                 sequence = max(0, last + 1 + draw(st.sampled_from([0, 0, 0, -1, -2, 1])))
                 kept = draw(st.sampled_from([1, 1, 0, 2, 3, 255]))
-                once = SessionSequence(session_id(number, 5), sequence, kept, fingerprint)
+                dedup = SessionSequence(session_id(number, 5), sequence, kept, fingerprint)
             elif draw(st.booleans()):
                 digests = st.sampled_from([b"x" * 16, b"y" * 16])
-                once = IdempotencyKey(draw(digests), fingerprint, draw(st.just(b"") | digests))
-            drawn.append(Write(key, draw(VALUES), draw(CONDITIONS), once))
+                dedup = IdempotencyKey(draw(digests), fingerprint, draw(st.just(b"") | digests))
+            drawn.append(Write(key, draw(VALUES), draw(CONDITIONS), dedup))
     return drawn
 
 
 @given(st.data())
-def test_machine_and_model_agree_however_the_log_is_cut(data: st.DataObject) -> None:
+def test_machine_and_model_agree_however_the_log_is_split(data: st.DataObject) -> None:
     """Results match the model regardless of which entries were prepared.
 
     A member that applies the log in pieces, restarting between them, has the same records.
@@ -237,21 +237,21 @@ def test_machine_and_model_agree_however_the_log_is_cut(data: st.DataObject) -> 
         term += data.draw(st.sampled_from([0, 0, 0, 1]), label="terms")
         clock_ms += data.draw(STEPS_MS, label="ms")
         batch = data.draw(commands(model), label="commands")
-        said_ms = clock_ms - data.draw(st.sampled_from([0, 0, 700]), label="behind")
-        log.append(entry_of(index, *batch, term=term, clock_ms=max(0, said_ms)))
+        entry_ms = clock_ms - data.draw(st.sampled_from([0, 0, 700]), label="behind")
+        log.append(entry_of(index, *batch, term=term, clock_ms=max(0, entry_ms)))
         prepare = data.draw(st.sampled_from(["nothing", "it", "another", "more"]), label="prepare")
         if prepare != "nothing":
             ahead_ms = data.draw(st.sampled_from([0, 70_000]), label="ahead")  # never committed
-            overruled = entry_of(
+            uncommitted = entry_of(
                 index, *data.draw(commands(model)), term=term, clock_ms=clock_ms + ahead_ms
             )
             next_one = entry_of(index + 1, *data.draw(commands(model)), term=term)
             machine.prepare(
-                {"it": log[-1:], "another": [overruled], "more": [log[-1], next_one]}[prepare]
+                {"it": log[-1:], "another": [uncommitted], "more": [log[-1], next_one]}[prepare]
             )
         if data.draw(st.sampled_from([False, False, False, True]), label="flushed"):
             machine.flush()
-        expected = model.apply(term, max(0, said_ms), batch)
+        expected = model.apply(term, max(0, entry_ms), batch)
         (outcome,) = machine.apply(log[-1:])
         assert outcome is not None
         assert outcome.results == expected

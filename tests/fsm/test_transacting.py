@@ -32,7 +32,7 @@ EQUAL, GREATER, LESS, NOT_EQUAL = Relation
 def three_keys() -> Member:
     """Return a member with three keys at revisions 2 to 5; ``a`` was written twice."""
     member = Member()
-    member.do(Write(b"a", b"old"), Write(b"b", b"1"), Write(b"c", b"2"), Write(b"a", b"0"))
+    member.execute(Write(b"a", b"old"), Write(b"b", b"1"), Write(b"c", b"2"), Write(b"a", b"0"))
     return member
 
 
@@ -54,11 +54,11 @@ def three_keys() -> Member:
         (Comparison(b"x", Target.VALUE, NOT_EQUAL, b"x", b"z"), False),
     ],
 )
-def test_a_comparison_holds_for_all_it_names(
+def test_a_comparison_must_hold_for_every_key_in_its_range(
     member: Member, comparison: Comparison, *, holds: bool
 ) -> None:
     """All numbers of an absent key are 0, and no value comparison holds for it."""
-    (result,) = member.do(Transaction((comparison,), (Put(b"yes", b""),), (Put(b"no", b""),)))
+    (result,) = member.execute(Transaction((comparison,), (Put(b"yes", b""),), (Put(b"no", b""),)))
     assert isinstance(result, Result)
     assert result.existed == holds
     assert (member.machine.get(b"yes") is not None, member.machine.get(b"no") is None) == (
@@ -67,34 +67,34 @@ def test_a_comparison_holds_for_all_it_names(
     )
 
 
-def test_a_transaction_sees_what_was_done_just_before(member: Member) -> None:
+def test_a_transaction_sees_earlier_commands_of_the_same_entry(member: Member) -> None:
     is_new = Comparison(b"x", Target.VERSION, EQUAL, 0)
     takes = Transaction((is_new,), (Put(b"x", b"mine"),))
-    first, second = member.do(takes, takes)
+    first, second = member.execute(takes, takes)
     assert isinstance(first, Result)
     assert isinstance(second, Result)
     assert (first.existed, second.existed) == (True, False)
 
 
-def test_a_key_can_be_written_and_keep_its_value(member: Member) -> None:
-    member.do(Transaction((), (Put(b"a", None),)))
+def test_a_put_that_keeps_the_value_creates_a_revision(member: Member) -> None:
+    member.execute(Transaction((), (Put(b"a", None),)))
     found = member.machine.get(b"a")
     assert found is not None
     assert (found.value, found.version, found.mod_revision) == (b"0", 3, 6)
 
 
-def test_what_is_forgotten_is_not_read(member: Member) -> None:
+def test_a_range_at_a_compacted_revision_aborts_the_transaction(member: Member) -> None:
     member.put(b"d")
-    member.do(Compact(6))
+    member.execute(Compact(6))
     for revision, status in ((5, Status.ABORTED), (6, Status.DONE)):
         transaction = Transaction((), (Put(b"e", b"x"), Range(b"a", b"", revision)))
-        (result,) = member.do(transaction)
+        (result,) = member.execute(transaction)
         assert isinstance(result, Result)
         assert result.status is status
         assert result.version == (AbortReason.COMPACTED if status is Status.ABORTED else 0)
 
 
-def test_an_operation_of_a_newer_version_is_refused() -> None:
+def test_an_unknown_operation_is_rejected() -> None:
     """Skipping it would make members diverge."""
     with pytest.raises(MalformedPayloadError, match="an operation this version does not know"):
         decode_transaction(TransactionMessage(success=[OperationMessage()]))
@@ -103,9 +103,9 @@ def test_an_operation_of_a_newer_version_is_refused() -> None:
         decode_transaction(TransactionMessage(comparisons=[unknown]))
 
 
-def test_each_part_of_a_transaction_is_read_as_it_was_written() -> None:
-    looks = Range(b"a", b"b", 7), Range(b"")
-    inner = Transaction((Comparison(b"", Target.VERSION, EQUAL, 0),), (Put(b"a", b""),), looks)
+def test_all_parts_of_a_transaction_round_trip() -> None:
+    ranges = Range(b"a", b"b", 7), Range(b"")
+    inner = Transaction((Comparison(b"", Target.VERSION, EQUAL, 0),), (Put(b"a", b""),), ranges)
     value = Comparison(b"a", Target.VALUE, LESS, b"x", b"b")
     transaction = Transaction((value,), (inner, Put(b"b", None)), ())
     assert decode_transaction(transaction_to_message(transaction)) == transaction

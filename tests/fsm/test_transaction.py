@@ -59,35 +59,35 @@ def test_no_key_is_written_twice(operations: tuple[Operation, ...], place: tuple
         assert caught.value.path == (name, *place)
 
 
-def test_what_overlaps_without_harm_is_allowed() -> None:
+def test_harmless_overlaps_are_allowed() -> None:
     """These are two deletes, reads, the two branches, and a put at a range's end."""
     deletions = DeleteRange(b"a", b"c"), DeleteRange(b"b"), Range(b"a", b"z"), Put(b"c", b"")
     check_transaction(Transaction((), deletions, (A, B, Transaction((), (), (DeleteRange(b"c"),)))))
     check_transaction(nested(A, Transaction((), (B,), (B,))))
 
 
-def test_there_are_only_so_many_operations() -> None:
+def test_the_number_of_operations_is_limited() -> None:
     """A nested transaction gets what its parent's longest list leaves over."""
-    looks = (Range(b"a"),) * MAX_OPERATIONS
-    check_transaction(Transaction((), looks))
+    ranges = (Range(b"a"),) * MAX_OPERATIONS
+    check_transaction(Transaction((), ranges))
     with pytest.raises(InvalidTransactionError) as caught:
-        check_transaction(Transaction((), (), (*looks, Range(b"b"))))
+        check_transaction(Transaction((), (), (*ranges, Range(b"b"))))
     assert caught.value.path == ("failure",)
-    check_transaction(Transaction((), (nested(*looks[:-1]),)))
+    check_transaction(Transaction((), (nested(*ranges[:-1]),)))
     with pytest.raises(InvalidTransactionError) as caught:
-        check_transaction(Transaction((), (nested(*looks),)))
+        check_transaction(Transaction((), (nested(*ranges),)))
     assert caught.value.path == ("success", 0, "success")
 
 
-def test_what_a_transaction_did_can_be_remembered() -> None:
+def test_the_largest_transactions_result_can_be_cached() -> None:
     """Otherwise applying it would stop every member."""
     level: tuple[Operation, ...] = (Range(b"a"),) * 42
     for _ in range(2):
         level = (Transaction((), level),) * 42
     with pytest.raises(InvalidTransactionError, match="in all"):
         check_transaction(Transaction((), level))
-    most = Transaction((), (Range(b"a"),) * 62)
-    whole = Transaction((), (most,) * 64, (), IdempotencyKey(bytes(16), 1))
+    inner = Transaction((), (Range(b"a"),) * 62)
+    whole = Transaction((), (inner,) * 64, (), IdempotencyKey(bytes(16), 1))
     check_transaction(whole)
     machine = StateMachine(DictStore())
     for index in (1, 2):
@@ -98,7 +98,7 @@ def test_what_a_transaction_did_can_be_remembered() -> None:
         assert len(decode_counts(result.counts)) == 64 * 63
 
 
-def test_a_range_may_have_all_keys_with_a_prefix() -> None:
+def test_prefix_end_is_the_first_key_after_the_prefix() -> None:
     assert prefix_end(b"app/") == b"app0"
     assert prefix_end(b"a\xff\xff") == b"b"
     assert prefix_end(b"\xff") == prefix_end(b"") == FROM_KEY
@@ -115,20 +115,23 @@ TOUCHED: list[tuple[Operation, bool, bool]] = [
 
 
 @pytest.mark.parametrize(("operation", "is_read", "is_written"), TOUCHED)
-def test_what_an_operation_looks_at_and_what_it_writes(
+def test_the_ranges_that_each_operation_reads_and_writes(
     operation: Operation, *, is_read: bool, is_written: bool
 ) -> None:
     """A put that keeps the value or lifetime reveals whether the key exists."""
-    span = (b"k", b"k\0")
-    assert accessed_ranges(Transaction((), (operation,))) == ([span] * is_read, [span] * is_written)
+    key_range = (b"k", b"k\0")
+    assert accessed_ranges(Transaction((), (operation,))) == (
+        [key_range] * is_read,
+        [key_range] * is_written,
+    )
 
 
-def test_it_is_known_of_each_kind_of_operation_what_it_touches() -> None:
+def test_every_operation_type_is_covered_above() -> None:
     """Otherwise a new operation could bypass authorization."""
     assert {type(operation) for operation, *_ in TOUCHED} == set(get_args(Operation))
 
 
-def test_all_that_a_transaction_may_touch_can_be_told() -> None:
+def test_accessed_ranges_cover_comparisons_branches_and_nested_transactions() -> None:
     inner = Transaction((), (Range(b"r", b"s"),), (DeleteRange(b"d", FROM_KEY),))
     compared = Comparison(b"c", Target.VERSION, Relation.EQUAL, 0)
     transaction = Transaction((compared,), (A,), (inner,))

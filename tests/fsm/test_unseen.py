@@ -14,12 +14,12 @@ from tests.fsm.stores import DictStore
 RESTORED = datetime(2027, 1, 1, tzinfo=UTC)
 
 
-def at(moment: datetime) -> int:
+def at(time: datetime) -> int:
     """Return the revision for a wall-clock time."""
-    return revision_by_clock(moment.timestamp())
+    return revision_by_clock(time.timestamp())
 
 
-def test_each_life_of_a_backup_begins_beyond_those_before_it() -> None:
+def test_each_restore_starts_after_all_earlier_ones() -> None:
     """This holds at 100,000 changes per second, also for a backup of a restored cluster."""
     backup, seen = 5000, 0
     for seconds in (0, 1, 2, 60, 3600):
@@ -32,7 +32,7 @@ def test_each_life_of_a_backup_begins_beyond_those_before_it() -> None:
 
 
 @pytest.mark.parametrize("year", [1970, 2019, 2026, 2200, 9999])
-def test_a_clock_that_must_be_wrong_leaves_a_thousand_million(year: int) -> None:
+def test_an_implausible_clock_gives_a_bump_of_one_billion(year: int) -> None:
     """The clock is behind the state's revision or absurdly far ahead."""
     known = at(RESTORED)
     assert unused_revision(known, at(RESTORED.replace(year=year))) == known + FALLBACK_BUMP
@@ -46,7 +46,7 @@ def test_a_clock_that_must_be_wrong_leaves_a_thousand_million(year: int) -> None
         pytest.param((Write(b"k", b"v"),), 0, BY_CLOCK, id="with a key"),
     ],
 )
-def test_only_a_new_state_begins_with_1(
+def test_only_a_new_store_starts_at_revision_1(
     commands: tuple[Write, ...], origin: int, begin: int
 ) -> None:
     """Any other may be an old copy whose later revisions clients have already seen."""

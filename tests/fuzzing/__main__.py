@@ -37,7 +37,7 @@ TARGETS = {
     "wire": "peer messages, through the codec into the Raft core",
 }
 ON_GEVENT = {"calls", "hellos", "peers"}  # these use the real transport
-KEPT = Path(__file__).parents[2] / ".cache" / "fuzzing"
+CACHE_DIRECTORY = Path(__file__).parents[2] / ".cache" / "fuzzing"
 
 
 def main() -> int:
@@ -45,7 +45,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.fuzzing",
         description=__doc__,
-        epilog="\n".join(f"{name:10}{what}" for name, what in TARGETS.items()),
+        epilog="\n".join(f"{name:10}{description}" for name, description in TARGETS.items()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("targets", nargs="*", metavar="TARGET", help="see below; default: all")
@@ -77,23 +77,23 @@ def run(name: str, *options: str) -> int:
 
 def recording() -> Path:
     """Return the seeds recorded from a real cluster. They are kept so that replays work."""
-    directory = KEPT / "recording"
+    directory = CACHE_DIRECTORY / "recording"
     if not directory.exists():
-        from tests.fuzzing.heard import gather  # noqa: PLC0415 - after gevent's monkey patching
+        from tests.fuzzing.heard import record  # noqa: PLC0415 - after gevent's monkey patching
 
-        gather(directory)
+        record(directory)
     return directory
 
 
-def fuzz(name: str, heard: Path | None, arguments: argparse.Namespace) -> int:
+def fuzz(name: str, recorded: Path | None, arguments: argparse.Namespace) -> int:
     """Run a campaign or replay one input. Return 1 if any input failed."""
     from tests.fuzzing.campaign import Campaign  # noqa: PLC0415 - after gevent's monkey patching
 
-    with import_module(f"tests.fuzzing.{name}").opened(heard) as target:
+    with import_module(f"tests.fuzzing.{name}").opened(recorded) as target:
         if arguments.replay:
             print(*sorted(target.fuzz(arguments.replay.read_bytes())), sep="\n")
             return 0
-        campaign = Campaign(name, target, random.Random(arguments.seed), KEPT)
+        campaign = Campaign(name, target, random.Random(arguments.seed), CACHE_DIRECTORY)
         campaign.run(60 * arguments.minutes, arguments.inputs)
     print(f"{name}, seed {arguments.seed}: {campaign}", flush=True)
     return 1 if campaign.failures else 0

@@ -12,7 +12,7 @@ from tests.fuzzing.target import require
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2}) [ -~]+\r\n")
 _FIELDS = re.compile(rb"(?:[!#$%&'*+.^_`|~0-9A-Za-z-]+:[\t -~\x80-\xff]*\r\n)*\r\n")
 _CHUNK = re.compile(rb"([0-9A-Fa-f]{1,8})\r\n")
-_OWN_TO_A_PATH = {"date", "server", "connection", "transfer-encoding"}
+_PATH_SPECIFIC_HEADERS = {"date", "server", "connection", "transfer-encoding"}
 # If a request head has several errors, Gunicorn reports the one that it received first.
 _VARYING = re.compile(rb"[0-9a-f]{32}|[0-9]+|(?<= is malformed: )(?:[^\"\\]|\\.)*")
 
@@ -25,7 +25,7 @@ CODES = {
 }
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """One response, with lower-case header names."""
 
     status: int
@@ -49,29 +49,33 @@ class Answer(NamedTuple):
 
     def comparable(self) -> tuple[object, ...]:
         """Return the parts that depend neither on the code path nor on earlier requests."""
-        owed = {name: value for name, value in self.headers.items() if name not in _OWN_TO_A_PATH}
-        told = repr(sorted(owed.items())).encode() + self.body
-        return self.status, _VARYING.sub(b"#", told)
+        headers = {
+            name: value
+            for name, value in self.headers.items()
+            if name not in _PATH_SPECIFIC_HEADERS
+        }
+        content = repr(sorted(headers.items())).encode() + self.body
+        return self.status, _VARYING.sub(b"#", content)
 
 
-def taken_apart(received: bytes) -> list[Answer]:
+def parse_responses(received: bytes) -> list[Response]:
     """Parse all responses. Raise Finding if the bytes are not valid HTTP.
 
     Whether a response has a body depends on its request, which is arbitrary here, so the parser
     backtracks until all bytes are consumed.
     """
-    found = _from(received, 0, {})
-    require(found is not None, "not valid HTTP", received[:2000])
-    assert found is not None
-    return found
+    responses = _parse_from(received, 0, {})
+    require(responses is not None, "not valid HTTP", received[:2000])
+    assert responses is not None
+    return responses
 
 
-def _from(received: bytes, at: int, failed: dict[int, bool]) -> list[Answer] | None:
-    if at == len(received):
+def _parse_from(received: bytes, offset: int, failed: dict[int, bool]) -> list[Response] | None:
+    if offset == len(received):
         return []
-    if at in failed:
+    if offset in failed:
         return None
-    line = _STATUS_LINE.match(received, at)
+    line = _STATUS_LINE.match(received, offset)
     fields = line and _FIELDS.match(received, line.end())
     if line is not None and fields is not None:
         lines = fields[0].decode("latin-1").split("\r\n")[:-2]
@@ -79,39 +83,39 @@ def _from(received: bytes, at: int, failed: dict[int, bool]) -> list[Answer] | N
         headers = {name.lower(): value.strip() for name, _, value in pairs}
         require(len(headers) == len(pairs), "duplicate header", lines)
         for end, body in _bodies(received, fields.end(), int(line[1]), headers):
-            rest = _from(received, end, failed)
+            rest = _parse_from(received, end, failed)
             if rest is not None:
-                return [Answer(int(line[1]), headers, body), *rest]
-    failed[at] = True
+                return [Response(int(line[1]), headers, body), *rest]
+    failed[offset] = True
     return None
 
 
 def _bodies(
-    received: bytes, at: int, status: int, headers: dict[str, str]
+    received: bytes, offset: int, status: int, headers: dict[str, str]
 ) -> list[tuple[int, bytes]]:
     """Return the possible (end offset, body) pairs of a response."""
     if status < 200 or status in {204, 304}:
-        return [(at, b"")]
-    ends = [(at, b"")]  # if the request was a HEAD
+        return [(offset, b"")]
+    ends = [(offset, b"")]  # if the request was a HEAD
     if "content-length" in headers:
-        end = at + int(headers["content-length"])
+        end = offset + int(headers["content-length"])
         if end <= len(received):
-            ends.insert(0, (end, received[at:end]))
+            ends.insert(0, (end, received[offset:end]))
     elif headers.get("transfer-encoding") == "chunked":
-        ends = _chunks(received, at) + ends
+        ends = _chunks(received, offset) + ends
     else:
-        ends.insert(0, (len(received), received[at:]))
+        ends.insert(0, (len(received), received[offset:]))
     return ends
 
 
-def _chunks(received: bytes, at: int) -> list[tuple[int, bytes]]:
+def _chunks(received: bytes, offset: int) -> list[tuple[int, bytes]]:
     body = b""
-    while size := _CHUNK.match(received, at):
+    while size := _CHUNK.match(received, offset):
         end = size.end() + int(size[1], 16)
         body += received[size.end() : end]
-        at = end + 2
-        if received[end:at] != b"\r\n":
+        offset = end + 2
+        if received[end:offset] != b"\r\n":
             break
         if size[1].strip(b"0") == b"":
-            return [(at, body)]
+            return [(offset, body)]
     return []

@@ -26,7 +26,7 @@ from anchor.storage.backup_format import (
     encode_backup,
 )
 from anchor.storage.backup_reader import BackupReader
-from anchor.storage.restore import Founder, restore
+from anchor.storage.restore import InitialMember, restore
 from tests.fuzzing.batches import machine
 from tests.fuzzing.target import Target, kind_of, require
 from tests.storage.test_backup_format import HEADER
@@ -34,60 +34,64 @@ from tests.storage.test_backup_format import HEADER
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-FOUNDER = Founder("new1", "127.0.0.1:7001", "127.0.0.1:8001", "cluster2")
-AS_IT_IS, PUT_RIGHT = b"\0", b"\1"
+FOUNDER = InitialMember("new1", "127.0.0.1:7001", "127.0.0.1:8001", "cluster2")
+UNCHANGED, REPAIRED = b"\0", b"\1"
 
 
-def _whole() -> bytes:
+def _valid_backup() -> bytes:
     """Return a multi-part backup of a state with sessions and keys."""
-    found = machine()
+    state = machine()
     header = replace(
         HEADER,
-        last_included_index=found.applied_index,
-        last_included_term=found.applied_term,
-        digest=found.digest.hex(),
+        last_included_index=state.applied_index,
+        last_included_term=state.applied_term,
+        digest=state.digest.hex(),
     )
-    return b"".join(encode_backup(header, found._store.iterate(b""), part_bytes=50))
+    return b"".join(encode_backup(header, state._store.iterate(b""), part_bytes=50))
 
 
 @contextmanager
-def opened(heard: Path | None = None) -> Iterator[Target]:
+def open_target(recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with valid backups in both modes as seeds."""
-    whole = [_whole()] if heard is None else [_whole(), (heard / "backup").read_bytes()]
-    seeds = [head + backup for head in (AS_IT_IS, PUT_RIGHT) for backup in whole]
-    yield Target(partial(fuzz, whole=whole), seeds, head_bytes=1)
+    valid = (
+        [_valid_backup()]
+        if recorded is None
+        else [_valid_backup(), (recorded / "backup").read_bytes()]
+    )
+    seeds = [head + backup for head in (UNCHANGED, REPAIRED) for backup in valid]
+    yield Target(partial(fuzz, valid=valid), seeds, head_bytes=1)
 
 
-def fuzz(given: bytes, whole: Sequence[bytes]) -> set[str]:
+def fuzz(data: bytes, valid: Sequence[bytes]) -> set[str]:
     """Read a file. Declared: BackupError, which names the file; StorageError from a restore."""
-    if given[:1] == PUT_RIGHT:
-        return _restored(put_right(given[1:]))
+    if data[:1] == REPAIRED:
+        return _restore(repair_checksums(data[1:]))
     try:
-        _reader(given[1:]).verify()
+        _reader(data[1:]).verify()
     except BackupError as error:
         require(str(error).startswith("f: "), "the error names no file", error)
         return {kind_of(error)}
-    require(given[1:] in whole, "an altered backup was accepted")
+    require(data[1:] in valid, "an altered backup was accepted")
     return {"intact"}
 
 
-def put_right(backup: bytes) -> bytes:
+def repair_checksums(backup: bytes) -> bytes:
     """Rewrite the parts with checksums that match their contents."""
     framing = _Framing()
-    pieces = [framing.preamble()]
-    at = PREAMBLE.size
-    while at + PART_HEAD.size <= len(backup):
-        kind, length = PART_HEAD.unpack_from(backup, at)
-        at += PART_HEAD.size
-        content = backup[at : at + length]
+    chunks = [framing.preamble()]
+    offset = PREAMBLE.size
+    while offset + PART_HEAD.size <= len(backup):
+        kind, length = PART_HEAD.unpack_from(backup, offset)
+        offset += PART_HEAD.size
+        content = backup[offset : offset + length]
         if kind == END_PART and len(content) == END.size:
             content = END.pack(END.unpack(content)[0], framing.digest.digest())
-        pieces.append(framing.part(kind, content))
-        at += length + PART_CHECKSUM.size
-    return b"".join(pieces)
+        chunks.append(framing.part(kind, content))
+        offset += length + PART_CHECKSUM.size
+    return b"".join(chunks)
 
 
-def _restored(backup: bytes) -> set[str]:
+def _restore(backup: bytes) -> set[str]:
     try:
         _reader(backup).verify()
     except BackupError as error:

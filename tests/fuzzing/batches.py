@@ -37,27 +37,27 @@ if TYPE_CHECKING:
 
 TOKEN = 77
 SESSION = 1 << 20  # opened by the first entry
-CALLED = session_id(SESSION, TOKEN)
+SESSION_ID = session_id(SESSION, TOKEN)
 DIGEST = b"d" * 16
 CLOCK_MS = 5000
 HISTORY = [
     entry_of(1, OpenSession(60_000, TOKEN, 9), OpenSession(1000, TOKEN, 9), clock_ms=10),
     entry_of(2, Write(b"a", b"1"), Write(b"b", b"2", None, IdempotencyKey(DIGEST, 5)), clock_ms=20),
-    entry_of(3, Write(b"a", b"3", None, SessionSequence(CALLED, 1, 1, 5)), origin=7, number=3),
+    entry_of(3, Write(b"a", b"3", None, SessionSequence(SESSION_ID, 1, 1, 5)), origin=7, number=3),
     entry_of(4, Write(b"d", b"4", lifetime=Lifetime(1000)), clock_ms=30, has_revisions=True),
-    entry_of(5, Write(b"e", b"5", lifetime=Lifetime(0, CALLED))),
+    entry_of(5, Write(b"e", b"5", lifetime=Lifetime(0, SESSION_ID))),
     entry_of(6, OpenSession(60_000, TOKEN, 9, 7, b"billing")),
 ]
 FORWARDED = [
     entry_of(4, Write(b"a", b"4"), Write(b"c", None), origin=7, number=4),
     entry_of(4, Write(b"a", b"4", Condition((3, 9))), origin=2**64 - 1, number=1),
     entry_of(4, Write(b"b", None, Condition(present=True), IdempotencyKey(b"e" * 16, 6)), number=1),
-    entry_of(4, Write(b"a", b"5", None, SessionSequence(CALLED, 2, 1, 6)), number=2),
-    entry_of(4, Write(b"a", b"3", Condition(absent=True), SessionSequence(CALLED, 1, 1, 5))),
+    entry_of(4, Write(b"a", b"5", None, SessionSequence(SESSION_ID, 2, 1, 6)), number=2),
+    entry_of(4, Write(b"a", b"3", Condition(absent=True), SessionSequence(SESSION_ID, 1, 1, 5))),
     entry_of(
         4,
         Write(b"a", b"4", lifetime=Lifetime(5000)),
-        Write(b"d", b"4", lifetime=Lifetime(0, CALLED)),
+        Write(b"d", b"4", lifetime=Lifetime(0, SESSION_ID)),
     ),
     entry_of(4, OpenSession(1000, 5, 2), KeepAlive(SESSION, TOKEN), CloseSession(SESSION, TOKEN)),
     entry_of(4, OpenSession(1000, 5, 2, 2**63), KeepAlive(SESSION), CloseSession(2**63)),
@@ -68,60 +68,60 @@ FORWARDED = [
 
 
 @contextmanager
-def opened(heard: Path | None = None) -> Iterator[Target]:
+def open_target(recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with batches of all kinds as seeds."""
     seeds = [entry.payload for entry in FORWARDED]
-    yield Target(fuzz, seeds + ([] if heard is None else list(recording.payloads(heard))))
+    yield Target(fuzz, seeds + ([] if recorded is None else list(recording.payloads(recorded))))
 
 
-def fuzz(given: bytes) -> set[str]:
+def fuzz(data: bytes) -> set[str]:
     """Apply a payload. Declared: MalformedPayloadError; FsmError from ``apply``.
 
     A batch that passes ``check_batch`` must apply identically on all members, also after a restart.
     A rejected batch must change nothing. The fast decoder must agree with protobuf.
     """
-    seen = _applied_unchecked(given)
-    if read_writes(given)[0]:
-        require(_read(given) == _read_by_protobuf(given), "the fast decoder disagrees")
+    labels = _applied_unchecked(data)
+    if read_writes(data)[0]:
+        require(_read(data) == _read_by_protobuf(data), "the fast decoder disagrees")
     try:
-        check_batch(given)
+        check_batch(data)
     except MalformedPayloadError as error:
-        return seen | {f"checked: {kind_of(error)}"}
-    payload = given + clock_suffix(CLOCK_MS)
+        return labels | {f"checked: {kind_of(error)}"}
+    payload = data + clock_suffix(CLOCK_MS)
     one, other = machine(), machine()
     (outcome,) = one.apply([_entry(one, payload)])
     other.apply([_entry(other, payload)])
     require(outcome is not None and one.digest == other.digest, "members differ", one.digest)
-    again = StateMachine(DictStore(dict(_store(one).records)))
-    again.apply([_entry(again, payload)])
+    restarted = StateMachine(DictStore(dict(_store(one).records)))
+    restarted.apply([_entry(restarted, payload)])
     one.apply([_entry(one, payload)])
-    require(again.digest == one.digest, "a member that was restarted differs")
+    require(restarted.digest == one.digest, "a member that was restarted differs")
     assert outcome is not None
-    return seen | {f"did {getattr(result, 'status', '')!r}" for result in outcome.results}
+    return labels | {f"did {getattr(result, 'status', '')!r}" for result in outcome.results}
 
 
-def _read(given: bytes) -> object:
+def _read(data: bytes) -> object:
     """Return the decoded batch, or None if it is malformed."""
     try:
-        batch = commands.decode_batch(given)
+        batch = commands.decode_batch(data)
     except MalformedPayloadError:
         return None
     return (*batch[:3], [*map(write_from_fields, batch.writes), *batch.others])
 
 
-def _read_by_protobuf(given: bytes) -> object:
+def _read_by_protobuf(data: bytes) -> object:
     """Decode with protobuf only, as older versions do."""
     with mock.patch.object(commands, "read_writes", return_value=([], 0)):
-        return _read(given)
+        return _read(data)
 
 
-def _applied_unchecked(given: bytes) -> set[str]:
+def _applied_unchecked(data: bytes) -> set[str]:
     """Apply the payload as a log entry, which is not validated again."""
     one = machine()
     store = _store(one)
     before, digest = dict(store.records), one.digest
     try:
-        one.apply([_entry(one, given)])
+        one.apply([_entry(one, data)])
     except FsmError as error:
         unchanged = (store.records, one.digest, one.applied_index) == (before, digest, len(HISTORY))
         require(unchanged, "a rejected batch changed the state")

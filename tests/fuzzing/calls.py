@@ -17,7 +17,7 @@ from anchor.transport import TransportOptions, codec
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.rpc import CallFailed, Status
-from tests.fuzzing.conversation import said
+from tests.fuzzing.conversation import sample_messages
 from tests.fuzzing.target import Target, kind_of, require
 from tests.transport.harness import (
     CLUSTER,
@@ -45,94 +45,96 @@ METHODS = {
 }
 PATHS = list(METHODS.values())
 STREAMS = {channels.APPEND_ENTRIES, channels.FORWARD_STREAM}
-OURS = {Status.INTERNAL, Status.UNKNOWN}  # statuses that only a bug produces
+BUG_STATUSES = {Status.INTERNAL, Status.UNKNOWN}  # statuses that only a bug produces
 
 
-class Complaints(logging.Handler):
+class TracebackCollector(logging.Handler):
     """Collects logged tracebacks and exceptions that end a greenlet."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.heard: list[str] = []
+        self.messages: list[str] = []
 
     def emit(self, record: logging.LogRecord) -> None:
         """Record a log message that has a traceback."""
         if record.exc_info:
-            self.heard.append(record.getMessage())
+            self.messages.append(record.getMessage())
 
     def check(self) -> None:
         """Raise Finding if anything was collected since the last call."""
-        heard, self.heard = self.heard, []
-        require(not heard, "a traceback was logged", *heard)
+        messages, self.messages = self.messages, []
+        require(not messages, "a traceback was logged", *messages)
 
 
 @contextmanager
-def complaints() -> Iterator[Complaints]:
+def collecting_tracebacks() -> Iterator[TracebackCollector]:
     """Collect tracebacks within the block."""
-    heard, log = Complaints(), logging.getLogger("anchor")
+    collector, log = TracebackCollector(), logging.getLogger("anchor")
 
-    def note(
+    def record(
         _hub: object, _context: object, _kind: object, error: BaseException, _: object
     ) -> None:
-        heard.heard.append("".join(traceback.format_exception(error)))
+        collector.messages.append("".join(traceback.format_exception(error)))
 
-    log.addHandler(heard)
+    log.addHandler(collector)
     try:
-        with mock.patch.object(type(get_hub()), "print_exception", note):
-            yield heard
+        with mock.patch.object(type(get_hub()), "print_exception", record):
+            yield collector
     finally:
-        log.removeHandler(heard)
+        log.removeHandler(collector)
 
 
 class Port:
     """A listening node and a client of its peer port."""
 
-    def __init__(self, node: FakeNode, caller: Caller, complaints: Complaints) -> None:
+    def __init__(self, node: FakeNode, caller: Caller, collector: TracebackCollector) -> None:
         self._node = node
         self._caller = caller
-        self._complaints = complaints
+        self._collector = collector
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Make one call. Declared: the transport's statuses; no traceback and no hang."""
-        if not given:
+        if not data:
             return set()
-        path = PATHS[given[0] % len(PATHS)]
+        path = PATHS[data[0] % len(PATHS)]
         try:
-            self._say(path, given[1:])
+            self._send(path, data[1:])
             outcome = "OK"
         except CallFailed as error:
-            require(error.status not in OURS, "internal error status", error.status, error)
+            require(error.status not in BUG_STATUSES, "internal error status", error.status, error)
             outcome = f"{error.status.name} {kind_of(error)}"
-        self._complaints.check()
+        self._collector.check()
         self._node.last_contacts.clear()
         self._node.forwarded.clear()
         return {f"{path}: {outcome}"}
 
-    def _say(self, path: str, wire: bytes) -> None:
+    def _send(self, path: str, wire: bytes) -> None:
         if path not in STREAMS:
             self._caller.channel.call(path, wire, 5)
             return
         outbox: Outbox[bytes] = Outbox(9, 1 << 30)
         outbox.put(wire)
-        answers = ResponseIterator(self._caller.channel, path, outbox)
+        responses = ResponseIterator(self._caller.channel, path, outbox)
         outbox.close()
-        for _ in answers:
+        for _ in responses:
             pass
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with the messages of a member of the same cluster as seeds."""
     options = TransportOptions(silence_timeout_ms=60_000)
-    with complaints() as heard, running_network("b", options=options) as net:
+    with collecting_tracebacks() as collector, running_network("b", options=options) as net:
         net.add_remote("a", 1)
         net.share_members()
         with closing(Caller(net.members["b"].address)) as caller:
-            yield Target(Port(net.nodes["b"], caller, heard).fuzz, _seeds(), head_bytes=1)
+            yield Target(Port(net.nodes["b"], caller, collector).fuzz, _seeds(), head_bytes=1)
 
 
 def _seeds() -> list[bytes]:
     header = codec.header(CLUSTER, "a", incarnation_of("a"), "b", incarnation_of("b"))
     return [
-        bytes([PATHS.index(METHODS[name])]) + wire for name, wire in said(header) if name in METHODS
+        bytes([PATHS.index(METHODS[name])]) + wire
+        for name, wire in sample_messages(header)
+        if name in METHODS
     ]

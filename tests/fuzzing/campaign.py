@@ -40,85 +40,87 @@ class Campaign:
     name: str
     target: Target
     rng: random.Random
-    found_in: Path
+    failure_directory: Path
     tried: int = 0
-    seen: set[str] = field(default_factory=set)
+    labels: set[str] = field(default_factory=set)
     failures: dict[str, Path] = field(default_factory=dict)  # by failure signature
 
     def __str__(self) -> str:
-        return f"{self.tried} inputs, {len(self.seen)} outcomes, {len(self.failures)} failures"
+        return f"{self.tried} inputs, {len(self.labels)} outcomes, {len(self.failures)} failures"
 
     def run(self, seconds: float, inputs: int = 0) -> None:
         """Run for ``seconds``, or until ``inputs`` have been tried if that is not 0."""
         mutator = Mutator(self.target)
-        until = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds
         for seed in self.target.seeds:
             self._try(seed)
-        while time.monotonic() < until and (not inputs or self.tried < inputs):
-            given = mutator.draw(self.rng)
-            if self._try(given):
-                mutator.add(given)
+        while time.monotonic() < deadline and (not inputs or self.tried < inputs):
+            data = mutator.draw(self.rng)
+            if self._try(data):
+                mutator.add(data)
 
-    def _try(self, given: bytes) -> bool:
+    def _try(self, data: bytes) -> bool:
         """Run one input and return whether it produced a new label."""
         self.tried += 1
         try:
-            with limited():
-                words = self.target.fuzz(given)
+            with time_limit():
+                labels = self.target.fuzz(data)
         except Exception as error:  # noqa: BLE001 - any exception is a finding
-            self._keep(given, error)
+            self._save_failure(data, error)
             return False
-        fresh = words - self.seen
-        self.seen |= fresh
+        fresh = labels - self.labels
+        self.labels |= fresh
         return bool(fresh)
 
-    def _keep(self, given: bytes, error: Exception) -> None:
-        way = way_of_failing(error)
-        if way in self.failures:
+    def _save_failure(self, data: bytes, error: Exception) -> None:
+        signature = failure_signature(error)
+        if signature in self.failures:
             return
-        given = self._smaller(given, way)
-        self.found_in.mkdir(parents=True, exist_ok=True)
-        path = self.found_in / f"{self.name}-{hashlib.sha256(given).hexdigest()[:12]}"
-        path.write_bytes(given)
-        self.failures[way] = path
+        data = self._shrink(data, signature)
+        self.failure_directory.mkdir(parents=True, exist_ok=True)
+        path = self.failure_directory / f"{self.name}-{hashlib.sha256(data).hexdigest()[:12]}"
+        path.write_bytes(data)
+        self.failures[signature] = path
         print("".join(traceback.format_exception(error)))
-        print(f"*** {self.name}: {way}\n    python -m tests.fuzzing {self.name} --replay {path}\n")
+        print(
+            f"*** {self.name}: {signature}\n    python -m tests.fuzzing {self.name} --replay {path}\n"
+        )
 
-    def _smaller(self, given: bytes, way: str) -> bytes:
+    def _shrink(self, data: bytes, signature: str) -> bytes:
         """Remove ever smaller chunks while the input still fails with this signature."""
-        until = time.monotonic() + SHRINKING_SECONDS
-        size = len(given) // 2
-        while size and time.monotonic() < until:
-            at = 0
-            while at < len(given) and time.monotonic() < until:
-                shorter = given[:at] + given[at + size :]
-                if self._fails(shorter) == way:
-                    given = shorter
+        deadline = time.monotonic() + SHRINKING_SECONDS
+        size = len(data) // 2
+        while size and time.monotonic() < deadline:
+            offset = 0
+            while offset < len(data) and time.monotonic() < deadline:
+                shorter = data[:offset] + data[offset + size :]
+                if self._fails(shorter) == signature:
+                    data = shorter
                 else:
-                    at += size
+                    offset += size
             size //= 2
-        return given
+        return data
 
-    def _fails(self, given: bytes) -> str | None:
+    def _fails(self, data: bytes) -> str | None:
         try:
-            with limited():
-                self.target.fuzz(given)
+            with time_limit():
+                self.target.fuzz(data)
         except Exception as error:  # noqa: BLE001 - any exception is a finding
-            return way_of_failing(error)
+            return failure_signature(error)
         return None
 
 
-def way_of_failing(error: Exception) -> str:
+def failure_signature(error: Exception) -> str:
     """Return a Finding's claim, or an exception's type and the line that raised it."""
     if isinstance(error, Finding):
         return f"Finding: {str(error).partition(';')[0]}"
     frames = traceback.extract_tb(error.__traceback__)
-    ours = [frame for frame in frames if "/anchor/" in frame.filename] or frames
-    return f"{type(error).__name__} in {ours[-1].name}, line {ours[-1].lineno}"
+    product_frames = [frame for frame in frames if "/anchor/" in frame.filename] or frames
+    return f"{type(error).__name__} in {product_frames[-1].name}, line {product_frames[-1].lineno}"
 
 
 @contextmanager
-def limited(seconds: float = HUNG_SECONDS) -> Iterator[None]:
+def time_limit(seconds: float = HUNG_SECONDS) -> Iterator[None]:
     """Raise Hung in the block when the time is up. Works only in the main thread."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:

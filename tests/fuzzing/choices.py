@@ -16,19 +16,19 @@ T = TypeVar("T")
 class Choices:
     """Reads decisions sequentially. After the end of the input, each is the first option."""
 
-    def __init__(self, given: bytes) -> None:
-        self._given = given
+    def __init__(self, data: bytes) -> None:
+        self._data = data
         self._position = 0
 
     @property
-    def are_left(self) -> bool:
+    def has_more(self) -> bool:
         """Whether any unread bytes remain."""
-        return self._position < len(self._given)
+        return self._position < len(self._data)
 
     def below(self, limit: int) -> int:
         """Return a number in ``range(limit)``, consuming as many bytes as the limit needs."""
         size = ((limit - 1).bit_length() + 7) // 8
-        taken = self._given[self._position : self._position + size]
+        taken = self._data[self._position : self._position + size]
         self._position += size
         return int.from_bytes(taken, "big") % limit
 

@@ -50,7 +50,7 @@ NAMES: dict[type[Message], str] = {
     RequestVoteResponse: "vote_response",
     TimeoutNow: "timeout_now",
 }
-ORDERS: list[admin_requests.AdminOperation] = [
+ADMIN_REQUESTS: list[admin_requests.AdminOperation] = [
     admin_requests.Promote("n4"),
     admin_requests.Transfer(),
     admin_requests.Replace((TargetMember("n4", "h:1", "h:2", voter=True),), force=True),
@@ -58,14 +58,14 @@ ORDERS: list[admin_requests.AdminOperation] = [
 ]
 
 
-def said(header: codec.Header = HEADER) -> list[tuple[str, bytes]]:
+def sample_messages(header: codec.Header = HEADER) -> list[tuple[str, bytes]]:
     """Return (decoder name, bytes) samples of every kind of message."""
-    found = [_encoded(header, message) for message in _of_a_cluster()]
-    others = [*_questions(header), *_joining(header)]
-    return found + [(f"decode_{name}", wire) for name, wire in others]
+    raft_messages = [_encoded(header, message) for message in _raft_messages()]
+    others = [*_peer_requests(header), *_membership_messages(header)]
+    return raft_messages + [(f"decode_{name}", wire) for name, wire in others]
 
 
-def _of_a_cluster() -> list[Message]:
+def _raft_messages() -> list[Message]:
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster.isolate("n3")
@@ -89,13 +89,13 @@ def _encoded(header: codec.Header, message: Message) -> tuple[str, bytes]:
         wire = codec.encode_snapshot_manifest(header, message, FILES)
         return "decode_snapshot_manifest", wire
     if isinstance(message, InstallSnapshotResponse):
-        answer = codec.SnapshotResult(message, SnapshotPosition(2, 0))
-        return "decode_snapshot_answer", codec.encode_snapshot_result(header, answer)
+        response = codec.SnapshotResult(message, SnapshotPosition(2, 0))
+        return "decode_snapshot_answer", codec.encode_snapshot_result(header, response)
     name = NAMES[type(message)]
     return f"decode_{name}", getattr(codec, f"encode_{name}")(header, message)
 
 
-def _questions(header: codec.Header) -> Iterable[tuple[str, bytes]]:
+def _peer_requests(header: codec.Header) -> Iterable[tuple[str, bytes]]:
     batches = [entry.payload for entry in FORWARDED]
     yield "forward", codec.encode_proposal(header, 3, batches)
     yield "forward", codec.encode_read_index(header, 4, lease=True)
@@ -103,17 +103,19 @@ def _questions(header: codec.Header) -> Iterable[tuple[str, bytes]]:
     yield "compare_digest", codec.encode_compare_digest(header, 7, b"d" * 16)
     yield "digest", codec.encode_digest(header, b"d" * 16)
     yield "identify", codec.encode_identify("c1u57e4", "n2", 5)
-    agreed = configuration(["n1", "n2"], learners=["n3"]).encode()
-    known = Identification("n2", 5, "c1u57e4", "h:1", "h:2", "0.1", 1, 3, agreed, 4, True, ("n1",))
-    yield "identification", codec.encode_identification(known)
+    encoded_configuration = configuration(["n1", "n2"], learners=["n3"]).encode()
+    identification = Identification(
+        "n2", 5, "c1u57e4", "h:1", "h:2", "0.1", 1, 3, encoded_configuration, 4, True, ("n1",)
+    )
+    yield "identification", codec.encode_identification(identification)
 
 
-def _joining(header: codec.Header) -> Iterable[tuple[str, bytes]]:
+def _membership_messages(header: codec.Header) -> Iterable[tuple[str, bytes]]:
     yield "join", codec.encode_join(header, JoinRequest("n4", "h:1", "h:2", 9, voter=True))
-    for order in ORDERS:
-        asked = AdminRequest(order, forwarded=True)
-        yield "order", codec.encode_admin_request(header, asked)
-        yield "join", codec.encode_admin_request_as_join(header, asked)
+    for admin_request in ADMIN_REQUESTS:
+        request = AdminRequest(admin_request, forwarded=True)
+        yield "order", codec.encode_admin_request(header, request)
+        yield "join", codec.encode_admin_request_as_join(header, request)
     yield "order_response", codec.encode_admin_response(AdminResponse("not_a_member", "no"))
     yield (
         "join_response",

@@ -15,13 +15,13 @@ VALUES = [b"null", b"true", b"0", b"-1", b"1.5", b"1e999", b"NaN", b"%d" % 2**64
 VALUES += [b'""', b'"\\ud800"', b'"\\u0000"', b"[]", b"{}", b'["a"]', b'{"a": 1}', b"[" * 5000]
 
 
-def with_another_value(rng: random.Random, text: bytes) -> bytes:
+def mutate_json_value(rng: random.Random, text: bytes) -> bytes:
     """Replace one JSON value or member name."""
     # a random start reaches into lists and objects
     start = rng.choice([0, rng.randint(0, len(text))])
-    found = list(_VALUE.finditer(text, start, start + (1 << 14)))
-    if not found:
+    matches = list(_VALUE.finditer(text, start, start + (1 << 14)))
+    if not matches:
         return text
-    chosen = rng.choice(found)
-    value = rng.choice([*VALUES, rng.choice(found)[0]])
+    chosen = rng.choice(matches)
+    value = rng.choice([*VALUES, rng.choice(matches)[0]])
     return text[: chosen.start()] + value + text[chosen.end() :]

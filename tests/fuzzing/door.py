@@ -28,8 +28,8 @@ from tests.etcd.raw import (
     WINDOW,
     frame,
 )
-from tests.etcd.requests import Drawing
-from tests.fuzzing.frames import parse, with_another_frame
+from tests.etcd.requests import RequestGenerator
+from tests.fuzzing.frames import mutate_frame, parse
 from tests.fuzzing.requests import exchange
 from tests.fuzzing.target import Finding, Target, require
 
@@ -39,9 +39,11 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-LIFE = 5000  # the server is restarted after this many inputs, because its state only grows
+INPUTS_PER_SERVER = (
+    5000  # the server is restarted after this many inputs, because its state only grows
+)
 DRAWN = 150
-OF_STREAMS: list[Message] = [
+STREAM_REQUESTS: list[Message] = [
     pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a", range_end=b"b", prev_kv=True)),
     pb.WatchRequest(
         create_request=pb.WatchCreateRequest(key=b"a", start_revision=1, fragment=True)
@@ -52,10 +54,10 @@ OF_STREAMS: list[Message] = [
 ]
 
 
-def asked(*requests: Message) -> bytes:
+def encode_calls(*requests: Message) -> bytes:
     """Encode the requests as consecutive gRPC calls on one connection."""
     encoder = Encoder()
-    said = frame(SETTINGS, 0, 0) + frame(WINDOW, 0, 0, (1 << 20).to_bytes(4, "big"))
+    encoded = frame(SETTINGS, 0, 0) + frame(WINDOW, 0, 0, (1 << 20).to_bytes(4, "big"))
     for number, request in enumerate(requests):
         path = next(path for path, call in METHODS.items() if call.request_type is type(request))
         wire = request.SerializeToString()
@@ -69,21 +71,21 @@ def asked(*requests: Message) -> bytes:
             "grpc-timeout": "2S",
         }
         block = encoder.encode(headers.items())
-        said += frame(HEADERS, END_HEADERS, 2 * number + 1, block)
+        encoded += frame(HEADERS, END_HEADERS, 2 * number + 1, block)
         message = b"\0" + len(wire).to_bytes(4, "big") + wire
-        said += frame(DATA, END_STREAM, 2 * number + 1, message)
-    return said
+        encoded += frame(DATA, END_STREAM, 2 * number + 1, message)
+    return encoded
 
 
 def _seeds() -> list[bytes]:
-    drawing, chance = Drawing(random.Random(1)), random.Random(2)
-    drawn: list[Message] = [drawing.draw() for _ in range(DRAWN)]
-    drawn += [*OF_STREAMS, *(call.request_type() for call in METHODS.values())]
-    singly = [asked(each) for each in drawn]
-    return [*singly, *(asked(*chance.sample(drawn, 5)) for _ in range(DRAWN))]
+    generator, rng = RequestGenerator(random.Random(1)), random.Random(2)
+    drawn: list[Message] = [generator.draw() for _ in range(DRAWN)]
+    drawn += [*STREAM_REQUESTS, *(call.request_type() for call in METHODS.values())]
+    singly = [encode_calls(each) for each in drawn]
+    return [*singly, *(encode_calls(*rng.sample(drawn, 5)) for _ in range(DRAWN))]
 
 
-class Informed(Server):
+class FullStatusServer(Server):
     """A test server whose ``/status`` has the fields of a real node's."""
 
     program = "tests.fuzzing.informed"
@@ -97,23 +99,23 @@ class Client:
         self._tried = 0
         self._logged = 0
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Send one connection's bytes. Declared: gRPC statuses, and GOAWAY (RFC 9113 §7)."""
-        server = self._any_server()
-        received = exchange(server, PREFACE + given)
+        server = self._current_server()
+        received = exchange(server, PREFACE + data)
         alive = server.ask(plain("GET", "none")).status
         require(alive in {200, 404}, "the next client is not served", alive)
         fresh = server.log[self._logged :]
         self._logged += len(fresh)
-        wrong = any("ERROR" in line or "Traceback" in line for line in fresh)
-        require(not wrong, *fresh, "in the log")
-        return set(understood(received))
+        has_error = any("ERROR" in line or "Traceback" in line for line in fresh)
+        require(not has_error, *fresh, "in the log")
+        return set(labels_of_frames(received))
 
-    def _any_server(self) -> Server:
+    def _current_server(self) -> Server:
         self._tried += 1
-        if self._server is None or self._tried % LIFE == 0:
+        if self._server is None or self._tried % INPUTS_PER_SERVER == 0:
             self.close()
-            self._server, self._logged = Informed(), 0
+            self._server, self._logged = FullStatusServer(), 0
         return self._server
 
     def close(self) -> None:
@@ -122,7 +124,7 @@ class Client:
             self._server.stop()
 
 
-def understood(received: bytes) -> Iterator[str]:
+def labels_of_frames(received: bytes) -> Iterator[str]:
     """Yield outcome labels for the received frames. Raise Finding if they are invalid."""
     frames, rest = parse(received)
     require(not rest, "truncated frame", rest[:100])
@@ -146,10 +148,10 @@ def understood(received: bytes) -> Iterator[str]:
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with single and multiple calls of all kinds as seeds."""
     client = Client()
     try:
-        yield Target(client.fuzz, _seeds(), changes=[with_another_frame])
+        yield Target(client.fuzz, _seeds(), mutations=[mutate_frame])
     finally:
         client.close()

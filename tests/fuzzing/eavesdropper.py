@@ -24,34 +24,34 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 VARIABLE = "ANCHOR_TEST_RECORDING"
-MOST_OF_A_KIND = 300
+MAX_MESSAGES_PER_DECODER = 300
 
 _load = server.NodeApplication._load
 
 
-def _listen_and_load(application: server.NodeApplication) -> object:
+def _patch_and_load(application: server.NodeApplication) -> object:
     """Patch the decoders in the worker. The transport must not be imported before the fork."""
     from anchor.transport import codec  # noqa: PLC0415
 
     for name in codec.__all__:
         if name.startswith("decode_"):
-            setattr(codec, name, _overheard(name, getattr(codec, name)))
+            setattr(codec, name, _recording(name, getattr(codec, name)))
     return _load(application)
 
 
-def _overheard(name: str, decode: Callable[[bytes], object]) -> Callable[[bytes], object]:
+def _recording(name: str, decode: Callable[[bytes], object]) -> Callable[[bytes], object]:
     file = Path(os.environ[VARIABLE]).open("a", buffering=1)  # noqa: SIM115 - stays open until the node exits
-    left = [MOST_OF_A_KIND]
+    remaining = [MAX_MESSAGES_PER_DECODER]
 
-    def listen_and_decode(wire: bytes) -> object:
-        if left[0]:
-            left[0] -= 1
+    def record_and_decode(wire: bytes) -> object:
+        if remaining[0]:
+            remaining[0] -= 1
             file.write(f"{name} {wire.hex()}\n")
         return decode(wire)
 
-    return listen_and_decode
+    return record_and_decode
 
 
 if __name__ == "__main__":
-    with mock.patch.object(server.NodeApplication, "_load", _listen_and_load):
+    with mock.patch.object(server.NodeApplication, "_load", _patch_and_load):
         sys.exit(main())

@@ -8,43 +8,43 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.fuzzing.documents import with_another_value
+from tests.fuzzing.documents import mutate_json_value
 
 if TYPE_CHECKING:
     import random
 
-EDGES = [0, 1, 2, 0x7F, 0x80, 0xFF, 0x7FFF, 0xFFFF, 2**31 - 1, 2**31, 2**32 - 1, 2**32]
-EDGES += [2**62, 2**63 - 1, 2**63, 2**64 - 2, 2**64 - 1]
+BOUNDARY_VALUES = [0, 1, 2, 0x7F, 0x80, 0xFF, 0x7FFF, 0xFFFF, 2**31 - 1, 2**31, 2**32 - 1, 2**32]
+BOUNDARY_VALUES += [2**62, 2**63 - 1, 2**63, 2**64 - 2, 2**64 - 1]
 _VARINT, _FIXED_64, _WITH_LENGTH, _FIXED_32 = 0, 1, 2, 5
 
 Field = tuple[int, int, bytes]  # number, type, content (a varint stays encoded)
 
 
-def with_another_field(rng: random.Random, wire: bytes) -> bytes:
+def mutate_protobuf_field(rng: random.Random, wire: bytes) -> bytes:
     """Change, drop, duplicate, move or renumber a field at any depth, if the input parses."""
     fields = parse(wire)
     if not fields:
         return wire
     # Larger fields have more ways to be wrong, so they are chosen more often.
-    (at,) = rng.choices(range(len(fields)), [1 + min(50, len(field[2])) for field in fields])
+    (index,) = rng.choices(range(len(fields)), [1 + min(50, len(field[2])) for field in fields])
     change = rng.randrange(12)
     if change == 0:
-        del fields[at]
+        del fields[index]
     elif change == 1:
-        fields.insert(rng.randint(0, len(fields)), fields[at])
+        fields.insert(rng.randint(0, len(fields)), fields[index])
     elif change == 2:
         other = rng.randrange(len(fields))
-        fields[at], fields[other] = fields[other], fields[at]
+        fields[index], fields[other] = fields[other], fields[index]
     elif change == 3:
-        _, kind, content = fields[at]
-        fields[at] = (rng.choice([1, 2, 3, 4, 5, 6, 7, 8, 9, 15, 100]), kind, content)
+        _, kind, content = fields[index]
+        fields[index] = (rng.choice([1, 2, 3, 4, 5, 6, 7, 8, 9, 15, 100]), kind, content)
     elif change == 4:  # copy the content of another field
-        number, kind, _ = fields[at]
+        number, kind, _ = fields[index]
         alike = [content for _, other_kind, content in fields if other_kind == kind]
-        fields[at] = (number, kind, rng.choice(alike))
+        fields[index] = (number, kind, rng.choice(alike))
     else:
-        number, kind, content = fields[at]
-        fields[at] = (number, kind, _changed(rng, kind, content))
+        number, kind, content = fields[index]
+        fields[index] = (number, kind, _mutate_content(rng, kind, content))
     return b"".join(map(_write, fields))
 
 
@@ -80,19 +80,24 @@ def varint(value: int) -> bytes:
     return bytes([*written, value])
 
 
-def _changed(rng: random.Random, kind: int, content: bytes) -> bytes:
+def _mutate_content(rng: random.Random, kind: int, content: bytes) -> bytes:
     if kind == _VARINT:
         value, _ = _read_varint(content, 0)
-        return varint(rng.choice([*EDGES, value + 1, max(0, value - 1)]) % 2**64)
+        return varint(rng.choice([*BOUNDARY_VALUES, value + 1, max(0, value - 1)]) % 2**64)
     if kind != _WITH_LENGTH:
-        return rng.choice(EDGES).to_bytes(8, "little")[: len(content)]
+        return rng.choice(BOUNDARY_VALUES).to_bytes(8, "little")[: len(content)]
     if parse(content) and rng.random() < 0.8:
-        return with_another_field(rng, content)
+        return mutate_protobuf_field(rng, content)
     if rng.random() < (0.9 if content.startswith(b"{") else 0.1):
-        return with_another_value(rng, content)
-    at = rng.randint(0, len(content))
+        return mutate_json_value(rng, content)
+    index = rng.randint(0, len(content))
     return rng.choice(
-        [b"", content[:at], content * 2, content[:at] + rng.randbytes(1) + content[at + 1 :]]
+        [
+            b"",
+            content[:index],
+            content * 2,
+            content[:index] + rng.randbytes(1) + content[index + 1 :],
+        ]
     )
 
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-AS_IT_IS, PUT_RIGHT = b"\0", b"\1"
+UNCHANGED, REPAIRED = b"\0", b"\1"
 PAGE = 1024
 DIGEST = 32
 META = struct.Struct("<QHHIIIIIQQQQQQ")
@@ -32,47 +32,47 @@ TABLES = ['key,value\na,1\nb,"two\nlines"\n', "sep=;\nKey;Value\na;1;;\n", "key\
 VARIABLES = ["# x\nexport A=1\nB='two'  # c\nC=\"$A\"\n\nD = 4\r\n"]
 
 
-def fuzz(given: bytes) -> set[str]:
+def fuzz(data: bytes) -> set[str]:
     """Read a file. Declared: a one-line read error, and a node's rejection of a line.
 
     Once the format is detected, the result must not depend on the read size.
     """
-    file = given[1:]
-    if given[:1] == PUT_RIGHT:
-        file = put_right(file)
+    file = data[1:]
+    if data[:1] == REPAIRED:
+        file = repair_checksums(file)
     one, other = (_read(file, size) for size in SIZES)
     if one.unit == other.unit and one.is_verbatim == other.is_verbatim:
         require(one == other, "the result depends on the read size", one, other)
-    return {one.said or "complete", _taken(one.lines)}
+    return {one.error or "complete", _parse_as_node(one.lines)}
 
 
-class Read(NamedTuple):
+class ReadResult(NamedTuple):
     """The detected format, the lines that would be sent, and the final error, if any."""
 
     unit: str
     is_verbatim: bool
     lines: bytes = b""
-    said: str = ""
+    error: str = ""
 
 
-def _read(file: bytes, size: int) -> Read:
-    found, lines = Read("", is_verbatim=False), b""
+def _read(file: bytes, size: int) -> ReadResult:
+    result, lines = ReadResult("", is_verbatim=False), b""
     try:
         content = read_source(io.BytesIO(file), size)
-        found = Read(content.unit, content.is_verbatim)
-        for piece in content.chunks:
-            lines += piece
+        result = ReadResult(content.unit, content.is_verbatim)
+        for chunk in content.chunks:
+            lines += chunk
     except ImportFormatError as error:
         require("\n" not in str(error), "multi-line error", error)
-        return found._replace(lines=lines, said=kind_of(error))
-    return found._replace(lines=lines)
+        return result._replace(lines=lines, error=kind_of(error))
+    return result._replace(lines=lines)
 
 
-def _taken(lines: bytes) -> str:
+def _parse_as_node(lines: bytes) -> str:
     """Return an outcome label for how a node parses the lines."""
-    reading = NdjsonReader(Limits())
+    parser = NdjsonReader(Limits())
     try:
-        for _ in reading.read(lines + b"\n"):
+        for _ in parser.read(lines + b"\n"):
             pass
     except Problem as problem:
         return kind_of(problem)
@@ -94,7 +94,9 @@ def database() -> bytes:
     root = _leaf(3, [(b"key", struct.pack("<QQ", 4, 0))], is_bucket=1)
     leaves = [_leaf(5 + at, half) for at, half in enumerate(halves)]
     free = struct.pack("<QHHI", 2, 16, 0, 0).ljust(PAGE, b"\0")
-    return put_right(b"".join([_meta(0), _meta(1), free, root, branch, *leaves]) + bytes(DIGEST))
+    return repair_checksums(
+        b"".join([_meta(0), _meta(1), free, root, branch, *leaves]) + bytes(DIGEST)
+    )
 
 
 def _meta(number: int) -> bytes:
@@ -105,8 +107,8 @@ def _meta(number: int) -> bytes:
 def _page(number: int, kind: int, children: list[tuple[bytes, int]]) -> bytes:
     """Encode a branch page."""
     heads, keys = b"", b""
-    for place, (key, child) in enumerate(children):
-        distance = 16 * (len(children) - place) + len(keys)
+    for position, (key, child) in enumerate(children):
+        distance = 16 * (len(children) - position) + len(keys)
         heads += struct.pack("<IIQ", distance, len(key), child)
         keys += key
     return (struct.pack("<QHHI", number, kind, len(children), 0) + heads + keys).ljust(PAGE, b"\0")
@@ -114,14 +116,14 @@ def _page(number: int, kind: int, children: list[tuple[bytes, int]]) -> bytes:
 
 def _leaf(number: int, elements: list[tuple[bytes, bytes]], is_bucket: int = 0) -> bytes:
     heads, content = b"", b""
-    for place, (key, value) in enumerate(elements):
-        distance = 16 * (len(elements) - place) + len(content)
+    for position, (key, value) in enumerate(elements):
+        distance = 16 * (len(elements) - position) + len(content)
         heads += struct.pack("<IIII", is_bucket, distance, len(key), len(value))
         content += key + value
     return (struct.pack("<QHHI", number, 2, len(elements), 0) + heads + content).ljust(PAGE, b"\0")
 
 
-def put_right(file: bytes) -> bytes:
+def repair_checksums(file: bytes) -> bytes:
     """Recompute the checksums of the meta pages and of the whole file."""
     content = bytearray(file[: len(file) - len(file) % 512])
     for at in (0, PAGE):
@@ -134,8 +136,8 @@ def put_right(file: bytes) -> bytes:
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with one file of each kind as seeds."""
     texts = [*FILES.values(), *TABLES, *VARIABLES, '{"key": "a", "value": "1"}\n{"delete": "b"}\n']
-    seeds = [AS_IT_IS + text.encode() for text in texts]
-    yield Target(fuzz, [*seeds, AS_IT_IS + database(), PUT_RIGHT + database()], head_bytes=1)
+    seeds = [UNCHANGED + text.encode() for text in texts]
+    yield Target(fuzz, [*seeds, UNCHANGED + database(), REPAIRED + database()], head_bytes=1)

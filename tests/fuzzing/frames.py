@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tests.etcd.raw import CONTINUATION, DATA, END_HEADERS, HEADERS, frame
-from tests.fuzzing.fields import EDGES, with_another_field
+from tests.fuzzing.fields import BOUNDARY_VALUES, mutate_protobuf_field
 
 if TYPE_CHECKING:
     import random
@@ -20,7 +20,7 @@ _PREFIX_BYTES = 5  # of a gRPC message
 _KINDS = [*range(11), 0x77]
 
 
-def with_another_frame(rng: random.Random, wire: bytes) -> bytes:
+def mutate_frame(rng: random.Random, wire: bytes) -> bytes:
     """Change, drop, duplicate, move, split or renumber one frame, if the input has any."""
     frames, rest = parse(wire)
     if not frames:
@@ -46,7 +46,7 @@ def with_another_frame(rng: random.Random, wire: bytes) -> bytes:
     elif change == 6:
         frames[at : at + 1] = _split(frames[at], rng.randint(0, len(content)))
     else:
-        frames[at] = (kind, flags, number, _changed(rng, kind, content))
+        frames[at] = (kind, flags, number, _mutate_content(rng, kind, content))
     return b"".join(frame(*each) for each in frames) + rest
 
 
@@ -65,23 +65,23 @@ def parse(wire: bytes) -> tuple[list[Frame], bytes]:
     return frames, wire[at:]
 
 
-def _split(whole: Frame, at: int) -> list[Frame]:
+def _split(original: Frame, at: int) -> list[Frame]:
     """Split a frame into two equivalent ones."""
-    kind, flags, number, content = whole
+    kind, flags, number, content = original
     if kind == HEADERS:
         rest: Frame = (CONTINUATION, flags & END_HEADERS, number, content[at:])
         return [(kind, flags & ~END_HEADERS, number, content[:at]), rest]
     return [(kind, flags & ~1, number, content[:at]), (kind, flags, number, content[at:])]
 
 
-def _changed(rng: random.Random, kind: int, content: bytes) -> bytes:
+def _mutate_content(rng: random.Random, kind: int, content: bytes) -> bytes:
     message = content[_PREFIX_BYTES:]
     if kind == DATA and message and rng.random() < 0.9:
         for _ in range(rng.choice([1, 1, 2, 3])):
-            message = with_another_field(rng, message)
+            message = mutate_protobuf_field(rng, message)
         return b"\0" + len(message).to_bytes(4, "big") + message
     at = rng.randint(0, len(content))
-    edge = (rng.choice(EDGES) % 2**32).to_bytes(4, "big")
+    edge = (rng.choice(BOUNDARY_VALUES) % 2**32).to_bytes(4, "big")
     return rng.choice(
         [
             b"",

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from tests.api.serving import FRONTS, serving
 from tests.api.test_two_paths import plain, request
-from tests.fuzzing.door import Informed
-from tests.fuzzing.requests import SEEDS, TOKENS, Worker
+from tests.fuzzing.door import FullStatusServer
+from tests.fuzzing.requests import SEEDS, TOKENS, ServerPair
 from tests.fuzzing.target import Target
 
 if TYPE_CHECKING:
@@ -24,10 +24,10 @@ OTHER = request("GET", "/livez")
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with extra seeds that move a connection between the processes."""
     moving = [KEYS + OTHER, OTHER + KEYS, OTHER + KEYS * 6 + OTHER + KEYS, KEYS * 20]
     with ExitStack() as servers:
-        alone = servers.enter_context(serving(kind=Informed))
-        fronts = servers.enter_context(serving(FRONTS, Informed))
-        yield Target(Worker(alone, fronts).fuzz, [*SEEDS, *moving], TOKENS)
+        without_frontends = servers.enter_context(serving(kind=FullStatusServer))
+        with_frontends = servers.enter_context(serving(FRONTS, FullStatusServer))
+        yield Target(ServerPair(without_frontends, with_frontends).fuzz, [*SEEDS, *moving], TOKENS)

@@ -20,18 +20,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 FLAGS = ("--snapshot-entries", "60", "--election-timeout", "600ms")
-EAVESDROPPER = Path(__file__).with_name("eavesdropper.py")
+RECORDING_NODE = Path(__file__).with_name("eavesdropper.py")
 
 
-def gather(directory: Path) -> None:
+def record(directory: Path) -> None:
     """Run three nodes through all their features and keep the results. Takes about 20 s."""
     (directory / "nodes").mkdir(parents=True)
-    environment = {"FILE_UNDER_TEST": str(EAVESDROPPER), VARIABLE: str(directory / "calls")}
+    environment = {"FILE_UNDER_TEST": str(RECORDING_NODE), VARIABLE: str(directory / "calls")}
     with (
         mock.patch.dict(os.environ, environment),
         running_cluster(directory / "nodes", 3, *FLAGS) as cluster,
     ):
-        _live(cluster)
+        _run_workload(cluster)
         (directory / "backup").write_bytes(cluster.nodes[0].request("GET", "/snapshot")[2])
         cluster.kill_all()
     for name in ("node1", "node2"):
@@ -55,11 +55,11 @@ def payloads(directory: Path) -> Iterator[bytes]:
             yield from (entry.payload for entry in message.entries if entry.kind == 1)
 
 
-def _live(cluster: Cluster) -> None:
+def _run_workload(cluster: Cluster) -> None:
     node1, node2, node3 = cluster.nodes
     for number in range(40):
-        once = {"Idempotency-Key": f"key-{number}"}
-        node2.request("PUT", f"/kv/k{number % 9}", b"%d" % number * number, once)
+        headers = {"Idempotency-Key": f"key-{number}"}
+        node2.request("PUT", f"/kv/k{number % 9}", b"%d" % number * number, headers)
         node3.request("DELETE", f"/kv/k{number % 7}", headers={"If-Match": "*"})
     node1.request("POST", "/sessions", b'{"ttl_seconds": 5}')
     node3.kill()

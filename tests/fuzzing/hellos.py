@@ -19,42 +19,44 @@ from anchor.transport.mtls import PeerTls
 from tests.api.serving import Server, say_no_more, serving
 from tests.api.test_two_paths import plain
 from tests.etcd.raw import PREFACE, SETTINGS, frame
-from tests.fuzzing.calls import Complaints, complaints
+from tests.fuzzing.calls import TracebackCollector, collecting_tracebacks
 from tests.fuzzing.target import Target, require
-from tests.security.folders import files_in, made_in
+from tests.security.folders import create_pki, files_in
 from tests.security.test_hello import hello_of
 from tests.transport.harness import running_network
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-PATIENCE_SECONDS = 10.0
+TIMEOUT_SECONDS = 10.0
 ALERT = 0x15
 
 
 class Ports:
     """The client and peer ports under test."""
 
-    def __init__(self, servers: list[Server], others: list[int], heard: Complaints) -> None:
+    def __init__(
+        self, servers: list[Server], others: list[int], recorded: TracebackCollector
+    ) -> None:
         self._servers = servers
         self._ports = [*(server.port for server in servers), *others]
         self._logged = [0] * len(servers)
-        self._complaints = heard
+        self._collector = recorded
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Make one connection. Declared: a TLS alert, a plain-text response, or no response."""
-        number = given[0] % len(self._ports) if given else 0
+        number = data[0] % len(self._ports) if data else 0
         received = b""
-        where = "127.0.0.1", self._ports[number]
+        address = "127.0.0.1", self._ports[number]
         with (
-            socket.create_connection(where, PATIENCE_SECONDS) as sock,
+            socket.create_connection(address, TIMEOUT_SECONDS) as sock,
             suppress(ConnectionError),  # the server may close early
         ):
-            sock.sendall(given[1:])
+            sock.sendall(data[1:])
             say_no_more(sock)
             while more := sock.recv(1 << 16):
                 received += more
-        self._complaints.check()
+        self._collector.check()
         if number < len(self._servers):
             self._check_server(number)
         if received[:1] == bytes((ALERT,)):
@@ -68,37 +70,37 @@ class Ports:
         )
         fresh = server.log[self._logged[number] :]
         self._logged[number] += len(fresh)
-        wrong = any("ERROR" in line or "Traceback" in line for line in fresh)
-        require(not wrong, *fresh, "in the log")
+        has_error = any("ERROR" in line or "Traceback" in line for line in fresh)
+        require(not has_error, *fresh, "in the log")
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with the openings of TLS, HTTP/1 and HTTP/2 at each port as seeds."""
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "s"
-        made_in(folder, "node1", "a", "b")
-        secure = {"TEST_SECURE": str(folder / "node1")}
+        certificates = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "s"
+        create_pki(certificates, "node1", "a", "b")
+        secure = {"TEST_SECURE": str(certificates / "node1")}
         servers = [
             stack.enter_context(serving(secure)),
             stack.enter_context(serving({**secure, "TEST_PERMISSIVE": "1"})),
         ]
-        heard = stack.enter_context(complaints())
+        recorded = stack.enter_context(collecting_tracebacks())
         options = TransportOptions(silence_timeout_ms=60_000)
         net = stack.enter_context(running_network(options=options))
         for name, is_permissive in (("a", False), ("b", True)):
-            credentials = Credentials(files_in(folder / name), name)
+            credentials = Credentials(files_in(certificates / name), name)
             net.tls[name] = PeerTls(credentials, is_permissive=is_permissive)
             net.add(name)
         nodes = [int(each.address.rpartition(":")[2]) for each in net.members.values()]
-        yield Target(Ports(servers, nodes, heard).fuzz, _seeds(), head_bytes=1)
+        yield Target(Ports(servers, nodes, recorded).fuzz, _seeds(), head_bytes=1)
 
 
 def _seeds() -> list[bytes]:
-    said = [plain("GET", "k"), PREFACE + frame(SETTINGS, 0, 0), b"\x16", b"P", PREFACE[:9]]
-    said += [hello_of("prime256v1", version) for version in (ssl.TLSVersion.TLSv1_2, LATEST)]
-    said.append(said[-1] + said[-1])
-    return [bytes((number,)) + each for each in said for number in range(4)]
+    openings = [plain("GET", "k"), PREFACE + frame(SETTINGS, 0, 0), b"\x16", b"P", PREFACE[:9]]
+    openings += [hello_of("prime256v1", version) for version in (ssl.TLSVersion.TLSv1_2, LATEST)]
+    openings.append(openings[-1] + openings[-1])
+    return [bytes((number,)) + each for each in openings for number in range(4)]
 
 
 LATEST = ssl.TLSVersion.TLSv1_3

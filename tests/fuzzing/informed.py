@@ -16,21 +16,26 @@ if TYPE_CHECKING:
 start_node = serving._start_node
 
 
-def inform() -> None:
+def extend_status() -> None:
     """Add the missing fields to the fake store's status."""
     from tests.api.fakes import FakeStore  # noqa: PLC0415 - in the worker, after the fork
 
-    short = FakeStore.status
+    original_status = FakeStore.status
 
     def status(store: FakeStore) -> Mapping[str, object]:
         applied = {"applied_index": store.applied_index, "commit_index": store.applied_index}
-        return {**short(store), **applied, "leader_id": store.leader_id, "disk": {"used_bytes": 9}}
+        return {
+            **original_status(store),
+            **applied,
+            "leader_id": store.leader_id,
+            "disk": {"used_bytes": 9},
+        }
 
     FakeStore.status = status  # type: ignore[assignment, method-assign]
 
 
 def _start_node() -> Store:
-    inform()
+    extend_status()
     return start_node()
 
 

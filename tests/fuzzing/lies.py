@@ -25,7 +25,7 @@ from anchor.raft import (
     RequestVoteResponse,
     SnapshotMetadata,
 )
-from tests.fuzzing.fields import EDGES
+from tests.fuzzing.fields import BOUNDARY_VALUES
 from tests.raft.harness import configuration
 from tests.raft.messages import append_entries, request_vote, timeout_now
 
@@ -47,49 +47,49 @@ CONFIGURATIONS = [
     Configuration(),
 ]
 PAYLOADS = [b"", b"x", b"{}", b"[" * 5000, bytes(50_000), *(c.encode() for c in CONFIGURATIONS)]
-OFTEN_NONE = [0, 0, 0, 1, 1, 1, 2, 3]  # how many fields are wrong
+WRONG_FIELD_COUNTS = [0, 0, 0, 1, 1, 1, 2, 3]  # how many fields are wrong
 
 
-class Liar:
+class FaultyPeer:
     """Generates messages for ``recipient``. ``sent`` has that member's recent messages."""
 
-    def __init__(self, choices: Choices, hearer: Server, sent: Sequence[Message]) -> None:
+    def __init__(self, choices: Choices, recipient: Server, sent: Sequence[Message]) -> None:
         self._choices = choices
-        self._hearer = hearer
+        self._recipient = recipient
         self._sent = sent
 
-    def lie(self) -> Message:
+    def next_message(self) -> Message:
         """Return a message with zero or more wrong fields."""
-        message = self._answer() if self._choices.below(2) else self._as_leader()
-        for _ in range(self._choices.one_of(OFTEN_NONE)):
-            message = self._changed(message)
+        message = self._response() if self._choices.below(2) else self._as_leader()
+        for _ in range(self._choices.one_of(WRONG_FIELD_COUNTS)):
+            message = self._mutate(message)
         return message
 
     # Correct messages ----------------------------------------------------------------------
 
-    def _answer(self) -> Message:
+    def _response(self) -> Message:
         """Return a response to one of the recipient's recent messages."""
         if not self._sent:
             return self._as_leader()
-        asked = self._choices.one_of(self._sent[-8:])
-        head = (asked.term, asked.recipient, asked.sender)
-        if isinstance(asked, RequestVote):
-            return RequestVoteResponse(*head, vote_granted=True, pre_vote=asked.pre_vote)
-        if isinstance(asked, InstallSnapshot):
-            index = asked.snapshot.last_included_index
+        request = self._choices.one_of(self._sent[-8:])
+        head = (request.term, request.recipient, request.sender)
+        if isinstance(request, RequestVote):
+            return RequestVoteResponse(*head, vote_granted=True, pre_vote=request.pre_vote)
+        if isinstance(request, InstallSnapshot):
+            index = request.snapshot.last_included_index
             return InstallSnapshotResponse(
-                *head, success=True, match_index=index, epoch=asked.epoch
+                *head, success=True, match_index=index, epoch=request.epoch
             )
-        if isinstance(asked, AppendEntries):
-            match = asked.prev_log_index + len(asked.entries)
+        if isinstance(request, AppendEntries):
+            match = request.prev_log_index + len(request.entries)
             return AppendEntriesResponse(
-                *head, True, match, 0, 0, 0, asked.read_round, asked.epoch
+                *head, True, match, 0, 0, 0, request.read_round, request.epoch
             )  # fmt: skip
         return self._as_leader()
 
     def _as_leader(self) -> Message:
         """Return a message from a leader or a candidate."""
-        raft = self._hearer.raft
+        raft = self._recipient.raft
         term = raft.term + self._choices.below(2) or 1
         last = (raft.log.last_index, raft.log.last_term)
         kind = self._choices.below(8)
@@ -98,8 +98,8 @@ class Liar:
         if kind == 1:
             return timeout_now(term)
         if kind == 2:
-            agreed = self._choices.one_of(CONFIGURATIONS[:-1])
-            metadata = SnapshotMetadata(last[0] + self._choices.below(9), term, agreed, last[0])
+            members = self._choices.one_of(CONFIGURATIONS[:-1])
+            metadata = SnapshotMetadata(last[0] + self._choices.below(9), term, members, last[0])
             return InstallSnapshot(term, "n2", "n1", metadata, epoch=1)
         previous = last
         with suppress(LogError):  # compacted
@@ -110,13 +110,13 @@ class Liar:
 
     # Mutations -----------------------------------------------------------------------------
 
-    def _changed(self, thing: T) -> T:
+    def _mutate(self, original: T) -> T:
         """Change one field, at any depth."""
-        field = self._choices.one_of(fields(thing))  # type: ignore[arg-type]  # all are dataclasses
-        value = self._wrong(getattr(thing, field.name))
-        return replace(thing, **{field.name: value})  # type: ignore[type-var]
+        field = self._choices.one_of(fields(original))  # type: ignore[arg-type]  # all are dataclasses
+        value = self._wrong_value(getattr(original, field.name))
+        return replace(original, **{field.name: value})  # type: ignore[type-var]
 
-    def _wrong(self, value: Any) -> Any:
+    def _wrong_value(self, value: Any) -> Any:
         choices = self._choices
         match value:
             case bool():
@@ -134,24 +134,24 @@ class Liar:
             case Configuration():
                 value = choices.one_of(CONFIGURATIONS)
             case _:
-                value = self._changed(value)
+                value = self._mutate(value)
         return value
 
     def _entries(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
         if not entries:
             return (Entry(self._number(1), self._number(1), EntryKind.CONFIGURATION, b""),)
-        at = self._choices.below(len(entries))
-        how = self._choices.below(8)
-        if how == 0:
-            return entries[:at] + entries[at + 1 :]
-        if how == 1:
-            return (*entries[:at], entries[at], *entries[at:])
-        return (*entries[:at], self._changed(entries[at]), *entries[at + 1 :])
+        index = self._choices.below(len(entries))
+        variant = self._choices.below(8)
+        if variant == 0:
+            return entries[:index] + entries[index + 1 :]
+        if variant == 1:
+            return (*entries[:index], entries[index], *entries[index:])
+        return (*entries[:index], self._mutate(entries[index]), *entries[index + 1 :])
 
     def _number(self, value: int) -> int:
-        raft = self._hearer.raft
+        raft = self._recipient.raft
         near = [value, raft.term, raft.log.last_index, raft.commit_index, raft.last_applied]
         known = [progress.epoch for progress in raft.progress.values()]
         if self._choices.below(4):
             return self._choices.one_of(near + known) + self._choices.one_of([0, 1, -1, 2, -2, 7])
-        return self._choices.one_of([-1, *EDGES])
+        return self._choices.one_of([-1, *BOUNDARY_VALUES])

@@ -19,10 +19,10 @@ def _start_node() -> Store:
     from anchor.api.http import fast_parser  # noqa: PLC0415
     from anchor.api.server import dispatch  # noqa: PLC0415
 
-    def never_plain(buffer: bytes, max_body_bytes: int) -> None:
+    def never_fast(buffer: bytes, max_body_bytes: int) -> None:
         fast_parser.parse_head(buffer, max_body_bytes)  # it may still ask for more bytes first
 
-    mock.patch.object(dispatch, "parse_head", never_plain).start()
+    mock.patch.object(dispatch, "parse_head", never_fast).start()
     return start_node()
 
 

@@ -24,7 +24,7 @@ from anchor.raft import (
     RejectedError,
 )
 from tests.fuzzing.choices import Choices
-from tests.fuzzing.lies import CONFIGURATIONS, Liar
+from tests.fuzzing.lies import CONFIGURATIONS, FaultyPeer
 from tests.fuzzing.target import Target, kind_of, require
 from tests.raft import invariants
 from tests.raft.disk import SimulatedDisk
@@ -36,26 +36,26 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-SENT_KEPT = 20
+MAX_SENT = 20
 TERMS = [1, 1, 2, 2, 3]  # of the initial log
 SEEDS = 60
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with random seeds: any bytes are a scenario."""
     rng = random.Random(1)
     yield Target(
-        fuzz, [rng.randbytes(rng.choice([20, 100, 300])) for _ in range(SEEDS)], bytes_max=400
+        fuzz, [rng.randbytes(rng.choice([20, 100, 300])) for _ in range(SEEDS)], max_bytes=400
     )
 
 
-def fuzz(given: bytes) -> set[str]:
+def fuzz(data: bytes) -> set[str]:
     """Run a scenario. Declared: InvalidMessage, which must leave the state unchanged."""
-    scene = Scene(Choices(given))
-    while scene.choices.are_left:
-        scene.go_on()
-    return scene.seen
+    scenario = Scenario(Choices(data))
+    while scenario.choices.has_more:
+        scenario.step()
+    return scenario.labels
 
 
 class Committed(invariants.CommittedEntries):
@@ -80,49 +80,49 @@ class Disk(SimulatedDisk):
         return number
 
 
-class PromisesAreDurable(invariants.PromisesAreDurable):
+class PromisesAreDurable(invariants.DurableBeforeSend):
     """An acknowledged entry is or was durable. Two peers may claim to lead the same term."""
 
     @staticmethod
     def _holds(
-        disk: SimulatedDisk, answer: AppendEntriesResponse | InstallSnapshotResponse
+        disk: SimulatedDisk, response: AppendEntriesResponse | InstallSnapshotResponse
     ) -> bool:
         assert isinstance(disk, Disk)
-        return max(disk.longest, disk.durable.last_index) >= answer.match_index
+        return max(disk.longest, disk.durable.last_index) >= response.match_index
 
 
-class NewestInForce(invariants.ConfigurationSafety):
+class NewestConfigurationIsActive(invariants.ConfigurationSafety):
     """The newest configuration in the log is the active one (§6)."""
 
     def changed(self, server: Server) -> None:
         """Compare the active configuration with the log."""
-        found = (server.raft.configuration, server.raft.configuration_index)
-        invariants.require(found == self._newest(server), "not the newest configuration", found)
+        active = (server.raft.configuration, server.raft.configuration_index)
+        invariants.require(active == self._newest(server), "not the newest configuration", active)
 
 
-class Scene:
+class Scenario:
     """The member, the events that can happen to it, and the outcome labels so far."""
 
     def __init__(self, choices: Choices) -> None:
         self.choices = choices
-        self.seen: set[str] = set()
-        self._asked = 0
-        self._lasting = [
+        self.labels: set[str] = set()
+        self._read_count = 0
+        self._persistent_checkers = [
             PromisesAreDurable(),
             invariants.ElectionSafety(),
             invariants.LeaderAppendOnly(),
-            invariants.NeverBack(),
-            NewestInForce(),
+            invariants.MonotonicState(),
+            NewestConfigurationIsActive(),
         ]
         self._disk = _disk(eager=choices.below(2) == 1, is_new=choices.once_in(16))
-        self.server = Server("n1", Network(), self._disk, watchers=self._watchers())
-        self._liar = Liar(choices, self.server, self.server.network.sent)
+        self.server = Server("n1", Network(), self._disk, observers=self._checkers())
+        self._peer = FaultyPeer(choices, self.server, self.server.network.sent)
         self._events: list[Callable[[], object]] = [
             lambda: self.server.tick(1 + choices.below(12)),
             lambda: self.server.tick(1, elapsed=1 + choices.below(200)),
             lambda: self.server.persist(1 + choices.below(3)),
             lambda: self.server.apply(1 + choices.below(3)),
-            self._be_slow,
+            self._toggle_automatic_io,
             lambda: self.server.propose(*[b"%d" % choices.below(250)] * choices.below(4)),
             lambda: self.server.propose_configuration(choices.one_of(CONFIGURATIONS)),
             self._read,
@@ -134,48 +134,48 @@ class Scene:
             self._crash,
         ]
 
-    def _watchers(self) -> list[invariants.Checker]:
+    def _checkers(self) -> list[invariants.Checker]:
         """Return new checkers. After a restart, faulty peers may dictate other commits."""
         committed = Committed({})
-        self._reads = invariants.Reads(committed)
-        return [*self._lasting, invariants.StateMachineSafety(), committed, self._reads]
+        self._reads = invariants.LinearizableReads(committed)
+        return [*self._persistent_checkers, invariants.StateMachineSafety(), committed, self._reads]
 
-    def go_on(self) -> None:
+    def step(self) -> None:
         """Run one event, usually a faulty message."""
         self._disk.longest = 0  # the previous sync has been acknowledged by now
         if self.choices.below(3):
-            self.hear(self._liar.lie())
+            self.receive(self._peer.next_message())
             return
         try:
             self.choices.one_of(self._events)()
         except RejectedError as error:
-            self.seen.add(kind_of(error))
-        del self.server.network.sent[:-SENT_KEPT], self.server.network.in_flight[:]
+            self.labels.add(kind_of(error))
+        del self.server.network.sent[:-MAX_SENT], self.server.network.in_flight[:]
 
-    def hear(self, message: Message) -> None:
+    def receive(self, message: Message) -> None:
         """Deliver a message. Undeclared errors propagate."""
         server = self.server
         _expect_snapshot(server, message)
-        role, before = server.raft.role.value, appearance(server.raft)
+        role, before = server.raft.role.value, observable_state(server.raft)
         kind = type(message).__name__
         try:
             server.raft.step(message)
         except InvalidMessage as error:
-            require(appearance(server.raft) == before, "a rejected message changed the state")
-            self.seen.add(f"{role}, {kind}: {kind_of(error, message.sender)}")
+            require(observable_state(server.raft) == before, "a rejected message changed the state")
+            self.labels.add(f"{role}, {kind}: {kind_of(error, message.sender)}")
         else:
             server.settle()
-            self.seen.add(f"{role}, {kind}: {server.raft.role.value}")
+            self.labels.add(f"{role}, {kind}: {server.raft.role.value}")
 
-    def _be_slow(self) -> None:
+    def _toggle_automatic_io(self) -> None:
         """Switch syncing and applying between automatic and manual."""
         self.server.auto_persist = self.choices.below(2) == 1
         self.server.auto_apply = self.choices.below(2) == 1
 
     def _read(self) -> None:
-        self._asked += 1
-        self._reads.asked(self.server, self._asked)
-        self.server.read_index(self._asked)
+        self._read_count += 1
+        self._reads.on_request(self.server, self._read_count)
+        self.server.read_index(self._read_count)
 
     def _compact(self) -> None:
         state, disk = self.server.state, self.server.disk
@@ -187,11 +187,11 @@ class Scene:
 
     def _crash(self) -> None:
         self.server.crash(keep=self.choices.below(4))
-        self.server.watchers = self._watchers()
+        self.server.observers = self._checkers()
         self.server.start()
 
 
-def appearance(raft: Raft) -> tuple[object, ...]:
+def observable_state(raft: Raft) -> tuple[object, ...]:
     """Return all state that a message could change."""
     slots = [name for name in Progress.__slots__ if name != "_options"]
     elections, log = raft._elections, raft.log

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.fuzzing.documents import with_another_value
-from tests.fuzzing.fields import EDGES, varint, with_another_field
+from tests.fuzzing.documents import mutate_json_value
+from tests.fuzzing.fields import BOUNDARY_VALUES, mutate_protobuf_field, varint
 
 if TYPE_CHECKING:
     import random
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
     from tests.fuzzing.target import Target
 
-MOST_CHANGES = [1, 1, 1, 2, 2, 3, 5, 8]
-OTHER_HEADS = 0.02
+MUTATION_COUNTS = [1, 1, 1, 2, 2, 3, 5, 8]
+HEAD_SWAP_PROBABILITY = 0.02
 
 
 class Mutator:
@@ -28,69 +28,69 @@ class Mutator:
     def __init__(self, target: Target) -> None:
         self._seeds: dict[bytes, list[bytes]] = {}  # by head; each head is drawn equally often
         self._target = target
-        self._changes: list[Callable[[random.Random, bytes], bytes]] = [
+        self._mutations: list[Callable[[random.Random, bytes], bytes]] = [
             _flip, _flip, _overwrite, _number, _number, _cut_out, _cut_off, _double, _move, _noise,
-            self._splice, with_another_field, with_another_field, with_another_field,
-            with_another_value,
+            self._splice, mutate_protobuf_field, mutate_protobuf_field, mutate_protobuf_field,
+            mutate_json_value,
         ]  # fmt: skip
-        self._changes += [self._token] * (4 if target.tokens else 0)
-        common = len(self._changes)
-        for change in target.changes:
-            self._changes += [change] * (common // len(target.changes))
+        self._mutations += [self._token] * (4 if target.tokens else 0)
+        common = len(self._mutations)
+        for mutation in target.mutations:
+            self._mutations += [mutation] * (common // len(target.mutations))
         for seed in target.seeds:
             self.add(seed)
 
     def add(self, seed: bytes) -> None:
         """Add a seed."""
-        at = self._target.head_bytes
-        self._seeds.setdefault(seed[:at], []).append(seed[at:])
+        offset = self._target.head_bytes
+        self._seeds.setdefault(seed[:offset], []).append(seed[offset:])
 
     def draw(self, rng: random.Random) -> bytes:
         """Return a mutated copy of a seed. All randomness comes from ``rng``."""
-        head, rest = self._any(rng)
-        if rng.random() < OTHER_HEADS:
-            head, _ = self._any(rng)
-        for _ in range(rng.choice(MOST_CHANGES)):
-            rest = rng.choice(self._changes)(rng, rest)
-        return head + rest[: self._target.bytes_max]
+        head, rest = self._choose_seed(rng)
+        if rng.random() < HEAD_SWAP_PROBABILITY:
+            head, _ = self._choose_seed(rng)
+        for _ in range(rng.choice(MUTATION_COUNTS)):
+            rest = rng.choice(self._mutations)(rng, rest)
+        return head + rest[: self._target.max_bytes]
 
-    def _any(self, rng: random.Random) -> tuple[bytes, bytes]:
+    def _choose_seed(self, rng: random.Random) -> tuple[bytes, bytes]:
         head = rng.choice(list(self._seeds))
         return head, rng.choice(self._seeds[head])
 
-    def _token(self, rng: random.Random, given: bytes) -> bytes:
-        start, end = _piece(rng, given)
+    def _token(self, rng: random.Random, data: bytes) -> bytes:
+        start, end = _choose_range(rng, data)
         if rng.random() < 0.5:
             end = start
-        return given[:start] + rng.choice(self._target.tokens) + given[end:]
+        return data[:start] + rng.choice(self._target.tokens) + data[end:]
 
-    def _splice(self, rng: random.Random, given: bytes) -> bytes:
+    def _splice(self, rng: random.Random, data: bytes) -> bytes:
         """Join a prefix of the input to a suffix of another seed."""
-        _, other = self._any(rng)
-        return given[: rng.randint(0, len(given))] + other[rng.randint(0, len(other)) :]
+        _, other = self._choose_seed(rng)
+        return data[: rng.randint(0, len(data))] + other[rng.randint(0, len(other)) :]
 
 
-def _piece(rng: random.Random, given: bytes) -> tuple[int, int]:
+def _choose_range(rng: random.Random, data: bytes) -> tuple[int, int]:
     """Choose a range of the input, usually a short one."""
-    start = rng.randint(0, len(given))
-    return start, min(len(given), start + rng.choice([1, 1, 2, 4, 8, 16, 64, 512, len(given)]))
+    start = rng.randint(0, len(data))
+    return start, min(len(data), start + rng.choice([1, 1, 2, 4, 8, 16, 64, 512, len(data)]))
 
 
-def _flip(rng: random.Random, given: bytes) -> bytes:
-    if not given:
-        return given
-    at = rng.randrange(len(given))
-    return given[:at] + bytes([given[at] ^ 1 << rng.randrange(8)]) + given[at + 1 :]
+def _flip(rng: random.Random, data: bytes) -> bytes:
+    if not data:
+        return data
+    offset = rng.randrange(len(data))
+    return data[:offset] + bytes([data[offset] ^ 1 << rng.randrange(8)]) + data[offset + 1 :]
 
 
-def _overwrite(rng: random.Random, given: bytes) -> bytes:
-    start, end = _piece(rng, given)
-    return given[:start] + bytes([rng.choice([0, 0xFF, 0x20, 0x41])]) * (end - start) + given[end:]
+def _overwrite(rng: random.Random, data: bytes) -> bytes:
+    start, end = _choose_range(rng, data)
+    return data[:start] + bytes([rng.choice([0, 0xFF, 0x20, 0x41])]) * (end - start) + data[end:]
 
 
-def _number(rng: random.Random, given: bytes) -> bytes:
+def _number(rng: random.Random, data: bytes) -> bytes:
     """Overwrite some bytes with an encoded boundary value."""
-    value = rng.choice(EDGES)
+    value = rng.choice(BOUNDARY_VALUES)
     size = rng.choice([1, 2, 4, 8])
     order = rng.choice(["big", "little", "varint", "text"])
     if order == "varint":
@@ -99,31 +99,31 @@ def _number(rng: random.Random, given: bytes) -> bytes:
         written = b"%d" % value
     else:
         written = (value % (1 << 8 * size)).to_bytes(size, "big" if order == "big" else "little")
-    at = rng.randint(0, len(given))
-    return given[:at] + written + given[at + len(written) :]
+    offset = rng.randint(0, len(data))
+    return data[:offset] + written + data[offset + len(written) :]
 
 
-def _cut_out(rng: random.Random, given: bytes) -> bytes:
-    start, end = _piece(rng, given)
-    return given[:start] + given[end:]
+def _cut_out(rng: random.Random, data: bytes) -> bytes:
+    start, end = _choose_range(rng, data)
+    return data[:start] + data[end:]
 
 
-def _cut_off(rng: random.Random, given: bytes) -> bytes:
-    return given[: rng.randint(0, len(given))]
+def _cut_off(rng: random.Random, data: bytes) -> bytes:
+    return data[: rng.randint(0, len(data))]
 
 
-def _double(rng: random.Random, given: bytes) -> bytes:
-    start, end = _piece(rng, given)
-    return given[:end] + given[start:end] * rng.choice([1, 1, 2, 100]) + given[end:]
+def _double(rng: random.Random, data: bytes) -> bytes:
+    start, end = _choose_range(rng, data)
+    return data[:end] + data[start:end] * rng.choice([1, 1, 2, 100]) + data[end:]
 
 
-def _move(rng: random.Random, given: bytes) -> bytes:
-    start, end = _piece(rng, given)
-    rest = given[:start] + given[end:]
-    at = rng.randint(0, len(rest))
-    return rest[:at] + given[start:end] + rest[at:]
+def _move(rng: random.Random, data: bytes) -> bytes:
+    start, end = _choose_range(rng, data)
+    rest = data[:start] + data[end:]
+    offset = rng.randint(0, len(rest))
+    return rest[:offset] + data[start:end] + rest[offset:]
 
 
-def _noise(rng: random.Random, given: bytes) -> bytes:
-    start, end = _piece(rng, given)
-    return given[:start] + rng.randbytes(rng.choice([end - start, 1, 7])) + given[end:]
+def _noise(rng: random.Random, data: bytes) -> bytes:
+    start, end = _choose_range(rng, data)
+    return data[:start] + rng.randbytes(rng.choice([end - start, 1, 7])) + data[end:]

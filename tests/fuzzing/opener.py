@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 ROOT = Path(__file__).parents[2]
-ANSWER_SECONDS = 50
+TIMEOUT_SECONDS = 50
 
 
 class Opener:
@@ -30,19 +30,19 @@ class Opener:
 
         Raises Finding if the helper dies or hangs.
         """
-        process = self._process = self._process or _started()
+        process = self._process = self._process or _start_helper()
         assert process.stdin is not None
         assert process.stdout is not None
         process.stdin.write(f"{'install' if install else 'open'} {path}\n")
         process.stdin.flush()
-        answers, _, _ = select.select([process.stdout], [], [], ANSWER_SECONDS)
-        line = process.stdout.readline() if answers else ""
+        readable, _, _ = select.select([process.stdout], [], [], TIMEOUT_SECONDS)
+        line = process.stdout.readline() if readable else ""
         if not line:
-            process.kill() if not answers else process.wait()
+            process.kill() if not readable else process.wait()
             self.close()
             raise Finding(f"the process that opened it ended with {process.returncode}")
-        answer: dict[str, str] = json.loads(line)
-        return answer
+        result: dict[str, str] = json.loads(line)
+        return result
 
     def close(self) -> None:
         """Stop the helper process."""
@@ -51,7 +51,7 @@ class Opener:
             process.communicate()
 
 
-def _started() -> subprocess.Popen[str]:
+def _start_helper() -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "tests.fuzzing.opening"],
         cwd=ROOT,

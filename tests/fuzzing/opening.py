@@ -56,8 +56,8 @@ def open_and_read(path: Path, *, install: bool) -> dict[str, str]:
 def main() -> None:
     """Handle one command per line."""
     for line in sys.stdin:
-        order, _, path = line.rstrip("\n").partition(" ")
-        print(json.dumps(open_and_read(Path(path), install=order == "install")), flush=True)
+        command, _, path = line.rstrip("\n").partition(" ")
+        print(json.dumps(open_and_read(Path(path), install=command == "install")), flush=True)
 
 
 if __name__ == "__main__":

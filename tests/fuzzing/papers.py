@@ -34,13 +34,13 @@ from anchor.security.users import (
     token_record_name,
 )
 from tests.fuzzing.target import Target, kind_of, require
-from tests.security.folders import files_in, made_in
+from tests.security.folders import create_pki, files_in
 from tests.security.test_hello import hello_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-RIGHTS = Permissions((prefix_range(b"a/"),), (single_key_range(b"b"),), sees_state=True)
+PERMISSIONS = Permissions((prefix_range(b"a/"),), (single_key_range(b"b"),), sees_state=True)
 KEY = b"k" * 32
 HASHED = hash_token(b"t")
 
@@ -54,10 +54,10 @@ class Reader(NamedTuple):
 
 
 def _records() -> dict[bytes, bytes]:
-    kept = hash_password("secret")
+    password_hash = hash_password("secret")
     return {
-        USER + b"u": User(RIGHTS, ("r",), kept).encode(),
-        ROLE + b"r": encode_role(RIGHTS),
+        USER + b"u": User(PERMISSIONS, ("r",), password_hash).encode(),
+        ROLE + b"r": encode_role(PERMISSIONS),
         token_record_name(HASHED): Token("u", 5).encode(),
         LOGINS: LoginKeys((KEY,), 5).encode(),
     }
@@ -66,79 +66,81 @@ def _records() -> dict[bytes, bytes]:
 def _use(records: dict[bytes, bytes], name: bytes, record: bytes) -> object:
     """Replace one record and look up all users' permissions. No error is declared."""
     accounts = Accounts.load(3, {**records, name: record})
-    rights = [accounts.permissions_of(user) for user in accounts.users]
+    permissions = [accounts.permissions_of(user) for user in accounts.users]
     login = login_token("u", User().password or "x", KEY)
-    found = accounts.login_user(login), accounts.tokens_of("u")
+    result = accounts.login_user(login), accounts.tokens_of("u")
     for user in accounts.users.values():
         user.encode()
     accounts.with_login_key()
-    return [bool(rights), *map(bool, found)]
+    return [bool(permissions), *map(bool, result)]
 
 
-class Folder:
+class CertificateDirectory:
     """A directory made by ``secure new``, in which one file at a time is replaced."""
 
     def __init__(self, root: Path) -> None:
-        self.path = made_in(root / "secure", "node1")
+        self.path = create_pki(root / "secure", "node1")
         self.node = self.path / "node1"
 
     def readers(self) -> Iterator[Reader]:
         """Yield a parser for each of its files."""
         files = files_in(self.node)
         for name in (*NODE_FILES, CA_FILE):
-            use = partial(self._with, self.node / name, lambda: load(files, "node1"))
+            use = partial(self._with_content, self.node / name, lambda: load(files, "node1"))
             yield Reader(use, (self.node / name).read_bytes(), (BadCredentials,))
         for name in (CA_FILE, CA_KEY_FILE):
-            use = partial(self._with, self.path / name, lambda: pki_directory._load_ca(self.path))
+            use = partial(
+                self._with_content, self.path / name, lambda: pki_directory._load_ca(self.path)
+            )
             yield Reader(use, (self.path / name).read_bytes(), (pki_directory.PkiError,))
         certificate = self.node / NODE_FILES[0]
-        use = partial(self._with, certificate, lambda: pki_directory.renew(self.path))
+        use = partial(self._with_content, certificate, lambda: pki_directory.renew(self.path))
         yield Reader(use, certificate.read_bytes(), (pki_directory.PkiError,))
         hashed = self.node / ADMIN_HASH_FILE
-        use = partial(self._with, hashed, lambda: read_admin_hash(hashed))
+        use = partial(self._with_content, hashed, lambda: read_admin_hash(hashed))
         yield Reader(use, hashed.read_bytes(), (ValueError,))
 
-    def _with(self, path: Path, do: Callable[[], object], content: bytes) -> object:
-        whole = {each: each.read_bytes() for each in (path, *self.node.iterdir())}
+    def _with_content(self, path: Path, action: Callable[[], object], content: bytes) -> object:
+        originals = {each: each.read_bytes() for each in (path, *self.node.iterdir())}
         path.write_bytes(content)
         try:
-            return bool(do())
+            return bool(action())
         finally:
-            for each, before in whole.items():
+            for each, before in originals.items():
                 if each.read_bytes() != before:
                     each.write_bytes(before)
 
 
-class Papers:
+class CredentialParsers:
     """Dispatches inputs to the parsers."""
 
     def __init__(self, readers: list[Reader]) -> None:
         self.readers = readers
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Parse one input. Declared: the parser's own errors, with one-line messages."""
-        if not given:
+        if not data:
             return set()
-        number = given[0] % len(self.readers)
+        number = data[0] % len(self.readers)
         reader = self.readers[number]
         try:
-            found = reader.read(given[1:])
+            result = reader.read(data[1:])
         except reader.declared as error:
             require("\n" not in str(error), "multi-line error", error)
             return {f"{number}: {kind_of(error)}"}
-        return {f"{number}: {found!r}"[:50]}
+        return {f"{number}: {result!r}"[:50]}
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with a valid input for each parser as seeds."""
     records = _records()
     readers = [Reader(partial(_use, records, name), record) for name, record in records.items()]
-    readers.append(Reader(lambda given: parse_authorization(given) is None, b"Bearer anchor_x"))
+    readers.append(Reader(lambda data: parse_authorization(data) is None, b"Bearer anchor_x"))
     for curve in ("prime256v1", "secp384r1"):
         with suppress(ssl.SSLError):
             readers.append(Reader(prefers_x25519, hello_of(curve)))
     with tempfile.TemporaryDirectory() as root:
-        readers += Folder(Path(root)).readers()
+        readers += CertificateDirectory(Path(root)).readers()
         seeds = [bytes([number]) + reader.example for number, reader in enumerate(readers)]
-        yield Target(Papers(readers).fuzz, seeds, head_bytes=1)
+        yield Target(CredentialParsers(readers).fuzz, seeds, head_bytes=1)

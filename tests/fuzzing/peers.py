@@ -32,10 +32,10 @@ from tests.etcd.raw import (
     WINDOW,
     frame,
 )
-from tests.fuzzing.calls import METHODS, Complaints, complaints
-from tests.fuzzing.conversation import said
-from tests.fuzzing.door import understood
-from tests.fuzzing.frames import with_another_frame
+from tests.fuzzing.calls import METHODS, TracebackCollector, collecting_tracebacks
+from tests.fuzzing.conversation import sample_messages
+from tests.fuzzing.door import labels_of_frames
+from tests.fuzzing.frames import mutate_frame
 from tests.fuzzing.target import Target, kind_of, require
 from tests.transport.harness import CLUSTER, incarnation_of, running_network
 from tests.transport.test_hostile import Caller
@@ -44,32 +44,32 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-CALLED, ANSWERED = b"\0", b"\1"
-PATIENCE_SECONDS = 5.0
+AS_REQUEST, AS_RESPONSE = b"\0", b"\1"
+TIMEOUT_SECONDS = 5.0
 IDENTIFY = codec.encode_identify(CLUSTER, "a", 1)
 
 
-class Neighbour:
+class FakePeer:
     """A fake peer that both calls a node and responds to its calls."""
 
-    def __init__(self, port: int, caller: Caller, heard: Complaints) -> None:
+    def __init__(self, port: int, caller: Caller, recorded: TracebackCollector) -> None:
         self._port = port
         self._caller = caller
-        self._complaints = heard
-        self._answer = b""
-        self._server = StreamServer(("127.0.0.1", 0), self._converse)
+        self._collector = recorded
+        self._response = b""
+        self._server = StreamServer(("127.0.0.1", 0), self._handle_connection)
         self._server.start()
-        self._called = Caller(f"127.0.0.1:{self._server.server_port}")
+        self._own_caller = Caller(f"127.0.0.1:{self._server.server_port}")
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Use one connection. Declared: CallFailed, HTTP/2 and gRPC errors; no traceback."""
-        seen = self._be_answered(given[1:]) if given[:1] == ANSWERED else self._call(given[1:])
-        self._complaints.check()
-        return seen
+        labels = self._respond_with(data[1:]) if data[:1] == AS_RESPONSE else self._call(data[1:])
+        self._collector.check()
+        return labels
 
     def _call(self, frames: bytes) -> set[str]:
         received = b""
-        with socket.create_connection(("127.0.0.1", self._port), PATIENCE_SECONDS) as sock:
+        with socket.create_connection(("127.0.0.1", self._port), TIMEOUT_SECONDS) as sock:
             try:
                 sock.sendall(PREFACE + frames)
                 say_no_more(sock)
@@ -77,23 +77,23 @@ class Neighbour:
                     received += more
             except ConnectionError:
                 pass  # the node may close early
-        known = self._caller.channel.call(channels.IDENTIFY, IDENTIFY, PATIENCE_SECONDS)
-        require(known, "the next call is not served")
-        return set(understood(received))
+        identification = self._caller.channel.call(channels.IDENTIFY, IDENTIFY, TIMEOUT_SECONDS)
+        require(identification, "the next call is not served")
+        return set(labels_of_frames(received))
 
-    def _be_answered(self, frames: bytes) -> set[str]:
-        self._answer = frames
+    def _respond_with(self, frames: bytes) -> set[str]:
+        self._response = frames
         try:
-            answer = self._called.channel.call(channels.IDENTIFY, IDENTIFY, PATIENCE_SECONDS)
+            response = self._own_caller.channel.call(channels.IDENTIFY, IDENTIFY, TIMEOUT_SECONDS)
         except CallFailed as error:
             require(not error.is_timeout, "the call hangs after the peer closed")
             return {f"answered: {error.status.name} {kind_of(error)}"}
-        return {f"answered: {min(len(answer).bit_length(), 12)} bits"}
+        return {f"answered: {min(len(response).bit_length(), 12)} bits"}
 
-    def _converse(self, sock: Any, _address: object) -> None:
+    def _handle_connection(self, sock: Any, _address: object) -> None:
         try:
             sock.recv(1 << 16)
-            sock.sendall(self._answer)
+            sock.sendall(self._response)
             sock.shutdown(socket.SHUT_WR)
             while sock.recv(1 << 16):
                 pass
@@ -102,38 +102,41 @@ class Neighbour:
 
     def close(self) -> None:
         """Close the connection and stop the server."""
-        self._called.close()
+        self._own_caller.close()
         self._server.stop()
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with valid calls and responses as seeds."""
     options = TransportOptions(silence_timeout_ms=60_000)
-    with complaints() as heard, running_network("b", options=options) as net:
+    with collecting_tracebacks() as recorded, running_network("b", options=options) as net:
         net.add_remote("a", 1)
         net.share_members()
         port = int(net.members["b"].address.rpartition(":")[2])
         with (
             closing(Caller(net.members["b"].address)) as caller,
-            closing(Neighbour(port, caller, heard)) as neighbour,
+            closing(FakePeer(port, caller, recorded)) as peer,
         ):
-            yield Target(neighbour.fuzz, _seeds(), head_bytes=1, changes=[with_another_frame])
+            yield Target(peer.fuzz, _seeds(), head_bytes=1, mutations=[mutate_frame])
 
 
 def _seeds() -> list[bytes]:
     greeting = frame(SETTINGS, 0, 0, b"\0\4\0\1\0\0") + frame(WINDOW, 0, 0, b"\0\1\0\0")
     header = codec.header(CLUSTER, "a", incarnation_of("a"), "b", incarnation_of("b"))
-    calls = [(METHODS[name], wire) for name, wire in said(header) if name in METHODS]
-    seeds = [CALLED + greeting + _call(Encoder(), 1, *each) for each in calls]
+    calls = [(METHODS[name], wire) for name, wire in sample_messages(header) if name in METHODS]
+    seeds = [AS_REQUEST + greeting + _call(Encoder(), 1, *each) for each in calls]
     encoder = Encoder()
     several = [_call(encoder, 2 * at + 1, *each) for at, each in enumerate(calls[:5])]
-    seeds.append(CALLED + greeting + b"".join(several) + frame(PING, 0, 0, bytes(8)))
-    seeds += [ANSWERED + greeting + _answer(b"yes"), ANSWERED + greeting + _answer(b"x" * 9000)]
+    seeds.append(AS_REQUEST + greeting + b"".join(several) + frame(PING, 0, 0, bytes(8)))
+    seeds += [
+        AS_RESPONSE + greeting + _encode_response(b"yes"),
+        AS_RESPONSE + greeting + _encode_response(b"x" * 9000),
+    ]
     failed = Encoder().encode(RESPONSE_HEADERS + trailers(Status.UNAVAILABLE, "100 % größer\n"))
-    seeds.append(ANSWERED + greeting + frame(HEADERS, END_HEADERS | END_STREAM, 1, failed))
-    seeds.append(ANSWERED + greeting + frame(RESET, 0, 1, b"\0\0\0\7"))
-    seeds.append(ANSWERED + greeting + frame(GOAWAY, 0, 0, bytes(8) + b"a reason"))
+    seeds.append(AS_RESPONSE + greeting + frame(HEADERS, END_HEADERS | END_STREAM, 1, failed))
+    seeds.append(AS_RESPONSE + greeting + frame(RESET, 0, 1, b"\0\0\0\7"))
+    seeds.append(AS_RESPONSE + greeting + frame(GOAWAY, 0, 0, bytes(8) + b"a reason"))
     return seeds
 
 
@@ -143,8 +146,8 @@ def _call(encoder: Encoder, number: int, path: str, wire: bytes) -> bytes:
     return frame(HEADERS, END_HEADERS, number, block) + data
 
 
-def _answer(message: bytes) -> bytes:
+def _encode_response(message: bytes) -> bytes:
     encoder = Encoder()
-    begins = frame(HEADERS, END_HEADERS, 1, encoder.encode(RESPONSE_HEADERS))
-    ends = frame(HEADERS, END_HEADERS | END_STREAM, 1, encoder.encode(trailers(Status.OK, "")))
-    return begins + frame(DATA, 0, 1, with_prefix(message)) + ends
+    head = frame(HEADERS, END_HEADERS, 1, encoder.encode(RESPONSE_HEADERS))
+    tail = frame(HEADERS, END_HEADERS | END_STREAM, 1, encoder.encode(trailers(Status.OK, "")))
+    return head + frame(DATA, 0, 1, with_prefix(message)) + tail

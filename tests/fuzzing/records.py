@@ -52,8 +52,8 @@ def _state_with(key: bytes) -> Callable[[bytes], object]:
 
     def read(record: bytes) -> object:
         store = DictStore({**_STATE, key: record})
-        found = StateMachine(store)
-        return found.get(key[1:]) if key[:1] == b"k" else found
+        state_machine = StateMachine(store)
+        return state_machine.get(key[1:]) if key[:1] == b"k" else state_machine
 
     return read
 
@@ -77,20 +77,20 @@ READERS = [
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with a record of each kind as seeds."""
     seeds = [bytes([number]) + reader.example for number, reader in enumerate(READERS)]
     yield Target(fuzz, seeds, head_bytes=1)
 
 
-def fuzz(given: bytes) -> set[str]:
+def fuzz(data: bytes) -> set[str]:
     """Parse a record. Declared: the one error that each parser documents."""
-    if not given:
+    if not data:
         return set()
-    number = given[0] % len(READERS)
+    number = data[0] % len(READERS)
     reader = READERS[number]
     try:
-        reader.read(given[1:])
+        reader.read(data[1:])
     except reader.declared as error:
         return {f"{number}: {kind_of(error)}"}
     return {f"{number}"}

@@ -17,18 +17,24 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client import sync_io
 from anchor.client.aio import connection as aio
-from anchor.client.connections import Answer, Request
-from anchor.client.core.responses import SessionLost, TryAgain, json_object, judge, mod_index_of
-from anchor.client.core.retry import Span
-from anchor.client.core.watch_resume import Following
+from anchor.client.connections import Request, Response
+from anchor.client.core.responses import (
+    SessionLost,
+    TryAgain,
+    check_response,
+    json_object,
+    mod_index_of,
+)
+from anchor.client.core.retry import TimeBudget
+from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
 from anchor.client.entries import entry_of, page_of
 from anchor.client.errors import ClientError, Refused
 from anchor.client.sessions import open_session
 from anchor.client.sockets import TimedSocket
-from anchor.client.sync_io import at_once
+from anchor.client.sync_io import run_sync
 from anchor.client.transactions import outcome_of
-from tests.fuzzing.answers import taken_apart
+from tests.fuzzing.answers import parse_responses
 from tests.fuzzing.target import Finding, Target, kind_of, require
 
 if TYPE_CHECKING:
@@ -36,16 +42,16 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 ENDPOINT = "h:1"
-PIECE_BYTES = 7
-BROKEN = (OSError, http.client.HTTPException, ValueError)
+CHUNK_BYTES = 7
+TRANSPORT_ERRORS = (OSError, http.client.HTTPException, ValueError)
 """Transport errors, which the client reports and retries."""
 
 
-class Question(NamedTuple):
+class Case(NamedTuple):
     """A request, the function that reads its response, and a valid response body."""
 
     request: Request
-    read: Callable[[Answer], object]
+    read: Callable[[Response], object]
     example: object
     status: int = 200
 
@@ -53,20 +59,20 @@ class Question(NamedTuple):
 class Calls:
     """A fake call layer that returns one response and then fails permanently."""
 
-    def __init__(self, answer: Answer) -> None:
-        self._answer: Answer | None = answer
+    def __init__(self, response: Response) -> None:
+        self._response: Response | None = response
 
-    async def call(self, *_: object) -> Answer:
+    async def call(self, *_: object) -> Response:
         """Return the response once."""
-        answer, self._answer = self._answer, None
-        if answer is None:
+        response, self._response = self._response, None
+        if response is None:
             raise Refused("enough", "", 400)
-        return answer
+        return response
 
-    async def keep_up(self, *_: object) -> None:
+    async def refresh_members(self, *_: object) -> None:
         """Skip member discovery."""
 
-    def backoff(self, _span: Span) -> Calls:
+    def backoff(self, _span: TimeBudget) -> Calls:
         """Return a backoff that does not wait."""
         return self
 
@@ -74,41 +80,41 @@ class Calls:
         """Return immediately."""
 
 
-class Pieces:
+class FakeStream:
     """A fake response stream for a watch."""
 
     endpoint = ENDPOINT
 
-    def __init__(self, said: bytes) -> None:
-        self._said = said
+    def __init__(self, received: bytes) -> None:
+        self._unread = received
 
-    async def more(self, _seconds: float) -> bytes:
+    async def read_chunk(self, _seconds: float) -> bytes:
         """Return the next 100 bytes, which may end in the middle of a line."""
-        piece, self._said = self._said[:100], self._said[100:]
-        return piece
+        chunk, self._unread = self._unread[:100], self._unread[100:]
+        return chunk
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Do nothing."""
 
     def close(self) -> None:
         """Do nothing."""
 
 
-def _follow(answer: Answer) -> object:
+def _read_watch(response: Response) -> object:
     """Read the response as a watch, until it ends."""
-    given = Answer(answer.status, answer.headers, b"", Pieces(answer.body))
-    following = Following(Calls(given), {}, (1.0, 1.0), None, None)  # type: ignore[arg-type]
-    at_once(following.begin())
-    told: list[object] = []
-    while len(told) < 1000:
-        told.append(at_once(following.next()))
-    return told
+    streaming = Response(response.status, response.headers, b"", FakeStream(response.body))
+    watch = ResumingWatch(Calls(streaming), {}, (1.0, 1.0), None, None)  # type: ignore[arg-type]
+    run_sync(watch.start())
+    changes: list[object] = []
+    while len(changes) < 1000:
+        changes.append(run_sync(watch.next()))
+    return changes
 
 
-def _learn(answer: Answer) -> object:
+def _discover(response: Response) -> object:
     endpoints = Endpoints((ENDPOINT,))
-    endpoints.learn(ENDPOINT, json_object(answer))
-    endpoints.heard(answer)
+    endpoints.record_status(ENDPOINT, json_object(response))
+    endpoints.record_leader(response)
     return endpoints.next(set()), endpoints.all()
 
 
@@ -124,57 +130,57 @@ CHANGES += [{"type": "expire", "revision": 8, "key": "b"}, {"revision": 9}]
 PEER = {"id": "n2", "http_address": "h:2"}
 STATUS = {"node_id": "n1", "cluster_id": "c", "leader_id": "n2", "peers": [PEER]}
 PROBLEM = {"title": "t", "status": 409, "detail": "why", "code": "session_gap", "retryable": True}
-QUESTIONS = [
-    Question(Request("GET", "/kv/a"), mod_index_of, "value"),
-    Question(Request("GET", "/kv/a"), entry_of, ENTRY),
-    Question(Request("GET", "/kv?limit=1"), page_of, {**PAGE, "next_encoding": "utf-8"}),
-    Question(
+CASES = [
+    Case(Request("GET", "/kv/a"), mod_index_of, "value"),
+    Case(Request("GET", "/kv/a"), entry_of, ENTRY),
+    Case(Request("GET", "/kv?limit=1"), page_of, {**PAGE, "next_encoding": "utf-8"}),
+    Case(
         Request("POST", "/txn", b"{}"),
         outcome_of,
         {"succeeded": True, "revision": 7, "results": RESULTS},
     ),
-    Question(Request("GET", "/watch"), _follow, CHANGES),
-    Question(Request("GET", "/status"), _learn, STATUS),
-    Question(
+    Case(Request("GET", "/watch"), _read_watch, CHANGES),
+    Case(Request("GET", "/status"), _discover, STATUS),
+    Case(
         Request("POST", "/sessions", b"{}"),
-        lambda answer: at_once(open_session(Calls(answer), 1.0, Span.of(1.0, 1.0))),
+        lambda response: run_sync(open_session(Calls(response), 1.0, TimeBudget.start(1.0, 1.0))),
         {"session": "0" * 32, "ttl_seconds": 60},
         201,
     ),
-    Question(Request("PUT", "/kv/a", b"1", {"X-Session": "0"}), mod_index_of, PROBLEM, 409),
-    Question(Request("GET", "/kv/a"), entry_of, {**PROBLEM, "code": "not_found"}, 404),
-    Question(
+    Case(Request("PUT", "/kv/a", b"1", {"X-Session": "0"}), mod_index_of, PROBLEM, 409),
+    Case(Request("GET", "/kv/a"), entry_of, {**PROBLEM, "code": "not_found"}, 404),
+    Case(
         Request("GET", "/watch"),
-        _follow,
+        _read_watch,
         {**PROBLEM, "code": "compacted", "oldest_revision": 3},
         410,
     ),
 ]
 
 
-def fuzz(given: bytes) -> set[str]:
+def fuzz(data: bytes) -> set[str]:
     """Read a response. Declared: transport errors, retry signals and ClientError."""
-    if not given:
+    if not data:
         return set()
-    number = given[0] % len(QUESTIONS)
-    question = QUESTIONS[number]
-    answer = _heard(question.request, given[1:])
-    if isinstance(answer, str):
-        return {answer}
+    number = data[0] % len(CASES)
+    case = CASES[number]
+    response = _recorded(case.request, data[1:])
+    if isinstance(response, str):
+        return {response}
     try:
-        question.read(judge(question.request, answer))
+        case.read(check_response(case.request, response))
     except (TryAgain, SessionLost, ClientError) as error:
-        told = error if isinstance(error, ClientError) else error.error
-        return {f"{number}: {type(error).__name__} {kind_of(told)}"}
-    return {f"{number}: {answer.status}"}
+        cause = error if isinstance(error, ClientError) else error.error
+        return {f"{number}: {type(error).__name__} {kind_of(cause)}"}
+    return {f"{number}: {response.status}"}
 
 
-def _heard(request: Request, said: bytes) -> Answer | str:
+def _recorded(request: Request, received: bytes) -> Response | str:
     """Parse with both clients and compare. Return the response or an error label."""
-    one, other = _by_blocking(request, said), _by_asyncio(request, said)
-    if not _is_http(said):  # the clients may disagree about invalid HTTP
+    one, other = _by_blocking(request, received), _by_asyncio(request, received)
+    if not _is_http(received):  # the clients may disagree about invalid HTTP
         return one
-    if isinstance(one, Answer) and isinstance(other, Answer):
+    if isinstance(one, Response) and isinstance(other, Response):
         same = [(a.status, a.headers.items(), a.body) for a in (one, other)]
         require(same[0] == same[1], "the clients parse it differently", *same)
     else:
@@ -187,58 +193,58 @@ def _heard(request: Request, said: bytes) -> Answer | str:
     return one
 
 
-def _is_http(said: bytes) -> bool:
+def _is_http(received: bytes) -> bool:
     try:
-        return len(taken_apart(said)) > 0
+        return len(parse_responses(received)) > 0
     except (Finding, ValueError):
         return False
 
 
-def _by_blocking(request: Request, said: bytes) -> Answer | str:
+def _by_blocking(request: Request, received: bytes) -> Response | str:
     here, there = socket.socketpair()
     with here, there:
-        there.sendall(said)
+        there.sendall(received)
         there.shutdown(socket.SHUT_WR)
         timed = TimedSocket(here, time.monotonic() + 60)
         connection = sync_io.Connection(ENDPOINT, timed, {})
         try:
             connection.send_request(request, timed.deadline)
-            return at_once(connection.answer(request))[0]
-        except BROKEN as error:
+            return run_sync(connection.read_response(request))[0]
+        except TRANSPORT_ERRORS as error:
             return kind_of(error)
         finally:
             connection.close()
 
 
-class _Slow:
+class _SlowSocket:
     """A socket that delivers a few bytes at a time."""
 
     deadline = 0.0
 
-    def __init__(self, said: bytes) -> None:
-        self._said = said
+    def __init__(self, received: bytes) -> None:
+        self._unread = received
 
     async def receive(self) -> bytes:
-        piece, self._said = self._said[:PIECE_BYTES], self._said[PIECE_BYTES:]
-        return piece
+        chunk, self._unread = self._unread[:CHUNK_BYTES], self._unread[CHUNK_BYTES:]
+        return chunk
 
 
-def _by_asyncio(request: Request, said: bytes) -> Answer | str:
-    slow: Any = _Slow(said)
+def _by_asyncio(request: Request, received: bytes) -> Response | str:
+    slow: Any = _SlowSocket(received)
     try:
-        return at_once(aio.Connection(ENDPOINT, slow, {}).answer(request))[0]
-    except BROKEN as error:
+        return run_sync(aio.Connection(ENDPOINT, slow, {}).read_response(request))[0]
+    except TRANSPORT_ERRORS as error:
         return kind_of(error)
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with a valid response to each request in each framing as seeds."""
     seeds = []
-    for number, question in enumerate(QUESTIONS):
-        body = _body_of(question.example)
-        kind = "application/problem+json" if question.status >= 400 else "application/json"
-        head = f"HTTP/1.1 {question.status} X\r\nContent-Type: {kind}\r\nX-Revision: 7\r\n"
+    for number, case in enumerate(CASES):
+        body = _body_of(case.example)
+        kind = "application/problem+json" if case.status >= 400 else "application/json"
+        head = f"HTTP/1.1 {case.status} X\r\nContent-Type: {kind}\r\nX-Revision: 7\r\n"
         head += 'ETag: "6"\r\nX-Raft-Leader: n2\r\n'
         chunk = b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body)
         for framing, content in (

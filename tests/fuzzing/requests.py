@@ -15,19 +15,19 @@ from typing import TYPE_CHECKING
 from tests.api.serving import Client, Server, serving
 from tests.api.test_plain import FIELDS, LINES
 from tests.api.test_two_paths import SAME_ON_BOTH, plain, request
-from tests.fuzzing.answers import Answer, taken_apart
+from tests.fuzzing.answers import Response, parse_responses
 from tests.fuzzing.target import Target, require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-PATIENCE_SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 PAUSE_SECONDS = 0.002
 MEMBER = b'{"id": "n2", "addr": "h:1", "http_addr": "h:2", "voter": true}'
 
 
-def _asking(method: str, target: str, body: bytes) -> bytes:
+def _with_body(method: str, target: str, body: bytes) -> bytes:
     return request(method, target, f"Content-Length: {len(body)}") + body
 
 
@@ -40,10 +40,10 @@ SEEDS = [
     plain("DELETE", "k") + plain("GET", "k"),
     CHUNKED + plain("GET", "k", None, "Connection: close") + plain("GET", "k"),
     request("PUT", "/kv/k", "Expect: 100-continue", "Content-Length: 3") + b"abc",
-    *(_asking("POST", path, MEMBER) for path in ("/join", "/remove", "/members/n2/promote")),
-    _asking("POST", "/members", b'{"members": [' + MEMBER + b'], "force": true}'),
-    _asking("POST", "/leader", b'{"id": "n2"}'),
-    _asking("POST", "/sessions", b'{"ttl_seconds": 60}') + request("GET", "/leader"),
+    *(_with_body("POST", path, MEMBER) for path in ("/join", "/remove", "/members/n2/promote")),
+    _with_body("POST", "/members", b'{"members": [' + MEMBER + b'], "force": true}'),
+    _with_body("POST", "/leader", b'{"id": "n2"}'),
+    _with_body("POST", "/sessions", b'{"ttl_seconds": 60}') + request("GET", "/leader"),
     request("GET", "/members") + request("HEAD", "/snapshot") + request("GET", "/livez"),
     request("GET", "/events?since=1&wait=0.01") + request("GET", "/readyz?verbose"),
     b"GET /kv/k HTTP/1.0\r\n\r\n",
@@ -54,55 +54,55 @@ TOKENS += [b"\r\n", b"\n", b"\r", b"\0", b" ", b":", b"HTTP/1.0", b"HTTP/2.0", b
 TOKENS += [b"Transfer-Encoding: identity, chunked\r\n", b"ffffffffffffffff\r\n", b"A: b\r\n" * 101]
 
 
-class LongWay(Server):
+class SlowPathServer(Server):
     """A server without the fast path."""
 
     program = "tests.fuzzing.long_way"
 
 
-class Worker:
+class ServerPair:
     """Sends each input to two servers and compares their responses."""
 
-    def __init__(self, short: Server, long: Server) -> None:
-        self._servers = (short, long)
+    def __init__(self, first: Server, second: Server) -> None:
+        self._servers = (first, second)
         self._logged = [0, 0]
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Send one connection's bytes. Declared: the manual's error codes except ``internal``."""
-        conversations = [self._converse(number, given) for number in range(2)]
-        said = [answer.check() for answers in conversations for answer in answers]
-        short, long = ([answer.comparable() for answer in answers] for answers in conversations)
-        require(short == long, "the paths differ", short, long)
-        return set(said)
+        results = [self._send_to(number, data) for number in range(2)]
+        labels = [response.check() for responses in results for response in responses]
+        first, second = ([response.comparable() for response in responses] for responses in results)
+        require(first == second, "the paths differ", first, second)
+        return set(labels)
 
-    def _converse(self, number: int, given: bytes) -> list[Answer]:
+    def _send_to(self, number: int, data: bytes) -> list[Response]:
         server = self._servers[number]
         server.ask(plain("PUT", "k", b"value"))
-        received = exchange(server, given)
+        received = exchange(server, data)
         require(server.ask(plain("GET", "none")).status == 404, "the next client is not served")
         fresh = server.log[self._logged[number] :]
         self._logged[number] += len(fresh)
         require(
             not any("ERROR" in line or "Traceback" in line for line in fresh), *fresh, "in the log"
         )
-        return taken_apart(received)
+        return parse_responses(received)
 
 
-def exchange(server: Server, given: bytes) -> bytes:
+def exchange(server: Server, data: bytes) -> bytes:
     """Send the bytes, sometimes in two parts, and return everything until the server closes."""
-    pieces = [given]
-    checksum = zlib.crc32(given)  # makes the split deterministic
+    chunks = [data]
+    checksum = zlib.crc32(data)  # makes the split deterministic
     if checksum % 4 == 0:
-        at = checksum // 4 % (len(given) + 1)
-        pieces = [given[:at], given[at:]]
+        offset = checksum // 4 % (len(data) + 1)
+        chunks = [data[:offset], data[offset:]]
     received = b""
-    with Client(server.host, server.port, PATIENCE_SECONDS) as client:
+    with Client(server.host, server.port, TIMEOUT_SECONDS) as client:
         client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         try:
-            for number, piece in enumerate(pieces):
+            for number, chunk in enumerate(chunks):
                 # there is no signal that the server has read the first part
                 time.sleep(number * PAUSE_SECONDS)
-                client.send(piece)
+                client.send(chunk)
             client.sock.shutdown(socket.SHUT_WR)
         except OSError:
             pass  # the server may close early
@@ -112,9 +112,9 @@ def exchange(server: Server, given: bytes) -> bytes:
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with valid and invalid requests of all kinds as seeds."""
     with ExitStack() as servers:
-        short = servers.enter_context(serving())
-        long = servers.enter_context(serving(kind=LongWay))
-        yield Target(Worker(short, long).fuzz, SEEDS, TOKENS)
+        first = servers.enter_context(serving())
+        second = servers.enter_context(serving(kind=SlowPathServer))
+        yield Target(ServerPair(first, second).fuzz, SEEDS, TOKENS)

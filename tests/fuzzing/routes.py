@@ -23,10 +23,10 @@ from anchor.api.app import create_app
 from anchor.api.kv import queries
 from anchor.api.limits import Limits
 from anchor.security.access_policy import NO_CALLER, current_caller
-from tests.api.callers import TABLE, Door
-from tests.fuzzing.answers import Answer
-from tests.fuzzing.calls import Complaints, complaints
-from tests.fuzzing.informed import inform
+from tests.api.callers import TABLE, SecuredApp
+from tests.fuzzing.answers import Response
+from tests.fuzzing.calls import TracebackCollector, collecting_tracebacks
+from tests.fuzzing.informed import extend_status
 from tests.fuzzing.target import Target, require
 
 if TYPE_CHECKING:
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 CALLERS = ["", "admin", "writer", "nobody"]
-PIECES_MAX = 1000
-LIFE = 300  # the application is recreated after this many inputs
+MAX_CHUNKS = 1000
+INPUTS_PER_APP = 300  # the application is recreated after this many inputs
 _HEAD = re.compile(
     rb"([A-Z]{1,20}) (/[!-~]*)\n((?:[A-Za-z0-9-]+:[\t -~\x80-\xff]*\n)*)\n(.*)", re.DOTALL
 )
@@ -50,14 +50,14 @@ TRANSACTION = (
     b'"then": [{"put": "a", "value": "1", "ttl": "9m"}, {"delete": "b", "prefix": true}, '
     b'{"get": "c"}], "else": [{"get": "YQ==", "key_encoding": "base64"}]}'
 )
-OF_ETCD = (
+ETCD_TRANSACTION = (
     b'{"compare": [{"key": "YQ==", "target": "VERSION", "result": "GREATER", "version": "0"}], '
     b'"success": [{"requestPut": {"key": "YQ==", "value": "MQ==", "prev_kv": true}}, '
     b'{"request_range": {"key": "AA==", "range_end": "AA==", "limit": 2, '
     b'"sort_order": "DESCEND"}}], "failure": [{"request_delete_range": {"key": "YQ=="}}, '
     b'{"request_txn": {}}]}'
 )
-MORE: list[tuple[str, str, str, str | bytes]] = [
+EXTRA_REQUESTS: list[tuple[str, str, str, str | bytes]] = [
     ("POST", "/kv", "Content-Type: application/x-ndjson", LINES),
     ("POST", "/txn", "Idempotency-Key: 1", TRANSACTION),
     ("POST", "/txn", f"X-Session: {'0' * 32}\nX-Sequence: 1", TRANSACTION),
@@ -69,7 +69,7 @@ MORE: list[tuple[str, str, str, str | bytes]] = [
     ("POST", "/sessions", "", b'{"ttl_seconds": 60, "name": "x"}'),
     ("POST", "/users/new", "", b'{"grant": {"read": ["a/"], "write": ["b"], "state": true}}'),
     ("POST", "/users/new/tokens", "", b'{"read": ["a/"], "administer": true}'),
-    ("POST", "/v3/kv/txn", "", OF_ETCD),
+    ("POST", "/v3/kv/txn", "", ETCD_TRANSACTION),
     ("POST", "/v3/kv/range", "", b'{"key": "YQ==", "range_end": "Yg==", "count_only": true}'),
     ("POST", "/v3/lease/grant", "", b'{"TTL": "60", "ID": 7}'),
     ("POST", "/v3/lease/keepalive", "", b'{"ID": "7"} {"ID": 8}'),
@@ -81,36 +81,36 @@ MORE: list[tuple[str, str, str, str | bytes]] = [
 ]  # fmt: skip
 
 
-class Asking:
+class AppClient:
     """Sends requests to a WSGI application that it recreates periodically."""
 
-    def __init__(self, heard: Complaints) -> None:
-        self._complaints = heard
+    def __init__(self, recorded: TracebackCollector) -> None:
+        self._collector = recorded
         self._tried = 0
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Send one request. Declared: the manual's and etcd's errors, except internal ones."""
-        found = _HEAD.fullmatch(given[1:])
-        if found is None:
+        match = _HEAD.fullmatch(data[1:])
+        if match is None:
             return set()
-        method, target, fields, body = found.groups()
-        caller = CALLERS[given[0] % len(CALLERS)]
+        method, target, fields, body = match.groups()
+        caller = CALLERS[data[0] % len(CALLERS)]
         self._tried += 1
-        if self._tried % LIFE == 1:
-            self._door = Door()
-            app = create_app(self._door.store, Limits(request_timeout=1.0))
-            self._apps = {True: self._door.client.app, False: app}
-        before = self._door.store.content()
+        if self._tried % INPUTS_PER_APP == 1:
+            self._secured = SecuredApp()
+            app = create_app(self._secured.store, Limits(request_timeout=1.0))
+            self._apps = {True: self._secured.client.app, False: app}
+        before = self._secured.store.content()
         current_caller.set(NO_CALLER)
-        status, headers, said = _ask(
+        status, headers, content = _call_app(
             self._apps[bool(caller)], _environ(method, target, fields, body, caller)
         )
-        self._complaints.check()
+        self._collector.check()
         if status == 400 and not target.startswith(b"/kv"):  # a bulk load may be partially applied
-            unchanged = before == self._door.store.content()
+            unchanged = before == self._secured.store.content()
             require(unchanged, "a rejected request changed the state")
         route = target[: max(4, target.find(b"/", 1))].partition(b"?")[0]
-        return {f"{method!r} {route!r}: {_told(target, Answer(status, headers, said))}"}
+        return {f"{method!r} {route!r}: {_label_of(target, Response(status, headers, content))}"}
 
 
 def _environ(
@@ -143,47 +143,47 @@ def _environ(
     return environ
 
 
-def _ask(app: Any, environ: dict[str, Any]) -> tuple[int, dict[str, str], bytes]:
+def _call_app(app: Any, environ: dict[str, Any]) -> tuple[int, dict[str, str], bytes]:
     begun: list[tuple[str, list[tuple[str, str]]]] = []
-    pieces: Iterable[bytes] = app(
+    chunks: Iterable[bytes] = app(
         environ, lambda status, headers, _=None: begun.append((status, headers))
     )
     try:
-        said = b"".join(islice(pieces, PIECES_MAX))  # some responses are streams
+        content = b"".join(islice(chunks, MAX_CHUNKS))  # some responses are streams
     finally:
-        if hasattr(pieces, "close"):
-            pieces.close()
+        if hasattr(chunks, "close"):
+            chunks.close()
     status, headers = begun[0]
-    return int(status.split()[0]), {name.lower(): value for name, value in headers}, said
+    return int(status.split()[0]), {name.lower(): value for name, value in headers}, content
 
 
-def _told(target: bytes, answer: Answer) -> str:
+def _label_of(target: bytes, response: Response) -> str:
     """Return an outcome label. Raise Finding for an undeclared response."""
     if (
         not target.startswith((b"/v3/", b"/v3beta/"))
-        or answer.headers.get("content-type") == "application/problem+json"
+        or response.headers.get("content-type") == "application/problem+json"
     ):
-        if answer.headers.get("content-type") == "application/json":
-            json.loads(answer.body or b"0")
-        return answer.check()
-    require(answer.status != 500, "internal server error", answer)
-    told = [json.loads(line) for line in answer.body.splitlines()]
-    require(all(type(each) is dict for each in told), "not a JSON object", answer)
-    return f"{answer.status} {told[0].get('code') if told else ''}"
+        if response.headers.get("content-type") == "application/json":
+            json.loads(response.body or b"0")
+        return response.check()
+    require(response.status != 500, "internal server error", response)
+    documents = [json.loads(line) for line in response.body.splitlines()]
+    require(all(type(each) is dict for each in documents), "not a JSON object", response)
+    return f"{response.status} {documents[0].get('code') if documents else ''}"
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with a seed for each route and with all waits shortened."""
-    inform()
+    extend_status()
     with (
-        complaints() as heard,
+        collecting_tracebacks() as recorded,
         mock.patch.object(queries, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "KEEP_ALIVE_SECONDS", 0.0001),
         mock.patch.object(etcd_gateway, "_FIRST_RESPONSE_SECONDS", 0.001),
     ):
-        yield Target(Asking(heard).fuzz, _seeds(), head_bytes=1)
+        yield Target(AppClient(recorded).fuzz, _seeds(), head_bytes=1)
 
 
 def _seeds() -> list[bytes]:
@@ -192,13 +192,13 @@ def _seeds() -> list[bytes]:
         for method, target, body, fields, _ in TABLE
     ]
     return [
-        bytes((number,)) + _written(method, target, fields, body)
-        for method, target, fields, body in [*table, *MORE]
+        bytes((number,)) + _encode_input(method, target, fields, body)
+        for method, target, fields, body in [*table, *EXTRA_REQUESTS]
         for number in (0, 1, 2)
     ]
 
 
-def _written(method: str, target: str, fields: str, body: str | bytes) -> bytes:
+def _encode_input(method: str, target: str, fields: str, body: str | bytes) -> bytes:
     lines = f"{fields}\n" if fields else ""
     content = body.encode() if isinstance(body, str) else body
     return f"{method} {target}\n{lines}\n".encode() + content

@@ -61,7 +61,10 @@ SEEDS = [
         (b"lock\nx\n--ttl\n5s\n--wait=1m\n--\nsleep\n1", b"ANCHOR_ENDPOINTS=h:1,https://h:2", b""),
         (b"install\n--id\nn1", b"A=b", FILE),
         (b"help\nflags", b"A=b", b""),
-        *((f"{verb}\na\nb".replace(" ", "\n").encode(), b"A=b", b"") for verb in SUBCOMMANDS),
+        *(
+            (f"{subcommand}\na\nb".replace(" ", "\n").encode(), b"A=b", b"")
+            for subcommand in SUBCOMMANDS
+        ),
     )
 ]
 TOKENS = [f"\n{each.flag}\n".encode() for each in OPTIONS]
@@ -81,17 +84,17 @@ TOKENS += [
 ]
 
 
-class People:
+class SettingsParser:
     """Parses inputs as anchor does at startup, using ``file`` as the configuration file."""
 
     def __init__(self, file: Path) -> None:
         self._file = file
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Parse all settings without running anything. Declared: one-line usage errors."""
-        words, _, rest = given.partition(b"\n\n")
+        argument_lines, _, rest = data.partition(b"\n\n")
         variables, _, content = rest.partition(b"\n\n")
-        arguments = [word.decode(errors="surrogateescape") for word in words.split(b"\n")]
+        arguments = [word.decode(errors="surrogateescape") for word in argument_lines.split(b"\n")]
         environ = dict(
             line.decode(errors="surrogateescape").split("=", 1)
             for line in variables.split(b"\n")
@@ -137,7 +140,7 @@ def _check_file(text: str, changes: Mapping[str, Setting]) -> None:
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with a valid command of each kind as seeds."""
     with tempfile.TemporaryDirectory() as directory:
-        yield Target(People(Path(directory) / "c.toml").fuzz, SEEDS, TOKENS)
+        yield Target(SettingsParser(Path(directory) / "c.toml").fuzz, SEEDS, TOKENS)

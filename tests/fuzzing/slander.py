@@ -21,7 +21,7 @@ from anchor.raft import (
     RequestVoteResponse,
 )
 from tests.fuzzing.choices import Choices
-from tests.fuzzing.lies import Liar
+from tests.fuzzing.lies import FaultyPeer
 from tests.fuzzing.target import Target
 from tests.raft.invariants import Checker
 from tests.raft.simulation import IDS, Simulation
@@ -32,56 +32,56 @@ if TYPE_CHECKING:
 
     from tests.raft.server import Server
 
-STRANGER = "stranger"
-LIE_BYTES = 60
+NON_MEMBER = "stranger"
+MESSAGE_BYTES = 60
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target. An input is just the simulation's seed."""
-    yield Target(fuzz, [b"%d" % number for number in range(20)], bytes_max=8)
+    yield Target(fuzz, [b"%d" % number for number in range(20)], max_bytes=8)
 
 
-def fuzz(given: bytes) -> set[str]:
+def fuzz(data: bytes) -> set[str]:
     """Run one simulation. No error is declared."""
-    simulation = Slandered(int.from_bytes(given, "big"))
+    simulation = ForgingSimulation(int.from_bytes(data, "big"))
     simulation.run()
-    return {what for what in simulation.seen if what.startswith("forged")}
+    return {event for event in simulation.seen if event.startswith("forged")}
 
 
-class Remembered(Checker):
+class RecentMessages(Checker):
     """Records each member's recent messages, so that responses to them can be forged."""
 
     def __init__(self) -> None:
-        self.said: dict[str, deque[Message]] = {}
+        self.sent: dict[str, deque[Message]] = {}
 
     def before_send(self, server: Server, messages: Sequence[Message]) -> None:
         """Record the messages."""
-        self.said.setdefault(server.id, deque(maxlen=8)).extend(messages)
+        self.sent.setdefault(server.id, deque(maxlen=8)).extend(messages)
 
 
-class Slandered(Simulation):
+class ForgingSimulation(Simulation):
     """A simulation that also injects forged messages."""
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
-        self._remembered = Remembered()
+        self._recent = RecentMessages()
         for server in self.servers:
-            server.watchers = [*server.watchers, self._remembered]
+            server.observers = [*server.observers, self._recent]
         # The non-member's ID must exist in the network, but it never responds.
-        self.cluster.add(STRANGER).crash()
+        self.cluster.add(NON_MEMBER).crash()
 
-    def _ask_for_something(self) -> None:
-        super()._ask_for_something()
+    def _send_requests(self) -> None:
+        super()._send_requests()
         server = self.rng.choice(self.servers)
         if self._awake(server):
-            choices = Choices(self.rng.randbytes(LIE_BYTES))
-            said = self._remembered.said.get(server.id, ())
-            message = Liar(choices, server, list(said)).lie()
+            choices = Choices(self.rng.randbytes(MESSAGE_BYTES))
+            sent = self._recent.sent.get(server.id, ())
+            message = FaultyPeer(choices, server, list(sent)).next_message()
             if message.sender in self.cluster.servers and is_harmless(message, server):
-                self._tell(server, message)
+                self._deliver(server, message)
 
-    def _tell(self, server: Server, message: Message) -> None:
+    def _deliver(self, server: Server, message: Message) -> None:
         try:
             server.step(message)
         except InvalidMessage:
@@ -90,12 +90,12 @@ class Slandered(Simulation):
             self.seen[f"forged: {type(message).__name__}"] += 1
 
 
-def is_harmless(message: Message, hearer: Server) -> bool:
+def is_harmless(message: Message, recipient: Server) -> bool:
     """Return whether the recipient must ignore the message, or can accept it safely."""
-    term = hearer.raft.term
+    term = recipient.raft.term
     match message:
         case AppendEntriesResponse(epoch=epoch) | InstallSnapshotResponse(epoch=epoch):
-            progress = hearer.raft.progress.get(message.sender)
+            progress = recipient.raft.progress.get(message.sender)
             return message.term != term or progress is None or progress.epoch != epoch
         case RequestVoteResponse(vote_granted=True, pre_vote=False):
             return message.term != term or message.sender not in IDS

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from anchor.raft import HardState
 from anchor.storage.snapshot_manifest import _checksum, describe_file
 from tests.fuzzing.choices import Choices
-from tests.fuzzing.files import DAMAGE_BYTES, SEEDS, Damaged, Victim
+from tests.fuzzing.files import DAMAGE_BYTES, SEEDS, DamagedDirectories, Original
 from tests.fuzzing.opener import Opener
 from tests.fuzzing.target import Target, require
 from tests.storage import building
@@ -28,34 +28,34 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
-class Received(Damaged):
+class DamagedSnapshots(DamagedDirectories):
     """Installs snapshots, each with one damaged file."""
 
-    def fuzz(self, given: bytes) -> set[str]:
+    def fuzz(self, data: bytes) -> set[str]:
         """Damage one file. Declared: a StorageError, during the install or a later read."""
-        choices = Choices(given)
+        choices = Choices(data)
         damaged = choices.one_of(self.files)
-        with self.copy(choices, damaged) as (where, work):
-            _put_right(work / damaged.parents[1])
-            answer = self.opener.open(work, install=True)
-        require("failed" not in answer, where, answer.get("failed"))
-        return {f"{where}: {answer.get('kind', 'installed')}"}
+        with self.copy(choices, damaged) as (description, work):
+            _repair_manifest(work / damaged.parents[1])
+            result = self.opener.open(work, install=True)
+        require("failed" not in result, description, result.get("failed"))
+        return {f"{description}: {result.get('kind', 'installed')}"}
 
 
 @contextmanager
-def opened(_heard: Path | None = None) -> Iterator[Target]:
+def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with random seeds: any bytes describe some damage."""
     rng = random.Random(2)
     seeds = [rng.randbytes(DAMAGE_BYTES) for _ in range(SEEDS)]
     with tempfile.TemporaryDirectory() as name, closing(Opener()) as opener:
-        path = _built(Path(name))
-        received = Received(Victim(path, set(), []), Path(name) / "work", opener)
-        received.files = [found for found in received.files if found.parts[0] == "snapshots"]
-        received.files = [found for found in received.files if found.name != "manifest.json"]
-        yield Target(received.fuzz, seeds, bytes_max=DAMAGE_BYTES)
+        path = _build_receiver(Path(name))
+        received = DamagedSnapshots(Original(path, set(), []), Path(name) / "work", opener)
+        received.files = [file for file in received.files if file.parts[0] == "snapshots"]
+        received.files = [file for file in received.files if file.name != "manifest.json"]
+        yield Target(received.fuzz, seeds, max_bytes=DAMAGE_BYTES)
 
 
-def _built(root: Path) -> Path:
+def _build_receiver(root: Path) -> Path:
     """Build the directory of a new member that has received another node's snapshot."""
     with building.opened(root / "sender") as directory:
         directory.bootstrap("c", building.configuration())
@@ -69,7 +69,7 @@ def _built(root: Path) -> Path:
     return root / "d"
 
 
-def _put_right(snapshot: Path) -> None:
+def _repair_manifest(snapshot: Path) -> None:
     """Update the manifest to match the current files."""
     fields = json.loads((snapshot / "manifest.json").read_bytes())
     files = [path for path in sorted((snapshot / "state").iterdir()) if path.is_file()]

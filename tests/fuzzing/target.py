@@ -9,7 +9,9 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Sequence
 
-_PARTICULARS = re.compile(r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|b?['\"].*|0x[0-9a-f]+|-?[0-9]+")
+_INPUT_SPECIFIC = re.compile(
+    r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|b?['\"].*|0x[0-9a-f]+|-?[0-9]+"
+)
 
 
 class Target(NamedTuple):
@@ -26,8 +28,8 @@ class Target(NamedTuple):
     seeds: Sequence[bytes]
     tokens: Sequence[bytes] = ()
     head_bytes: int = 0
-    bytes_max: int = 1 << 16
-    changes: Sequence[Callable[[random.Random, bytes], bytes]] = ()
+    max_bytes: int = 1 << 16
+    mutations: Sequence[Callable[[random.Random, bytes], bytes]] = ()
 
 
 class Finding(AssertionError):  # noqa: N818 - named after the outcome
@@ -43,4 +45,4 @@ def require(holds: object, claim: str, *facts: object) -> None:
 def kind_of(error: Exception, name: str = "") -> str:
     """Return an error's type and message, without ``name`` and other input-specific parts."""
     text = str(error).removeprefix(name)
-    return f"{type(error).__name__}: {_PARTICULARS.sub('#', text)[:80]}"
+    return f"{type(error).__name__}: {_INPUT_SPECIFIC.sub('#', text)[:80]}"

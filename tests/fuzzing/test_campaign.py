@@ -8,29 +8,29 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.fuzzing.campaign import Campaign, Hung, limited
+from tests.fuzzing.campaign import Campaign, Hung, time_limit
 from tests.fuzzing.choices import Choices
-from tests.fuzzing.conversation import said
-from tests.fuzzing.fields import parse, with_another_field
+from tests.fuzzing.conversation import sample_messages
+from tests.fuzzing.fields import mutate_protobuf_field, parse
 from tests.fuzzing.target import Target
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-STORY = b"a long story that comes to a bad end, as such stories do"
+SEED = b"a long story that comes to a bad end, as such stories do"
 
 
-def read(given: bytes) -> set[str]:
+def read(data: bytes) -> set[str]:
     """Fail if the input contains ``bad``."""
-    if b"bad" in given:
+    if b"bad" in data:
         raise KeyError("bad")
-    return {word.decode("latin-1") for word in given.split()[:1]}
+    return {word.decode("latin-1") for word in data.split()[:1]}
 
 
-def test_a_failing_input_is_made_small_kept_and_reported_once(
+def test_failing_input_is_shrunk_saved_and_reported_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    campaign = Campaign("x", Target(read, [STORY]), random.Random(1), tmp_path / "found")
+    campaign = Campaign("x", Target(read, [SEED]), random.Random(1), tmp_path / "found")
     campaign.run(60, inputs=200)
     assert campaign.tried == 200
     (path,) = campaign.failures.values()
@@ -38,21 +38,23 @@ def test_a_failing_input_is_made_small_kept_and_reported_once(
     assert capsys.readouterr().out.count(f"python -m tests.fuzzing x --replay {path}") == 1
 
 
-def test_an_input_that_takes_for_ever_is_a_failure() -> None:
-    with pytest.raises(Hung), limited(0.01):
+def test_time_limit_interrupts_a_hanging_input() -> None:
+    with pytest.raises(Hung), time_limit(0.01):
         Event().wait(60)
 
 
-def test_messages_are_changed_field_by_field() -> None:
+def test_protobuf_mutations_usually_change_the_message_and_keep_it_parseable() -> None:
     rng = random.Random(1)
-    changed = [(wire, with_another_field(rng, wire)) for _, wire in said() for _ in range(20)]
+    changed = [
+        (wire, mutate_protobuf_field(rng, wire)) for _, wire in sample_messages() for _ in range(20)
+    ]
     assert all(parse(after) or len(after) < len(before) for before, after in changed)
     assert sum(before != after for before, after in changed) > 0.7 * len(changed)
 
 
-def test_any_bytes_are_decisions() -> None:
+def test_choices_are_read_in_order_and_default_to_the_first_option() -> None:
     choices = Choices(b"\x05\x01\x00\xff")
     assert choices.one_of("abc") == "c"
     assert choices.below(1000) == 256
-    assert (choices.are_left, choices.once_in(256), choices.are_left) == (True, True, False)
+    assert (choices.has_more, choices.once_in(256), choices.has_more) == (True, True, False)
     assert choices.one_of("abc") == "a"

@@ -39,7 +39,7 @@ INPUTS = {
 
 
 @pytest.mark.parametrize("name", INPUTS)
-def test_only_declared_errors_come_out(name: str) -> None:
+def test_target_raises_only_declared_errors(name: str) -> None:
     with import_module(f"tests.fuzzing.{name}").opened() as target:
         mutator = Mutator(target)
 
@@ -59,7 +59,7 @@ def test_only_declared_errors_come_out(name: str) -> None:
         try_one()
 
 
-def test_what_a_liar_takes_back_before_it_is_synced_may_be_acknowledged() -> None:
+def test_entry_truncated_before_its_sync_may_be_acknowledged() -> None:
     """A faulty leader sends entry 6 and then replaces entry 5; one sync covers both writes."""
     scenario = bytes.fromhex(
         "5d30759246fcd1435d3075730692e527f546fc3c94060606e8d35c7bb54b28732b03ee199dea18a0ab916db9"
@@ -70,7 +70,7 @@ def test_what_a_liar_takes_back_before_it_is_synced_may_be_acknowledged() -> Non
 
 
 @pytest.mark.parametrize("name", ["calls", "hellos", "peers"])
-def test_only_declared_errors_come_out_of_a_port(name: str) -> None:
+def test_port_target_raises_only_declared_errors(name: str) -> None:
     """These need gevent's monkey patching, so they run in a separate process."""
     command = [sys.executable, "-m", "tests.fuzzing", name, "--alone", "--inputs", "600"]
     run = subprocess.run(

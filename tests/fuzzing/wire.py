@@ -23,8 +23,8 @@ from anchor.transport import (
 from tests.fuzzing import batches
 from tests.fuzzing import heard as recording
 from tests.fuzzing.choices import Choices
-from tests.fuzzing.conversation import said
-from tests.fuzzing.member import Scene
+from tests.fuzzing.conversation import sample_messages
+from tests.fuzzing.member import Scenario
 from tests.fuzzing.target import Target, kind_of
 
 if TYPE_CHECKING:
@@ -35,10 +35,10 @@ DECODERS = sorted(name for name in codec.__all__ if name.startswith("decode_"))
 
 
 @contextmanager
-def opened(heard: Path | None = None) -> Iterator[Target]:
+def open_target(recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with the messages of a cluster as seeds."""
-    found = [*said(), *([] if heard is None else recording.calls(heard))]
-    yield Target(fuzz, [seed_of(name, wire) for name, wire in found], head_bytes=1)
+    messages = [*sample_messages(), *([] if recorded is None else recording.calls(recorded))]
+    yield Target(fuzz, [seed_of(name, wire) for name, wire in messages], head_bytes=1)
 
 
 def seed_of(decoder: str, wire: bytes) -> bytes:
@@ -46,44 +46,44 @@ def seed_of(decoder: str, wire: bytes) -> bytes:
     return bytes([DECODERS.index(decoder)]) + wire
 
 
-def fuzz(given: bytes) -> set[str]:
+def fuzz(data: bytes) -> set[str]:
     """Decode and handle a message. Declared: Malformed, and the handler's own errors."""
-    if not given:
+    if not data:
         return set()
-    name = DECODERS[given[0] % len(DECODERS)]
+    name = DECODERS[data[0] % len(DECODERS)]
     try:
-        decoded = getattr(codec, name)(given[1:])
+        decoded = getattr(codec, name)(data[1:])
     except codec.Malformed as error:
         return {f"{name}: {kind_of(error)}"}
-    seen = {name}
+    labels = {name}
     for part in decoded if type(decoded) is tuple else (decoded,):
-        seen |= {f"{name}: {word}" for word in _told(part)}
-    return seen
+        labels |= {f"{name}: {label}" for label in _handle(part)}
+    return labels
 
 
-def _told(part: object) -> set[str]:
+def _handle(part: object) -> set[str]:
     """Pass a decoded message to its handler, and return the outcome labels."""
     match part:
         case Message():
-            return _heard(part)
+            return _recorded(part)
         case ForwardRequest():
             return set().union(*map(batches.fuzz, part.batches))
         case Identification():
             return {"a report" if parse_report(part, "c1u57e4") else "no report"}
         case SnapshotManifest():
             return _files(part)
-        case AdminRequest(order):
-            return _answered(order)
+        case AdminRequest(request):
+            return _handle_admin_request(request)
     return set()
 
 
-def _heard(message: Message) -> set[str]:
+def _recorded(message: Message) -> set[str]:
     """Deliver a Raft message, then encode a header for every member that the core knows."""
-    scene = Scene(Choices(b"\1"))
-    scene.hear(message)
-    for member in scene.server.raft.configuration.members.values():
+    scenario = Scenario(Choices(b"\1"))
+    scenario.receive(message)
+    for member in scenario.server.raft.configuration.members.values():
         codec.header("c1u57e4", "n1", 7, member.id, member.incarnation)
-    return scene.seen
+    return scenario.labels
 
 
 def _files(manifest: SnapshotManifest) -> set[str]:
@@ -96,11 +96,11 @@ def _files(manifest: SnapshotManifest) -> set[str]:
     return {"files"}
 
 
-def _answered(order: admin_requests.AdminOperation) -> set[str]:
+def _handle_admin_request(request: admin_requests.AdminOperation) -> set[str]:
     """Check that a response that quotes the request can be encoded."""
-    if isinstance(order, admin_requests.Replace):
-        texts = [f"{each.id} {each.address} {each.http_address}" for each in order.targets]
+    if isinstance(request, admin_requests.Replace):
+        texts = [f"{each.id} {each.address} {each.http_address}" for each in request.targets]
     else:
-        texts = [order.member_id]
+        texts = [request.member_id]
     codec.encode_admin_response(AdminResponse("not_a_member", " ".join(texts)))
-    return {type(order).__name__}
+    return {type(request).__name__}

@@ -17,7 +17,7 @@ from typing import Self
 from tests.cluster.processes import NodeProcess, eventually
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
-from tests.soak.asking import Fate, Line
+from tests.soak.asking import Certainty, HttpConnection
 from tests.soak.keys import Keys
 from tests.soak.requests import Request
 
@@ -41,7 +41,7 @@ class Client(threading.Thread):
         self._service = service
         self._keys = keys
         self._random = random.Random(name)
-        self._connection = Line(service, TIMEOUT_SECONDS)
+        self._connection = HttpConnection(service, TIMEOUT_SECONDS)
         self._incarnation = 0  # the checker sees a new client after each unknown outcome
 
     def run(self) -> None:
@@ -53,22 +53,22 @@ class Client(threading.Thread):
                 self._send(Request(Kind.GET, self._keys.shared(self._random)))
                 continue
             is_own = self._random.random() < OWN_KEYS_SHARE
-            key = self._keys.own() if is_own else self._keys.shared(self._random)
+            key = self._keys.unique() if is_own else self._keys.shared(self._random)
             self._send(Request(Kind.PUT, key, f"{self.name}-{number}"))
         self._connection.close()
 
     def _send(self, request: Request) -> None:
         if not self._connection.is_open:
-            self._connection = Line(self._service, TIMEOUT_SECONDS)
+            self._connection = HttpConnection(self._service, TIMEOUT_SECONDS)
         began = time.monotonic()
         token = {"Authorization": f"Bearer {self._service.token}"} if self._service.token else {}
         reply = self._connection.run(request, token)
         (operation,) = request.on_request()
         operation = operation._replace(client=f"{self.name}.{self._incarnation}", began=began)
-        if reply.fate is not Fate.DECIDED:
+        if reply.certainty is not Certainty.DECIDED:
             self._note(f"{request.kind.value}: {reply.code or 'no response'}", began)
             self._connection.close()
-            if reply.fate is Fate.IN_DOUBT and request.kind is Kind.PUT:
+            if reply.certainty is Certainty.IN_DOUBT and request.kind is Kind.PUT:
                 self.history.append(operation)
                 self._incarnation += 1
             return

@@ -32,7 +32,7 @@ class Probe(NamedTuple):
 
     spec: dict[str, Any]
 
-    def seconds(self, name: str, default: float) -> float:
+    def timeouts(self, name: str, default: float) -> float:
         """Return the field ``<name>Seconds``."""
         return float(self.spec.get(f"{name}Seconds", default))
 
@@ -43,18 +43,18 @@ class Probe(NamedTuple):
             False: self.spec.get("failureThreshold", 3),
         }
         last, in_a_row = None, 0
-        pause_seconds = self.seconds("initialDelay", 0)
+        pause_seconds = self.timeouts("initialDelay", 0)
         while not ended.wait(pause_seconds):
             result = self.run(container)
             in_a_row = in_a_row + 1 if result is last else 1
             last = result
             if in_a_row >= needed[result]:
                 yield result
-            pause_seconds = self.seconds("period", 10)
+            pause_seconds = self.timeouts("period", 10)
 
     def run(self, container: ProbeTarget) -> bool:
         """Probe once and return whether it succeeded."""
-        seconds = self.seconds("timeout", 1)
+        seconds = self.timeouts("timeout", 1)
         if command := self.spec.get("exec"):
             return container.execute(command["command"], seconds) == 0
         try:

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.linearizability.checker import check
-from tests.linearizability.made import made_history
-from tests.linearizability.page import page_of
+from tests.linearizability.made import generate_history
+from tests.linearizability.page import render_html
 from tests.linearizability.recording import read_history
 
 if TYPE_CHECKING:
@@ -36,15 +36,15 @@ def main(arguments: list[str] | None = None) -> int:
         "files", metavar="FILE", type=Path, nargs="*", help="operations, as JSON lines"
     )
     parser.add_argument("--measure", action="store_true")
-    asked = parser.parse_args(arguments)
-    if asked.measure:
+    options = parser.parse_args(arguments)
+    if options.measure:
         return measure()
-    if not asked.files:
+    if not options.files:
         parser.error("no FILE given")
-    return max(judge(file) for file in asked.files)
+    return max(check_file(file) for file in options.files)
 
 
-def judge(file: Path) -> int:
+def check_file(file: Path) -> int:
     """Check one file and return the exit status."""
     try:
         history = read_history(file)
@@ -53,27 +53,27 @@ def judge(file: Path) -> int:
         print(f"{file}: {error}", file=sys.stderr)
         return 2
     page = file.with_name(f"{file.name}.html")
-    page.write_text(page_of(violations), encoding="utf-8")
-    print(f"{file}: {verdict_on(history, violations)}: {page}")
+    page.write_text(render_html(violations), encoding="utf-8")
+    print(f"{file}: {summary_of(history, violations)}: {page}")
     print(*(f"\n{violation}" for violation in violations), sep="\n", end="")
     return 1 if violations else 0
 
 
-def verdict_on(history: Sequence[Operation], violations: Sequence[Violation]) -> str:
+def summary_of(history: Sequence[Operation], violations: Sequence[Violation]) -> str:
     """Summarize the result in one line."""
     keys = len({operation.key for operation in history})
-    what = f"{len(history)} operations on {keys} keys"
+    size = f"{len(history)} operations on {keys} keys"
     if not violations:
-        return f"{what}, linearizable"
-    return f"{what}, {len(violations)} of them not linearizable"
+        return f"{size}, linearizable"
+    return f"{size}, {len(violations)} of them not linearizable"
 
 
 def measure() -> int:
     """Time the check of a large linearizable history."""
-    history = made_history(seed=1, operations=100_000, keys=500)
+    history = generate_history(seed=1, operations=100_000, keys=500)
     began = time.process_time()
     violations = check(history)
-    print(f"{verdict_on(history, violations)}: {time.process_time() - began:.1f} s of CPU time")
+    print(f"{summary_of(history, violations)}: {time.process_time() - began:.1f} s of CPU time")
     return 1 if violations else 0
 
 

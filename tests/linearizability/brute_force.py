@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from collections.abc import Set as AbstractSet
 
-UNTOLD = -1
+UNOBSERVED = -1
 
 
 class Register(NamedTuple):
@@ -21,25 +21,25 @@ class Register(NamedTuple):
     highest_etag: int = 0  # so far
 
 
-def told_etags(operations: Sequence[Operation]) -> set[int]:
+def observed_etags(operations: Sequence[Operation]) -> set[int]:
     """Return all ETags that any response returned."""
     return {operation.etag for operation in operations if operation.etag is not None}
 
 
-def is_linearizable(operations: Sequence[Operation], told: AbstractSet[int]) -> bool:
+def is_linearizable(operations: Sequence[Operation], observed: AbstractSet[int]) -> bool:
     """Try all orders, and all ``observed`` ETags for each put of unknown outcome."""
-    return explains(Register(), list(operations), [*told, UNTOLD])
+    return explains(Register(), list(operations), [*observed, UNOBSERVED])
 
 
-def explains(register: Register, missing: list[Operation], etags: list[int]) -> bool:
+def explains(register: Register, remaining: list[Operation], etags: list[int]) -> bool:
     """Return whether some order of the remaining operations is valid from this state."""
-    if all(operation.outcome is Outcome.UNKNOWN for operation in missing):
+    if all(operation.outcome is Outcome.UNKNOWN for operation in remaining):
         return True
     return any(
-        explains(after, missing[:place] + missing[place + 1 :], etags)
-        for place, operation in enumerate(missing)
-        if not any(ended_before(other, operation) for other in missing)
-        for after in do(register, operation, etags)
+        explains(after, remaining[:index] + remaining[index + 1 :], etags)
+        for index, operation in enumerate(remaining)
+        if not any(ended_before(other, operation) for other in remaining)
+        for after in successors(register, operation, etags)
     )
 
 
@@ -48,18 +48,18 @@ def ended_before(one: Operation, other: Operation) -> bool:
     return one.outcome is not Outcome.UNKNOWN and one.ended < other.began
 
 
-def do(register: Register, operation: Operation, etags: list[int]) -> Iterator[Register]:
+def successors(register: Register, operation: Operation, etags: list[int]) -> Iterator[Register]:
     """Yield the possible states after an operation, or nothing if its result is impossible."""
     value, etag, highest_etag = register
     if operation.kind is Kind.GET:
         if operation.value == value and operation.etag in {None, etag}:
             yield register
-    elif operation.outcome is Outcome.REFUSED:
+    elif operation.outcome is Outcome.REJECTED:
         if operation.expected not in {None, etag} and (operation.etag or 0) == etag:
             yield register
     elif operation.expected in {None, etag}:
         for new_etag in etags if operation.etag is None else [operation.etag]:
-            if new_etag == UNTOLD or new_etag > highest_etag:
+            if new_etag == UNOBSERVED or new_etag > highest_etag:
                 is_put = operation.kind is Kind.PUT
-                held = (operation.value, new_etag) if is_put else (None, 0)
-                yield Register(*held, max(highest_etag, new_etag))
+                state = (operation.value, new_etag) if is_put else (None, 0)
+                yield Register(*state, max(highest_etag, new_etag))

@@ -16,29 +16,29 @@ from typing import TYPE_CHECKING, NamedTuple
 from tests.linearizability.contradictions import contradiction_in
 from tests.linearizability.history import Kind, Operation, Outcome
 from tests.linearizability.search import Search
-from tests.linearizability.smallest import smallest, without_condition
-from tests.linearizability.text import as_text
+from tests.linearizability.smallest import shrink, without_condition
+from tests.linearizability.text import render_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-STATES_MAX = 200_000  # takes a few seconds; a key that follows the recording rules needs about 100
+MAX_STATES = 200_000  # takes a few seconds; a key that follows the recording rules needs about 100
 
 
 class Violation(NamedTuple):
     """A non-linearizable part of a history. ``str()`` renders it for a terminal."""
 
     key: str
-    why: str
+    reason: str
     operations: tuple[Operation, ...]  # a minimal non-linearizable subset, sorted by start time
     contradicting: tuple[Operation, ...]  # the operations that ``reason`` refers to
     undecided: bool = False  # the search gave up; ``operations`` are those where it was stuck
 
     def __str__(self) -> str:
-        return as_text(self)
+        return render_text(self)
 
 
-def check(history: Sequence[Operation], *, states_max: int = STATES_MAX) -> list[Violation]:
+def check(history: Sequence[Operation], *, max_states: int = MAX_STATES) -> list[Violation]:
     """Return at most one violation per key. An empty list means linearizable.
 
     If the search for a key exceeds ``max_states``, it returns an undecided violation. Raises
@@ -46,64 +46,64 @@ def check(history: Sequence[Operation], *, states_max: int = STATES_MAX) -> list
     """
     operations_by_key = defaultdict(list)
     for operation in history:
-        if tells_of_its_key(operation):
+        if constrains_its_key(operation):
             # A transaction's condition on a key that it reads does not constrain the read.
             is_read = operation.kind is Kind.GET
-            alone = operation._replace(expected=None) if is_read else operation
-            operations_by_key[operation.key].append(alone)
-    verdicts = (check_key(part, states_max) for part in operations_by_key.values())
+            unconditional = operation._replace(expected=None) if is_read else operation
+            operations_by_key[operation.key].append(unconditional)
+    verdicts = (check_key(part, max_states) for part in operations_by_key.values())
     return [violation for violation in verdicts if violation is not None]
 
 
-def tells_of_its_key(operation: Operation) -> bool:
+def constrains_its_key(operation: Operation) -> bool:
     """Return whether it constrains its key. A failed transaction does not name the key."""
-    if operation.outcome is Outcome.REFUSED:
-        return operation.together is None
+    if operation.outcome is Outcome.REJECTED:
+        return operation.transaction is None
     return operation.kind is not Kind.GET or operation.outcome is Outcome.DONE
 
 
-def check_key(operations: Sequence[Operation], states_max: int) -> Violation | None:
+def check_key(operations: Sequence[Operation], max_states: int) -> Violation | None:
     """Check the operations on one key."""
-    require_recorded_well(operations)
-    told = {operation.etag for operation in operations if operation.etag is not None}
-    search = Search(operations, told)
-    is_linearizable = search.run(states_max)
+    validate(operations)
+    observed = {operation.etag for operation in operations if operation.etag is not None}
+    search = Search(operations, observed)
+    is_linearizable = search.run(max_states)
     if is_linearizable:
         return None
     key = operations[0].key
     if is_linearizable is None:
         stuck, _ = search.stuck_at()
-        beside = (o for o in operations if o.began <= stuck.ended and o.due >= stuck.began)
-        why = f"undecided after {states_max} states: too many orders are possible"
-        return Violation(key, why, in_order(beside), (stuck,), undecided=True)
-    least = smallest(operations, Judge(told, states_max).is_impossible)
-    search = Search(least, told)
-    search.run(states_max)
-    why, between = contradiction_in(search)
+        concurrent = (o for o in operations if o.began <= stuck.ended and o.deadline >= stuck.began)
+        reason = f"undecided after {max_states} states: too many orders are possible"
+        return Violation(key, reason, by_start_time(concurrent), (stuck,), undecided=True)
+    minimal = shrink(operations, SubsetChecker(observed, max_states).is_impossible)
+    search = Search(minimal, observed)
+    search.run(max_states)
+    reason, involved = contradiction_in(search)
     recorded = {without_condition(operation): operation for operation in operations}
     shown, contradicting = (
-        in_order(recorded[without_condition(operation)] for operation in part)
-        for part in (least, between)
+        by_start_time(recorded[without_condition(operation)] for operation in part)
+        for part in (minimal, involved)
     )
-    return Violation(key, why, shown, contradicting)
+    return Violation(key, reason, shown, contradicting)
 
 
-class Judge:
+class SubsetChecker:
     """Checks subsets of a key's history, within a shared budget of search states."""
 
-    def __init__(self, told: set[int], states: int) -> None:
-        self._told = told
+    def __init__(self, observed: set[int], states: int) -> None:
+        self._observed = observed
         self._states = states
 
     def is_impossible(self, operations: Sequence[Operation]) -> bool:
         """Return True only if the subset is certainly not linearizable."""
-        search = Search(operations, self._told)
+        search = Search(operations, self._observed)
         is_linearizable = search.run(self._states)
         self._states -= len(search.reached)
         return is_linearizable is False
 
 
-def require_recorded_well(operations: Sequence[Operation]) -> None:
+def validate(operations: Sequence[Operation]) -> None:
     """Raise ValueError if the operations break the package's recording rules."""
     values = set()
     for operation in operations:
@@ -115,6 +115,6 @@ def require_recorded_well(operations: Sequence[Operation]) -> None:
             values.add(operation.value)
 
 
-def in_order(operations: Iterable[Operation]) -> tuple[Operation, ...]:
+def by_start_time(operations: Iterable[Operation]) -> tuple[Operation, ...]:
     """Sort operations by start time."""
     return tuple(sorted(operations, key=lambda operation: operation.began))

@@ -6,7 +6,7 @@ from itertools import permutations
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.linearizability.history import Kind, Operation, Outcome
-from tests.linearizability.wording import any_of, held, sentence
+from tests.linearizability.wording import any_of, describe_operation, describe_state
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -18,94 +18,96 @@ if TYPE_CHECKING:
 class Contradiction(NamedTuple):
     """A short reason, and the operations whose results conflict."""
 
-    why: str
-    between: tuple[Operation, ...]
+    reason: str
+    operations: tuple[Operation, ...]
 
 
 def contradiction_in(search: Search) -> Contradiction:
     """Explain why a search found no order."""
     operations = search.operations
     for one in operations:
-        found = (
+        contradiction = (
             read_too_early(one, operations)
-            or refused_for_nothing(one)
-            or expected_by_chance(one, search.told)
+            or unjustified_rejection(one)
+            or unobserved_condition(one, search.observed)
         )
-        if found is not None:
-            return found
+        if contradiction is not None:
+            return contradiction
     for one, other in permutations(operations, 2):
-        found = two_etags(one, other) or replaced_twice(one, other) or back_in_time(one, other)
-        if found is not None:
-            return found
+        contradiction = (
+            ambiguous_etag(one, other) or lost_update(one, other) or etag_regression(one, other)
+        )
+        if contradiction is not None:
+            return contradiction
     stuck, contents = search.stuck_at()
-    alternatives = any_of(held(*content) for content in contents)
-    return Contradiction(f"{sentence(stuck)}, when the key was {alternatives}", (stuck,))
+    alternatives = any_of(describe_state(*content) for content in contents)
+    return Contradiction(f"{describe_operation(stuck)}, when the key was {alternatives}", (stuck,))
 
 
 def read_too_early(read: Operation, operations: Sequence[Operation]) -> Contradiction | None:
     """Detect a read of a value that cannot have been written yet."""
     if read.kind is not Kind.GET or read.value is None:
         return None
-    what = f"{read.client} read {read.value}"
+    description = f"{read.client} read {read.value}"
     put = next((o for o in operations if o.kind is Kind.PUT and o.value == read.value), None)
     if put is None:
-        return Contradiction(f"{what}, which was never put", (read,))
-    if put.outcome is Outcome.REFUSED:
-        return Contradiction(f"{what}, whose put was rejected", (put, read))
+        return Contradiction(f"{description}, which was never put", (read,))
+    if put.outcome is Outcome.REJECTED:
+        return Contradiction(f"{description}, whose put was rejected", (put, read))
     if read.ended < put.began:
-        return Contradiction(f"{what} before it was put", (read, put))
+        return Contradiction(f"{description} before it was put", (read, put))
     return None
 
 
-def refused_for_nothing(write: Operation) -> Contradiction | None:
+def unjustified_rejection(write: Operation) -> Contradiction | None:
     """Detect a failed condition that was absent or, by the response itself, true."""
-    if write.outcome is not Outcome.REFUSED or write.expected not in {None, write.etag or 0}:
+    if write.outcome is not Outcome.REJECTED or write.expected not in {None, write.etag or 0}:
         return None
-    why = "without a condition" if write.expected is None else "though the key was as expected"
-    return Contradiction(f"{write.client} was rejected {why}", (write,))
+    reason = "without a condition" if write.expected is None else "though the key was as expected"
+    return Contradiction(f"{write.client} was rejected {reason}", (write,))
 
 
-def expected_by_chance(write: Operation, told: AbstractSet[int]) -> Contradiction | None:
+def unobserved_condition(write: Operation, observed: AbstractSet[int]) -> Contradiction | None:
     """Detect a write that succeeded on an ETag that no response returned."""
-    if write.outcome is not Outcome.DONE or not write.expected or write.expected in told:
+    if write.outcome is not Outcome.DONE or not write.expected or write.expected in observed:
         return None
-    why = f"{write.client} replaced @{write.expected}, which no response had returned"
-    return Contradiction(why, (write,))
+    reason = f"{write.client} replaced @{write.expected}, which no response had returned"
+    return Contradiction(reason, (write,))
 
 
-def two_etags(one: Operation, other: Operation) -> Contradiction | None:
+def ambiguous_etag(one: Operation, other: Operation) -> Contradiction | None:
     """Detect a value with two ETags, or an ETag shared by two writes."""
-    if Outcome.REFUSED in {one.outcome, other.outcome} or None in {one.etag, other.etag}:
+    if Outcome.REJECTED in {one.outcome, other.outcome} or None in {one.etag, other.etag}:
         return None
     if one.value is not None and one.value == other.value and one.etag != other.etag:
-        why = f"{one.value} was put more than once: it had @{one.etag}, and @{other.etag}"
-        return Contradiction(why, (one, other))
+        reason = f"{one.value} was put more than once: it had @{one.etag}, and @{other.etag}"
+        return Contradiction(reason, (one, other))
     if one.value != other.value and one.etag == other.etag:
         writes = " and ".join(write.value or "a deletion" for write in (one, other))
         return Contradiction(f"{writes} both had @{one.etag}", (one, other))
     return None
 
 
-def replaced_twice(one: Operation, other: Operation) -> Contradiction | None:
+def lost_update(one: Operation, other: Operation) -> Contradiction | None:
     """Detect a lost update: two writes succeeded on the same ETag."""
     if not one.outcome is other.outcome is Outcome.DONE:
         return None
     if not one.expected or one.expected != other.expected:
         return None
-    why = f"{one.client} and {other.client} both changed @{one.expected}"
-    return Contradiction(why, (one, other))
+    reason = f"{one.client} and {other.client} both changed @{one.expected}"
+    return Contradiction(reason, (one, other))
 
 
-def back_in_time(one: Operation, other: Operation) -> Contradiction | None:
+def etag_regression(one: Operation, other: Operation) -> Contradiction | None:
     """Detect an ETag that is lower than one returned earlier. A key's ETags only increase."""
-    told, found = one.etag, found_etag(other)
-    if one.due >= other.began or not told or not found or told <= found:
+    earlier, later = one.etag, etag_seen_by(other)
+    if one.deadline >= other.began or not earlier or not later or earlier <= later:
         return None
-    why = f"{other.client} found @{found} after {one.client} had seen @{told}"
-    return Contradiction(why, (one, other))
+    reason = f"{other.client} found @{later} after {one.client} had seen @{earlier}"
+    return Contradiction(reason, (one, other))
 
 
-def found_etag(operation: Operation) -> int | None:
+def etag_seen_by(operation: Operation) -> int | None:
     """Return the ETag that an operation observed or produced."""
     if operation.outcome is Outcome.DONE and operation.expected:
         return operation.expected

@@ -32,16 +32,16 @@ class Etags(NamedTuple):
         return putter
 
 
-def resolve(operations: Sequence[Operation], told: AbstractSet[int]) -> Etags:
+def resolve(operations: Sequence[Operation], observed: AbstractSet[int]) -> Etags:
     """Match ETags with writes. ``observed`` has every ETag that a response returned."""
     putters: dict[str | None, int] = {}
     etags: dict[int, int] = {}
     mentioned: set[int] = set()
     for number, operation in enumerate(operations):
-        if operation.outcome is Outcome.REFUSED:
+        if operation.outcome is Outcome.REJECTED:
             mentioned.add(operation.etag or 0)
         elif operation.kind is not Kind.GET:
-            mentioned |= told & {operation.expected}
+            mentioned |= observed & {operation.expected}
             if operation.etag is not None:
                 etags[number] = operation.etag
             if operation.kind is Kind.PUT:

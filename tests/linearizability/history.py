@@ -19,7 +19,7 @@ class Outcome(Enum):
     """The result of a request, as far as its client knows."""
 
     DONE = "done"
-    REFUSED = "rejected"  # 412: the condition failed
+    REJECTED = "rejected"  # 412: the condition failed
     UNKNOWN = "unknown"  # it may take effect at any later time, or never
 
 
@@ -46,9 +46,9 @@ class Operation(NamedTuple):
     etag: int | None = None
     expected: int | None = None
     revision: int | None = None
-    together: str | None = None
+    transaction: str | None = None
 
     @property
-    def due(self) -> float:
+    def deadline(self) -> float:
         """The latest time at which the operation can have taken effect."""
         return inf if self.outcome is Outcome.UNKNOWN else self.ended

@@ -5,7 +5,7 @@ from __future__ import annotations
 from html import escape
 from typing import TYPE_CHECKING
 
-from tests.linearizability.drawing import drawing_of
+from tests.linearizability.drawing import render_svg
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -62,7 +62,7 @@ LEGEND = (
 FADING = ("bar", "edge", "wrong", "wrong-edge")  # colours of STYLE
 
 
-def page_of(violations: Sequence[Violation]) -> str:
+def render_html(violations: Sequence[Violation]) -> str:
     """Return the HTML page for these violations, or for a linearizable history."""
     if violations:
         keys = "one key" if len(violations) == 1 else f"{len(violations)} keys"
@@ -79,7 +79,7 @@ def page_of(violations: Sequence[Violation]) -> str:
             '<meta name="viewport" content="width=device-width">',
             f"<title>{heading}</title>\n<style>{STYLE}</style>",
             f"<h1>{heading}</h1>\n<p>{verdict}</p>",
-            *([f'<p class="quiet">{LEGEND}</p>', fades()] if violations else []),
+            *([f'<p class="quiet">{LEGEND}</p>', gradient_definitions()] if violations else []),
             *map(section_of, violations),
             "</html>\n",
         ]
@@ -89,12 +89,12 @@ def page_of(violations: Sequence[Violation]) -> str:
 def section_of(violation: Violation) -> str:
     """Return the HTML for one violation."""
     return (
-        f"<section><h2>{escape(violation.key)}</h2>\n<p>{escape(violation.why)}</p>\n"
-        f'<div class="drawing">{drawing_of(violation)}</div></section>'
+        f"<section><h2>{escape(violation.key)}</h2>\n<p>{escape(violation.reason)}</p>\n"
+        f'<div class="drawing">{render_svg(violation)}</div></section>'
     )
 
 
-def fades() -> str:
+def gradient_definitions() -> str:
     """Return the SVG gradients that all drawings share."""
     gradients = (
         f'<linearGradient id="fading-{colour}">'

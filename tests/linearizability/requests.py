@@ -34,9 +34,9 @@ def lasting(operation: Operation, time: float) -> Operation:
     return operation._replace(ended=operation.began + time)
 
 
-def refused(write: Operation, etag: int | None) -> Operation:
+def rejected(write: Operation, etag: int | None) -> Operation:
     """Return the write as rejected with 412 and the key's current ETag."""
-    return write._replace(outcome=Outcome.REFUSED, etag=etag)
+    return write._replace(outcome=Outcome.REJECTED, etag=etag)
 
 
 def lost(write: Operation) -> Operation:

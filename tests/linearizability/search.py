@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 
 Key = TypeVar("Key")
 
-NOBODY = -1
-UNTOLD = -1  # the ETag of a put that no response returned; it satisfies no condition
+NO_WRITE = -1
+UNOBSERVED = -1  # the ETag of a put that no response returned; it satisfies no condition
 
 
-class Point(NamedTuple):
+class State(NamedTuple):
     """The key's state after a prefix of an order."""
 
     putter: int  # the put of the current value, or NO_WRITE
@@ -49,11 +49,11 @@ class Point(NamedTuple):
 class Search:
     """One search. Call ``run``, then inspect the result."""
 
-    def __init__(self, operations: Sequence[Operation], told: AbstractSet[int]) -> None:
-        self.operations = sorted(operations, key=lambda operation: operation.due)
-        self.reached: set[Point] = set()
-        self.told = told
-        self._etags = resolve(self.operations, told)
+    def __init__(self, operations: Sequence[Operation], observed: AbstractSet[int]) -> None:
+        self.operations = sorted(operations, key=lambda operation: operation.deadline)
+        self.reached: set[State] = set()
+        self.observed = observed
+        self._etags = resolve(self.operations, observed)
         self._required = 0  # the operations that certainly took effect
         self._readers: dict[int, int] = {}  # by put: the reads of its value
         self._witnesses: dict[int, int] = {}  # by ETag: the operations that observed it
@@ -64,15 +64,15 @@ class Search:
         for number, operation in enumerate(self.operations):
             if operation.outcome is not Outcome.UNKNOWN:
                 self._required |= 1 << number
-            if operation.kind is Kind.GET or operation.outcome is Outcome.REFUSED:
+            if operation.kind is Kind.GET or operation.outcome is Outcome.REJECTED:
                 self._add_witness(number, operation)
             elif number not in self._etags.etags:
                 self._add_write(number, operation, was_read=operation.value in read)
-        self._begun = begun_when_due(self.operations)
+        self._begun = begun_by_deadline(self.operations)
 
     def _add_witness(self, number: int, operation: Operation) -> None:
         """Record which state a read or rejection matches; none if it contradicts itself."""
-        if operation.outcome is Outcome.REFUSED:
+        if operation.outcome is Outcome.REJECTED:
             etag = operation.etag or 0
             if operation.expected not in {None, etag}:
                 add(self._witnesses, etag, number)
@@ -90,18 +90,18 @@ class Search:
         else:
             add(self._lost_puts, operation.expected, number)
 
-    def run(self, states_max: int) -> bool | None:
+    def run(self, max_states: int) -> bool | None:
         """Return whether an order exists, or None if that takes more than ``max_states``."""
-        waiting = [Point(NOBODY, 0, 0, 0)]
-        while waiting:
-            point = self._with_witnesses(waiting.pop())
-            if not self._required & ~point.done:
+        stack = [State(NO_WRITE, 0, 0, 0)]
+        while stack:
+            state = self._with_witnesses(stack.pop())
+            if not self._required & ~state.done:
                 return True
-            if point not in self.reached:
-                if len(self.reached) == states_max:
+            if state not in self.reached:
+                if len(self.reached) == max_states:
                     return None
-                self.reached.add(point)
-                waiting += self._next(point)
+                self.reached.add(state)
+                stack += self._next(state)
         return False
 
     def stuck_at(self) -> tuple[Operation, set[tuple[str | None, int]]]:
@@ -109,51 +109,51 @@ class Search:
 
         The states are (value, ETag) pairs; (None, 0) is an absent key.
         """
-        furthest = max(self._next_due(point) for point in self.reached)
-        ends = (
-            point
-            for point in self.reached
-            if self._next_due(point) == furthest and not list(self._next(point))
+        furthest = max(self._next_deadline(state) for state in self.reached)
+        dead_ends = (
+            state
+            for state in self.reached
+            if self._next_deadline(state) == furthest and not list(self._next(state))
         )
-        held = {
-            (None if putter == NOBODY else self.operations[putter].value, etag)
-            for putter, etag, *_ in ends
+        contents = {
+            (None if putter == NO_WRITE else self.operations[putter].value, etag)
+            for putter, etag, *_ in dead_ends
         }
-        return self.operations[furthest], held
+        return self.operations[furthest], contents
 
-    def _next_due(self, point: Point) -> int:
-        return lowest(self._required & ~point.done)
+    def _next_deadline(self, state: State) -> int:
+        return lowest(self._required & ~state.done)
 
-    def _with_witnesses(self, point: Point) -> Point:
+    def _with_witnesses(self, state: State) -> State:
         """Add every operation that may come next and matches the current state (rule 1)."""
-        putter, etag, passed, done = point
+        putter, etag, passed, done = state
         agreeing = self._readers.get(putter, 0) | self._witnesses.get(etag, 0)
         while more := self._possible(done) & agreeing:
             done |= more
-        return Point(putter, etag, passed, done)
+        return State(putter, etag, passed, done)
 
     def _possible(self, done: int) -> int:
         """Return the remaining operations that began before the next deadline."""
         missing = self._required & ~done
         return self._begun[lowest(missing)] & ~done if missing else 0
 
-    def _next(self, point: Point) -> Iterator[Point]:
+    def _next(self, state: State) -> Iterator[State]:
         """Yield the states after one more write, the most likely last."""
-        possible = self._possible(point.done)
-        yield from self._after_a_delete(point, possible)
-        for put in self._allowed(self._other_puts & possible, point.etag):
-            yield Point(put, UNTOLD, point.passed, point.done | 1 << put)
-        yield from self._at_the_next_etag(point, possible)
+        possible = self._possible(state.done)
+        yield from self._after_a_delete(state, possible)
+        for put in self._allowed(self._other_puts & possible, state.etag):
+            yield State(put, UNOBSERVED, state.passed, state.done | 1 << put)
+        yield from self._at_the_next_etag(state, possible)
 
-    def _after_a_delete(self, point: Point, possible: int) -> Iterator[Point]:
-        if point.etag == 0:  # it changes nothing, but may be required
+    def _after_a_delete(self, state: State, possible: int) -> Iterator[State]:
+        if state.etag == 0:  # it changes nothing, but may be required
             possible &= self._required
-        if bit := choose(self._deletes, point.etag, possible):
-            yield Point(NOBODY, 0, point.passed, point.done | bit)
+        if bit := choose(self._deletes, state.etag, possible):
+            yield State(NO_WRITE, 0, state.passed, state.done | bit)
 
-    def _at_the_next_etag(self, point: Point, possible: int) -> Iterator[Point]:
+    def _at_the_next_etag(self, state: State, possible: int) -> Iterator[State]:
         """Apply the write with the next ETag, or some put if that ETag's write is unknown."""
-        _, etag, passed, done = point
+        _, etag, passed, done = state
         while passed < len(self._etags.ascending):
             next_etag = self._etags.ascending[passed]
             passed += 1
@@ -161,12 +161,12 @@ class Search:
             if write is not None:
                 for _ in self._allowed(possible & 1 << write, etag):
                     is_put = self.operations[write].kind is Kind.PUT
-                    key = (write, next_etag) if is_put else (NOBODY, 0)
-                    yield Point(*key, passed, done | 1 << write)
+                    key = (write, next_etag) if is_put else (NO_WRITE, 0)
+                    yield State(*key, passed, done | 1 << write)
                 return
             lost = choose(self._lost_puts, etag, possible)
             for put in self._allowed(self._other_puts & possible | lost, etag):
-                yield Point(put, next_etag, passed, done | 1 << put)
+                yield State(put, next_etag, passed, done | 1 << put)
 
     def _allowed(self, writes: int, etag: int) -> Iterator[int]:
         """Yield the indexes of the writes whose condition holds for this ETag."""
@@ -177,13 +177,13 @@ class Search:
                 yield number
 
 
-def begun_when_due(operations: Sequence[Operation]) -> list[int]:
+def begun_by_deadline(operations: Sequence[Operation]) -> list[int]:
     """Return, for each operation, the set of those that began before its deadline."""
     begun, result = 0, []
     by_beginning = sorted((operation.began, number) for number, operation in enumerate(operations))
     position = 0
     for operation in operations:
-        while position < len(operations) and by_beginning[position][0] <= operation.due:
+        while position < len(operations) and by_beginning[position][0] <= operation.deadline:
             begun |= 1 << by_beginning[position][1]
             position += 1
         result.append(begun)

@@ -20,38 +20,40 @@ if TYPE_CHECKING:
     Numbered: TypeAlias = tuple[int, Operation]
 
 
-def smallest(
+def shrink(
     operations: Sequence[Operation], is_impossible: Callable[[Sequence[Operation]], bool]
 ) -> list[Operation]:
     """Remove as many operations as possible, in large chunks first.
 
     Conditions that do not matter are removed from the returned writes.
     """
-    left = sorted(operations, key=lambda operation: operation.began)
-    piece = len(left)
-    while piece:
-        less = reduce_once(left, piece, is_impossible)
-        if less == left:
-            piece //= 2
-        left = less
-    return left
+    remaining = sorted(operations, key=lambda operation: operation.began)
+    chunk_size = len(remaining)
+    while chunk_size:
+        candidate = reduce_once(remaining, chunk_size, is_impossible)
+        if candidate == remaining:
+            chunk_size //= 2
+        remaining = candidate
+    return remaining
 
 
 def reduce_once(
-    operations: list[Operation], piece: int, is_impossible: Callable[[Sequence[Operation]], bool]
+    operations: list[Operation],
+    chunk_size: int,
+    is_impossible: Callable[[Sequence[Operation]], bool],
 ) -> list[Operation]:
     """Try to remove each chunk of operations, or its conditions, from last to first."""
     sources = sources_of(operations)
     end = len(operations)
     while end > 0:
-        start = max(0, end - piece)
+        start = max(0, end - chunk_size)
         middle = [without_condition(operation) for operation in operations[start:end]]
-        for less in (
+        for candidate in (
             without(operations, sources, set(range(start, end))),
             [*operations[:start], *middle, *operations[end:]],
         ):
-            if less != operations and is_impossible(less):
-                operations, sources = less, sources_of(less)
+            if candidate != operations and is_impossible(candidate):
+                operations, sources = candidate, sources_of(candidate)
                 break
         end = min(start, len(operations))
     return operations
@@ -63,14 +65,16 @@ def without_condition(operation: Operation) -> Operation:
 
 
 def without(
-    operations: list[Operation], sources: list[set[int]], gone: set[int]
+    operations: list[Operation], sources: list[set[int]], removed: set[int]
 ) -> list[Operation]:
     """Remove these operations and, transitively, all that lose a source."""
     while more := {
-        number for number, needed in enumerate(sources) if needed & gone and number not in gone
+        number
+        for number, needed in enumerate(sources)
+        if needed & removed and number not in removed
     }:
-        gone |= more
-    return [operation for number, operation in enumerate(operations) if number not in gone]
+        removed |= more
+    return [operation for number, operation in enumerate(operations) if number not in removed]
 
 
 def sources_of(operations: Sequence[Operation]) -> list[set[int]]:
@@ -99,7 +103,7 @@ def sources_of(operations: Sequence[Operation]) -> list[set[int]]:
 
 def seen_etag(operation: Operation) -> int | None:
     """Return the ETag that an operation observed: 0 for absent, None if it reveals none."""
-    if operation.outcome is Outcome.REFUSED:
+    if operation.outcome is Outcome.REJECTED:
         etag = operation.etag or 0
         # None if the response contradicts itself
         return None if operation.expected in {None, etag} else etag
@@ -114,8 +118,8 @@ def unnamed_puts_seen(
         number
         for number, put in puts
         if number not in named
-        and put.outcome is not Outcome.REFUSED
-        and put.began <= witness.due
+        and put.outcome is not Outcome.REJECTED
+        and put.began <= witness.deadline
         and put is not witness
     }
 
@@ -132,8 +136,8 @@ def deletions_seen(
     return {
         number
         for number, deletion in deletions
-        if deletion.outcome is not Outcome.REFUSED
-        and last_began <= deletion.due
-        and deletion.began <= witness.due
+        if deletion.outcome is not Outcome.REJECTED
+        and last_began <= deletion.deadline
+        and deletion.began <= witness.deadline
         and (deletion.expected is None or deletion.expected >= last_etag)
     }

@@ -9,14 +9,14 @@ from hypothesis import strategies as st
 from tests.linearizability.history import Kind, Operation, Outcome
 from tests.linearizability.made import Register
 
-OPERATIONS_MAX = 6
+MAX_OPERATIONS = 6
 DISTANCE = 10  # between the instants at which two operations take effect
 REACHES = st.integers(1, 3 * DISTANCE)  # from that instant to the start or the end
-ETAGS = st.integers(1, OPERATIONS_MAX)
+ETAGS = st.integers(1, MAX_OPERATIONS)
 
 
 @st.composite
-def right_histories(draw: st.DrawFn) -> list[Operation]:
+def valid_histories(draw: st.DrawFn) -> list[Operation]:
     """Draw a register's history in which some write responses are lost.
 
     In some histories no response has an ETag, so there are no conditions either.
@@ -24,11 +24,11 @@ def right_histories(draw: st.DrawFn) -> list[Operation]:
     register = Register()
     with_etags = draw(st.sampled_from([True, True, True, False]))
     history: list[Operation] = []
-    for number in range(draw(st.integers(1, OPERATIONS_MAX))):
+    for number in range(draw(st.integers(1, MAX_OPERATIONS))):
         kind = draw(st.sampled_from(Kind))
-        told = [operation.etag for operation in history if operation.etag is not None]
-        conditions = [None] if kind is Kind.GET or not with_etags else [None, 0, *told]
-        asked = Operation(
+        observed = [operation.etag for operation in history if operation.etag is not None]
+        conditions = [None] if kind is Kind.GET or not with_etags else [None, 0, *observed]
+        request = Operation(
             f"client{number}",
             kind,
             "key",
@@ -37,35 +37,35 @@ def right_histories(draw: st.DrawFn) -> list[Operation]:
             expected=draw(st.sampled_from(conditions)),
         )
         if kind is not Kind.GET and draw(st.sampled_from([False, False, True])):
-            history.append(asked)
+            history.append(request)
             if draw(st.booleans()):
-                register.do(asked)
+                register.apply(request)
         else:
-            answered = register.do(asked)._replace(ended=number * DISTANCE + draw(REACHES))
-            history.append(answered if with_etags else answered._replace(etag=None))
+            completed = register.apply(request)._replace(ended=number * DISTANCE + draw(REACHES))
+            history.append(completed if with_etags else completed._replace(etag=None))
     return history
 
 
 @st.composite
-def nearly_right_histories(draw: st.DrawFn) -> list[Operation]:
+def nearly_valid_histories(draw: st.DrawFn) -> list[Operation]:
     """Draw a valid history and change one operation's result or time."""
-    history = draw(right_histories())
-    place = draw(st.integers(0, len(history) - 1))
-    operation = history[place]
+    history = draw(valid_histories())
+    index = draw(st.integers(0, len(history) - 1))
+    operation = history[index]
     if operation.outcome is Outcome.UNKNOWN:
         return history
     if draw(st.booleans()):
-        later = draw(st.integers(-30, 30))
-        changed = operation._replace(began=operation.began + later, ended=operation.ended + later)
+        shift = draw(st.integers(-30, 30))
+        changed = operation._replace(began=operation.began + shift, ended=operation.ended + shift)
     elif operation.kind is Kind.GET:
         # A read of an absent key has no ETag.
-        told = [(o.value, o.etag) for o in history if o.value is not None]
-        value, etag = draw(st.sampled_from([*told, (None, None)]))
+        observed = [(o.value, o.etag) for o in history if o.value is not None]
+        value, etag = draw(st.sampled_from([*observed, (None, None)]))
         changed = operation._replace(value=value, etag=etag)
     else:
-        outcome = draw(st.sampled_from([Outcome.DONE, Outcome.REFUSED]))
+        outcome = draw(st.sampled_from([Outcome.DONE, Outcome.REJECTED]))
         changed = operation._replace(outcome=outcome, etag=draw(st.none() | ETAGS))
-    history[place] = changed
+    history[index] = changed
     return history
 
 
@@ -73,13 +73,13 @@ def nearly_right_histories(draw: st.DrawFn) -> list[Operation]:
 def any_histories(draw: st.DrawFn) -> list[Operation]:
     """Draw operations with arbitrary results."""
     history = []
-    for number in range(draw(st.integers(1, OPERATIONS_MAX))):
+    for number in range(draw(st.integers(1, MAX_OPERATIONS))):
         kind, began = draw(st.sampled_from(Kind)), draw(st.integers(0, 20))
         outcome = Outcome.DONE if kind is Kind.GET else draw(st.sampled_from(Outcome))
         value = f"v{number}" if kind is Kind.PUT else None
         etag = None if outcome is Outcome.UNKNOWN else draw(st.none() | ETAGS)
         if kind is Kind.GET and etag is not None:
-            value = f"v{draw(st.integers(0, OPERATIONS_MAX - 1))}"
+            value = f"v{draw(st.integers(0, MAX_OPERATIONS - 1))}"
         history.append(
             Operation(
                 f"client{number}",

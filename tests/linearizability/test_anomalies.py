@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.linearizability.brute_force import told_etags
+from tests.linearizability.brute_force import observed_etags
 from tests.linearizability.checker import check
-from tests.linearizability.requests import delete, get, lasting, lost, put, refused
+from tests.linearizability.requests import delete, get, lasting, lost, put, rejected
 from tests.linearizability.search import Search
 from tests.linearizability.smallest import sources_of, without
 
@@ -39,7 +39,7 @@ def test_stale_read() -> None:
     )
 
 
-def test_reads_that_go_back_while_a_write_is_under_way() -> None:
+def test_reads_go_back_during_a_write() -> None:
     """Either value is valid, but not the new one before the old one."""
     expect(
         """
@@ -71,7 +71,7 @@ def test_lost_update() -> None:
     )
 
 
-def test_acknowledged_write_that_is_not_there() -> None:
+def test_lost_acknowledged_write() -> None:
     expect(
         """
         k: c4: get → absent, when the key was a @3
@@ -84,7 +84,7 @@ def test_acknowledged_write_that_is_not_there() -> None:
     )
 
 
-def test_read_of_a_write_that_never_happened() -> None:
+def test_read_of_a_rejected_write() -> None:
     expect(
         """
         k: c4 read b, whose put was rejected
@@ -93,12 +93,12 @@ def test_read_of_a_write_that_never_happened() -> None:
         * c4         ├─┤ get → b @5
         """,
         put(0, "a", 3),
-        refused(put(2, "b", None, expected=2), 3),
+        rejected(put(2, "b", None, expected=2), 3),
         get(4, "b", 5),
     )
 
 
-def test_read_of_a_value_that_nobody_put() -> None:
+def test_read_of_a_value_that_was_never_put() -> None:
     expect(
         """
         k: c2 read b, which was never put
@@ -121,7 +121,7 @@ def test_read_of_a_write_that_had_not_begun() -> None:
     )
 
 
-def test_value_that_comes_back_after_it_was_overwritten() -> None:
+def test_overwritten_value_reappears() -> None:
     """A new ETag is no excuse: each put takes effect once."""
     expect(
         """
@@ -136,7 +136,7 @@ def test_value_that_comes_back_after_it_was_overwritten() -> None:
     )
 
 
-def test_retried_write_that_was_done_twice() -> None:
+def test_retried_write_applied_twice() -> None:
     """ABA: the retry overwrote another client's write."""
     expect(
         """
@@ -152,7 +152,7 @@ def test_retried_write_that_was_done_twice() -> None:
     )
 
 
-def test_deletion_that_was_undone() -> None:
+def test_deleted_value_reappears() -> None:
     expect(
         """
         k: c4: get → a @3, when the key was absent
@@ -166,7 +166,7 @@ def test_deletion_that_was_undone() -> None:
     )
 
 
-def test_conditional_write_that_went_ahead_on_an_old_etag() -> None:
+def test_conditional_write_succeeds_on_an_old_etag() -> None:
     expect(
         """
         k: c4 found @3 after c2 had seen @5
@@ -180,7 +180,7 @@ def test_conditional_write_that_went_ahead_on_an_old_etag() -> None:
     )
 
 
-def test_conditional_write_that_went_ahead_on_a_deleted_key() -> None:
+def test_conditional_write_succeeds_on_a_deleted_key() -> None:
     expect(
         """
         k: c4: put b if @3 → done @7, when the key was absent
@@ -194,7 +194,7 @@ def test_conditional_write_that_went_ahead_on_a_deleted_key() -> None:
     )
 
 
-def test_version_that_was_deleted_twice() -> None:
+def test_version_deleted_twice() -> None:
     expect(
         """
         k: c2 and c3 both changed @3
@@ -208,7 +208,7 @@ def test_version_that_was_deleted_twice() -> None:
     )
 
 
-def test_key_that_was_made_twice() -> None:
+def test_key_created_twice() -> None:
     expect(
         """
         k: c1: put b if absent → done @5, when the key was a @3
@@ -220,18 +220,18 @@ def test_key_that_was_made_twice() -> None:
     )
 
 
-def test_refusal_of_a_write_whose_condition_held() -> None:
+def test_rejection_although_the_condition_held() -> None:
     expect(
         """
         k: c2 was rejected though the key was as expected
         * c2 ├─┤ put b if @3 → rejected: @3
         """,
         put(0, "a", 3),
-        refused(put(2, "b", None, expected=3), 3),
+        rejected(put(2, "b", None, expected=3), 3),
     )
 
 
-def test_refusal_that_tells_an_old_etag() -> None:
+def test_rejection_with_a_stale_etag() -> None:
     expect(
         """
         k: c4 found @3 after c2 had seen @5
@@ -241,11 +241,11 @@ def test_refusal_that_tells_an_old_etag() -> None:
         """,
         put(0, "a", 3),
         put(2, "b", 5),
-        refused(put(4, "c", None, expected=5), 3),
+        rejected(put(4, "c", None, expected=5), 3),
     )
 
 
-def test_etag_that_falls() -> None:
+def test_etag_regresses() -> None:
     expect(
         """
         k: c2 found @2 after c0 had seen @3
@@ -257,7 +257,7 @@ def test_etag_that_falls() -> None:
     )
 
 
-def test_etag_of_two_writes() -> None:
+def test_etag_shared_by_two_writes() -> None:
     expect(
         """
         k: a and b both had @3
@@ -269,7 +269,7 @@ def test_etag_of_two_writes() -> None:
     )
 
 
-def test_lost_write_cannot_be_what_somebody_expected_who_had_not_seen_it() -> None:
+def test_condition_on_an_etag_that_was_never_returned() -> None:
     expect(
         """
         k: c4 replaced @5, which no response had returned
@@ -291,18 +291,18 @@ ODD = [
     pytest.param([A, lost(delete(1, expected=9)), get(9, "a", 3)], id="lost and rejected"),
     pytest.param([A, delete(2), delete(4), get(6)], id="nothing left to delete"),
     pytest.param([A, put(4, "b", 5, expected=3), get(6, "b", 5)], id="as expected"),
-    pytest.param([A, refused(put(4, "b", None, expected=0), 3)], id="not as expected"),
+    pytest.param([A, rejected(put(4, "b", None, expected=0), 3)], id="not as expected"),
     pytest.param(
         [
             A,
             lost(put(2, "b", None)),
-            refused(delete(4, expected=3), 5),
+            rejected(delete(4, expected=3), 5),
             put(6, "c", 7, expected=5),
         ],
         id="etag of a lost write returned by a rejection",
     ),
     pytest.param(
-        [put(0, "a", None), refused(delete(2, expected=0), 3)],
+        [put(0, "a", None), rejected(delete(2, expected=0), 3)],
         id="etag that only a rejection returned",
     ),
     pytest.param([A, delete(2)._replace(etag=5), get(4)], id="deletion that returned its etag"),
@@ -310,18 +310,18 @@ ODD = [
         [A, delete(2), lasting(put(4, "b", 7), 9), get(6)], id="deletion seen before a slow write"
     ),
     pytest.param(
-        [A, lasting(refused(put(2, "c", None, expected=3), 5), 9), lost(put(4, "b", None))],
+        [A, lasting(rejected(put(2, "c", None, expected=3), 5), 9), lost(put(4, "b", None))],
         id="rejected for a lost write that began later",
     ),
 ]
 
 
 @pytest.mark.parametrize("history", ODD)
-def test_what_looks_odd_but_is_right(history: list[Operation]) -> None:
+def test_odd_but_valid_history_is_accepted(history: list[Operation]) -> None:
     assert check(history) == []
 
 
-def test_keys_are_judged_alone() -> None:
+def test_keys_are_checked_independently() -> None:
     stale = [A, B, get(4, "a", 3)]
     elsewhere = [operation._replace(key="other") for operation in stale]
     assert check([*stale[:2], *elsewhere[::2]]) == []
@@ -329,7 +329,11 @@ def test_keys_are_judged_alone() -> None:
 
 
 @pytest.mark.parametrize("history", ODD)
-def test_leaving_out_one_of_it_makes_nothing_wrong(history: list[Operation]) -> None:
+def test_removing_an_operation_with_its_dependents_keeps_a_history_valid(
+    history: list[Operation],
+) -> None:
     sources = sources_of(history)
     for number in range(len(history)):
-        assert Search(without(history, sources, {number}), told_etags(history)).run(states_max=99)
+        assert Search(without(history, sources, {number}), observed_etags(history)).run(
+            max_states=99
+        )

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 from hypothesis import given, settings
 
-from tests.linearizability.brute_force import is_linearizable, told_etags
+from tests.linearizability.brute_force import is_linearizable, observed_etags
 from tests.linearizability.checker import check
 from tests.linearizability.search import Search
 from tests.linearizability.smallest import sources_of, without, without_condition
 from tests.linearizability.strategies import (
     any_histories,
-    nearly_right_histories,
-    right_histories,
+    nearly_valid_histories,
+    valid_histories,
 )
 
 if TYPE_CHECKING:
@@ -21,34 +21,34 @@ if TYPE_CHECKING:
 
 
 @settings(max_examples=100)
-@given(right_histories())
-def test_what_a_register_answered_is_linearizable(history: list[Operation]) -> None:
+@given(valid_histories())
+def test_register_history_is_linearizable(history: list[Operation]) -> None:
     """This holds for any overlaps and lost responses."""
-    assert is_linearizable(history, told_etags(history))
+    assert is_linearizable(history, observed_etags(history))
     assert check(history) == []
 
 
 @settings(max_examples=300)
-@given(nearly_right_histories() | any_histories())
+@given(nearly_valid_histories() | any_histories())
 def test_checker_and_brute_force_agree(history: list[Operation]) -> None:
     """The shrunk history must be non-linearizable on its own."""
-    told = told_etags(history)
+    observed = observed_etags(history)
     violations = check(history)
-    assert (violations == []) is is_linearizable(history, told)
+    assert (violations == []) is is_linearizable(history, observed)
     for violation in violations:
         assert not violation.undecided
         assert set(violation.contradicting) <= set(violation.operations) <= set(history)
-        assert not is_linearizable(violation.operations, told)
+        assert not is_linearizable(violation.operations, observed)
 
 
 @settings(max_examples=200)
-@given(right_histories())
-def test_nothing_left_out_makes_a_history_impossible(history: list[Operation]) -> None:
+@given(valid_histories())
+def test_shrinking_steps_keep_a_valid_history_valid(history: list[Operation]) -> None:
     """Otherwise shrinking could create a contradiction that never occurred."""
-    told, sources = told_etags(history), sources_of(history)
+    observed, sources = observed_etags(history), sources_of(history)
     for number, operation in enumerate(history):
         unconditional = history.copy()
         unconditional[number] = without_condition(operation)
-        for less in (without(history, sources, {number}), unconditional):
-            assert is_linearizable(less, told)
-            assert Search(less, told).run(states_max=1000)
+        for candidate in (without(history, sources, {number}), unconditional):
+            assert is_linearizable(candidate, observed)
+            assert Search(candidate, observed).run(max_states=1000)

@@ -7,10 +7,10 @@ from collections import defaultdict
 
 import pytest
 
-from tests.linearizability.brute_force import told_etags
+from tests.linearizability.brute_force import observed_etags
 from tests.linearizability.checker import check
 from tests.linearizability.history import Kind, Operation
-from tests.linearizability.made import made_history
+from tests.linearizability.made import generate_history
 from tests.linearizability.requests import get, put
 from tests.linearizability.search import Search
 
@@ -18,39 +18,39 @@ from tests.linearizability.search import Search
 @pytest.mark.parametrize(
     ("clients", "lost"), [(8, 0.02), (8, 0.3), (30, 0.1)], ids=["usual", "lossy", "crowded"]
 )
-def test_judging_takes_few_states(clients: int, lost: float) -> None:
+def test_check_needs_about_one_state_per_operation(clients: int, lost: float) -> None:
     by_key = defaultdict(list)
-    for operation in made_history(1, 4000, keys=20, clients=clients, lost=lost):
+    for operation in generate_history(1, 4000, keys=20, clients=clients, lost=lost):
         by_key[operation.key].append(operation)
     reached = 0
     for history in by_key.values():
-        search = Search(history, told_etags(history))
-        assert search.run(states_max=10_000)
+        search = Search(history, observed_etags(history))
+        assert search.run(max_states=10_000)
         reached += len(search.reached)
     assert reached < 2 * 4000
 
 
-def test_search_that_gives_up_is_a_violation() -> None:
+def test_exhausted_search_is_reported_as_a_violation() -> None:
     """It must not be mistaken for a passed check."""
-    (violation,) = check(made_history(1, 200), states_max=50)
+    (violation,) = check(generate_history(1, 200), max_states=50)
     assert violation.undecided
-    assert violation.why == "undecided after 50 states: too many orders are possible"
-    assert check(made_history(1, 200)) == []
+    assert violation.reason == "undecided after 50 states: too many orders are possible"
+    assert check(generate_history(1, 200)) == []
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_one_stale_read_among_hundreds_is_shown_with_what_it_takes(seed: int) -> None:
-    history = made_history(seed, 300)
-    place, read = random.Random(seed).choice(
+def test_one_stale_read_among_hundreds_shrinks_to_a_few_operations(seed: int) -> None:
+    history = generate_history(seed, 300)
+    index, read = random.Random(seed).choice(
         [
-            (place, operation)
-            for place, operation in enumerate(history)
-            if place > 100 and operation.kind is Kind.GET
+            (index, operation)
+            for index, operation in enumerate(history)
+            if index > 100 and operation.kind is Kind.GET
         ]
     )
     old = next(o for o in history if o.kind is Kind.GET and o.value is not None)
     stale = read._replace(value=old.value, etag=old.etag)
-    history[place] = stale
+    history[index] = stale
     (violation,) = check(history)
     assert stale in violation.contradicting
     assert len(violation.operations) <= 4
@@ -63,6 +63,6 @@ def test_one_stale_read_among_hundreds_is_shown_with_what_it_takes(seed: int) ->
         pytest.param([get(0)._replace(ended=-1)], id="an end before the beginning"),
     ],
 )
-def test_what_was_recorded_against_the_rules_is_refused(history: list[Operation]) -> None:
+def test_malformed_history_is_rejected(history: list[Operation]) -> None:
     with pytest.raises(ValueError, match=r"unique value|before it began"):
         check(history)

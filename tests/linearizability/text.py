@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
-from tests.linearizability.wording import asked, told
+from tests.linearizability.wording import describe_request, describe_result
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from tests.linearizability.history import Operation
 
 
-def as_text(violation: Violation) -> str:
+def render_text(violation: Violation) -> str:
     """Return the reason, followed by one line per operation.
 
     ::
@@ -24,16 +24,16 @@ def as_text(violation: Violation) -> str:
           client2     ├─┤   put b → done @2
         * client3       ├─┤ get → a @1
     """
-    lines = [f"{violation.key}: {violation.why}"]
-    names = max(len(operation.client) for operation in violation.operations)
+    lines = [f"{violation.key}: {violation.reason}"]
+    name_width = max(len(operation.client) for operation in violation.operations)
     bars = bars_of(violation.operations)
     has_one_key = all(operation.key == violation.key for operation in violation.operations)
     for operation, bar in zip(violation.operations, bars, strict=True):
         mark = "*" if operation in violation.contradicting else " "
-        what = f"{asked(operation)} → {told(operation)}"
+        description = f"{describe_request(operation)} → {describe_result(operation)}"
         if not has_one_key:
-            what = f"{operation.key}: {what}"
-        lines.append(f"{mark} {operation.client:{names}} {bar} {what}")
+            description = f"{operation.key}: {description}"
+        lines.append(f"{mark} {operation.client:{name_width}} {bar} {description}")
     return "\n".join(lines)
 
 
@@ -44,7 +44,7 @@ def bars_of(operations: Sequence[Operation]) -> list[str]:
     bars = []
     for operation, (begin, end) in zip(operations, columns, strict=True):
         inside = 2 * (end - begin) - 1
-        bar = f"├{'─' * inside}┤" if operation.due < inf else f"├{'┄' * inside}┄"
+        bar = f"├{'─' * inside}┤" if operation.deadline < inf else f"├{'┄' * inside}┄"
         bars.append(f"{' ' * 2 * begin}{bar}".ljust(width))
     return bars
 
@@ -53,12 +53,12 @@ def columns_of(operations: Sequence[Operation]) -> list[tuple[int, int]]:
     """Place starts and ends in the fewest columns that preserve order and overlap."""
     instants = sorted(
         [(operation.began, "begin", number) for number, operation in enumerate(operations)]
-        + [(operation.due, "end", number) for number, operation in enumerate(operations)]
+        + [(operation.deadline, "end", number) for number, operation in enumerate(operations)]
     )
     columns: dict[tuple[str, int], int] = {}
     column, before = 0, "begin"
-    for _, what, number in instants:
-        column += what != before
-        before = what
-        columns[what, number] = column
+    for _, edge, number in instants:
+        column += edge != before
+        before = edge
+        columns[edge, number] = column
     return [(columns["begin", number], columns["end", number]) for number in range(len(operations))]

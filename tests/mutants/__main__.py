@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.mutants.judging import Verdict, judge, pytest_of, try_runs
+from tests.mutants.judging import Verdict, check_mutant, pytest_arguments, try_runs
 from tests.mutants.mutant import Mutant, Tested
 from tests.mutants.sources import ROOT, copy_sources
 from tests.mutants.table import MUTANTS
@@ -41,15 +41,15 @@ def main() -> int:
     mutants = [MUTANTS[name] for name in arguments.only]
     if arguments.list:
         for mutant in mutants:
-            print(f"{mutant.name:{WIDTH}}  {mutant.breaks}")
+            print(f"{mutant.name:{WIDTH}}  {mutant.description}")
         return 0
-    look: Callable[[Mutant], Verdict] = look_at
+    run: Callable[[Mutant], Verdict] = report
     if arguments.random:
-        look = partial(look_at_random, runs=arguments.random)
+        run = partial(report_random, runs=arguments.random)
     elif not check_tests(mutants):
         return 1
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        verdicts = list(pool.map(look, mutants))
+        verdicts = list(pool.map(run, mutants))
     caught = [verdict.is_caught for verdict in verdicts if not verdict.is_skipped]
     print(f"{sum(caught)} of {len(caught)} caught, {len(verdicts) - len(caught)} skipped")
     return 0 if all(caught) or arguments.random else 1
@@ -60,29 +60,31 @@ def check_tests(mutants: Sequence[Mutant]) -> bool:
     tests = [mutant.check.test for mutant in mutants if isinstance(mutant.check, Tested)]
     if not tests:
         return True
-    finished = subprocess.run([sys.executable, "-m", *pytest_of(tests)], cwd=ROOT, check=False)
+    finished = subprocess.run(
+        [sys.executable, "-m", *pytest_arguments(tests)], cwd=ROOT, check=False
+    )
     return finished.returncode == 0
 
 
-def look_at(mutant: Mutant) -> Verdict:
+def report(mutant: Mutant) -> Verdict:
     """Check one mutant and print the verdict."""
-    began = time.monotonic()
-    verdict = judge(mutant)
+    started = time.monotonic()
+    verdict = check_mutant(mutant)
     outcome = "SKIPPED" if verdict.is_skipped else "SURVIVED"
-    said = verdict.said if verdict.is_caught else f"{outcome}: {verdict.said}"
-    took_seconds = time.monotonic() - began
-    print(f"{mutant.name:{WIDTH}} {took_seconds:5.1f} s  {said}", flush=True)
+    detail = verdict.detail if verdict.is_caught else f"{outcome}: {verdict.detail}"
+    took_seconds = time.monotonic() - started
+    print(f"{mutant.name:{WIDTH}} {took_seconds:5.1f} s  {detail}", flush=True)
     return verdict
 
 
-def look_at_random(mutant: Mutant, runs: int) -> Verdict:
+def report_random(mutant: Mutant, runs: int) -> Verdict:
     """Run random simulations on one mutant and print the result."""
     with tempfile.TemporaryDirectory(prefix="anchor-mutant-") as name:
         copy_sources(Path(name), mutant)
-        tries = try_runs(mutant.name, runs, Path(name), random=True)
-    said = "survived" if tries.seed is None else f"run {tries.runs}: {tries.failure}"
-    print(f"{mutant.name:{WIDTH}}  {textwrap.shorten(said, 120)}", flush=True)
-    return Verdict(is_caught=tries.seed is not None, said=said)
+        result = try_runs(mutant.name, runs, Path(name), random=True)
+    detail = "survived" if result.seed is None else f"run {result.runs}: {result.failure}"
+    print(f"{mutant.name:{WIDTH}}  {textwrap.shorten(detail, 120)}", flush=True)
+    return Verdict(is_caught=result.seed is not None, detail=detail)
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ ELECTIONS = (
         "raft/elections.py",
         "core.send_after_persist(\n            RequestVoteResponse(",
         "core.send(\n            RequestVoteResponse(",
-        Simulated(plans.FALLING, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
     ),
     Mutant(
         "candidacy-before-sync",
@@ -20,7 +20,7 @@ ELECTIONS = (
         "raft/elections.py",
         "send = core.send if pre_vote else core.send_after_persist",
         "send = core.send",
-        Simulated(plans.FALLING, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
     ),
     Mutant(
         "two-votes",
@@ -28,7 +28,7 @@ ELECTIONS = (
         "raft/elections.py",
         "can_vote = core.voted_for in {None, message.sender}",
         "can_vote = True",
-        Simulated(plans.FALLING, "a vote was changed"),
+        Simulated(plans.CRASHING_LEADERS, "a vote was changed"),
     ),
     Mutant(
         "vote-lost-on-restart",
@@ -36,7 +36,7 @@ ELECTIONS = (
         "raft/raft.py",
         "self.voted_for = hard_state.voted_for",
         "self.voted_for = None",
-        Simulated(plans.FALLING, "a vote was changed"),
+        Simulated(plans.CRASHING_LEADERS, "a vote was changed"),
     ),
     Mutant(
         "any-log-wins",
@@ -90,7 +90,7 @@ ELECTIONS = (
         ":",
         Tested(
             "tests/raft/test_founding_and_leaving.py"
-            "::test_a_member_that_nobody_can_dial_leaves_it_to_others_to_lead"
+            "::test_an_unreachable_member_votes_but_does_not_campaign"
         ),
     ),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Tested
 
-ENCRYPTION = (
+TLS = (
     Mutant(
         "user-certificate-accepted-as-node",
         "a user certificate allows voting and appending to the log",

@@ -12,7 +12,7 @@ ETCD = (
         "etcd/error_mapping.py",
         'CommitUnknown: (Code.UNAVAILABLE, "request timed out")',
         'CommitUnknown: (Code.RESOURCE_EXHAUSTED, "too many requests")',
-        Simulated(plans.UNANSWERED, "not linearizable"),
+        Simulated(plans.ETCD_TIMEOUTS, "not linearizable"),
     ),
     Mutant(
         "range-always-serializable",
@@ -20,7 +20,7 @@ ETCD = (
         "etcd/services/kv.py",
         "Consistency.STALE if request.serializable else Consistency.LINEARIZABLE",
         "Consistency.STALE",
-        Simulated(plans.FOREIGN, "not linearizable"),
+        Simulated(plans.ETCD_CLIENTS, "not linearizable"),
     ),
     Mutant(
         "comparisons-evaluated-locally",
@@ -38,7 +38,7 @@ ETCD = (
         ):
             transaction = transaction._replace(comparisons=())
 """,
-        Simulated(plans.FOREIGN, "not linearizable"),
+        Simulated(plans.ETCD_CLIENTS, "not linearizable"),
     ),
     Mutant(
         "range-at-wrong-revision",
@@ -46,7 +46,7 @@ ETCD = (
         "etcd/services/kv.py",
         "self._store.between(span, revision, context)",
         "self._store.between(span, max(revision - 1, self._store.compacted), context)",
-        Simulated(plans.FOREIGN, "a range is not what it was"),
+        Simulated(plans.ETCD_CLIENTS, "a range is not what it was"),
     ),
     Mutant(
         "lease-shorter-than-granted",
@@ -54,7 +54,7 @@ ETCD = (
         "etcd/services/lease.py",
         "OpenSession(ttl_seconds * 1000,",
         "OpenSession(ttl_seconds * 500,",
-        Simulated(plans.FOREIGN, "a key ended early"),
+        Simulated(plans.ETCD_CLIENTS, "a key ended early"),
     ),
     Mutant(
         "member-urls-without-tls",
@@ -62,7 +62,7 @@ ETCD = (
         "etcd/service.py",
         '"https" if encrypts else "http"',
         '"http"',
-        Tested("tests/etcd/test_gateway_clients.py::test_patroni_where_nodes_encrypt"),
+        Tested("tests/etcd/test_gateway_clients.py::test_patroni_with_tls_and_auth"),
     ),
     Mutant(
         "callback-read-unconfirmed",

@@ -16,7 +16,7 @@ HISTORY = (
         "fsm/apply/kv.py",
         "self._shared_revision or revision + 1",
         "revision + 1",
-        Simulated(plans.FOLLOWED, "not what it does"),
+        Simulated(plans.WATCHES, "not what it does"),
     ),
     Mutant(
         "any-comparison-suffices",
@@ -24,7 +24,7 @@ HISTORY = (
         "fsm/apply/txn.py",
         "holds = all(map(self._holds",
         "holds = not transaction.comparisons or any(map(self._holds",
-        Simulated(plans.FOLLOWED, "not what it does"),
+        Simulated(plans.WATCHES, "not what it does"),
     ),
     Mutant(
         "new-store-skips-revision-1",
@@ -32,7 +32,7 @@ HISTORY = (
         "fsm/apply/history.py",
         "1 if is_new else unused_revision(context.index, by_clock)",
         "unused_revision(context.index, by_clock)",
-        Simulated(plans.FOLLOWED, "revisions differ"),
+        Simulated(plans.WATCHES, "revisions differ"),
     ),
     Mutant(
         "restores-reuse-revisions",
@@ -40,9 +40,7 @@ HISTORY = (
         "fsm/mvcc/revision_bump.py",
         "return by_clock if known < by_clock < _MAX_CLOCK_REVISION else known + FALLBACK_BUMP",
         "return known + FALLBACK_BUMP",
-        Tested(
-            TESTS + "fsm/test_unseen.py::test_each_life_of_a_backup_begins_beyond_those_before_it"
-        ),
+        Tested(TESTS + "fsm/test_unseen.py::test_each_restore_starts_after_all_earlier_ones"),
     ),
     Mutant(
         "compaction-goes-back",
@@ -50,7 +48,7 @@ HISTORY = (
         "fsm/apply/history.py",
         "self.compacted = max(self.compacted, min(command.revision, kv.revision))",
         "self.compacted = min(command.revision or self.compacted, kv.revision)",
-        Simulated(plans.FORGETFUL, "what is forgotten differs, or comes back"),
+        Simulated(plans.COMPACTIONS, "what is forgotten differs, or comes back"),
     ),
     Mutant(
         "trimmed-before-compacted",
@@ -58,7 +56,7 @@ HISTORY = (
         "fsm/apply/history.py",
         "            self.trimmed = last\n            self.compacted = max(self.compacted, last)",
         "            self.trimmed = last",
-        Simulated(plans.FOLLOWED, "not what it was"),
+        Simulated(plans.WATCHES, "not what it was"),
     ),
     Mutant(
         "tombstones-ignored",
@@ -66,7 +64,7 @@ HISTORY = (
         "fsm/mvcc/reader.py",
         "self.deleted_before(stored_key, changed_at)",
         "None",
-        Simulated(plans.FOLLOWED, "not what it was"),
+        Simulated(plans.WATCHES, "not what it was"),
     ),
     Mutant(
         "earlier-change-undone",
@@ -74,7 +72,7 @@ HISTORY = (
         "fsm/mvcc/records.py",
         "        if change.revision > revision:",
         "        if change.revision:",
-        Simulated(plans.FOLLOWED, "not what it was"),
+        Simulated(plans.WATCHES, "not what it was"),
     ),
     Mutant(
         "watch-repeats-events",
@@ -82,7 +80,7 @@ HISTORY = (
         "fsm/machine.py",
         "[each for each in changes if each[0] > revision and matches(each[1])]",
         "[each for each in changes if matches(each[1])]",
-        Simulated(replace(plans.FOLLOWED, seed=5), "a watch is wrong"),
+        Simulated(replace(plans.WATCHES, seed=5), "a watch is wrong"),
     ),
     Mutant(
         "watch-events-reversed",
@@ -90,7 +88,7 @@ HISTORY = (
         "node/watch/fan_out.py",
         "for changes in reversed(list(self._machine.recent.after(before))):",
         "for changes in self._machine.recent.after(before):",
-        Simulated(plans.FOLLOWED, "a watch is wrong"),
+        Simulated(plans.WATCHES, "a watch is wrong"),
     ),
     Mutant(
         "watch-synced-too-early",
@@ -98,7 +96,7 @@ HISTORY = (
         "node/watch/fan_out.py",
         "if revision != self.revision:\n            return False",
         "if revision > self.revision:\n            return False",
-        Simulated(plans.FOLLOWED, "a watch is wrong"),
+        Simulated(plans.WATCHES, "a watch is wrong"),
     ),
     Mutant(
         "watch-misses-snapshot",
@@ -106,7 +104,7 @@ HISTORY = (
         "node/watch/fan_out.py",
         "if delivered < machine.recent.since:",
         "if delivered < 0:",
-        Simulated(plans.FOLLOWED, "a watch is wrong"),
+        Simulated(plans.WATCHES, "a watch is wrong"),
     ),
     Mutant(
         "watch-skips-compacted",
@@ -114,7 +112,7 @@ HISTORY = (
         "node/watch/fan_out.py",
         "if not machine.has_changes_after(revision):",
         "if revision < 0:",
-        Simulated(plans.FOLLOWED, "a watch is wrong"),
+        Simulated(plans.WATCHES, "a watch is wrong"),
     ),
     Mutant(
         "transaction-not-atomic",
@@ -122,9 +120,7 @@ HISTORY = (
         "fsm/apply/txn.py",
         "            plan.check_ranges()\n",
         "            pass\n",
-        Tested(
-            TESTS + "fsm/test_history.py::test_a_transaction_that_cannot_be_done_whole_does_nothing"
-        ),
+        Tested(TESTS + "fsm/test_history.py::test_an_aborted_transaction_has_no_effect"),
     ),
     Mutant(
         "recent-changes-gap",
@@ -132,7 +128,7 @@ HISTORY = (
         "fsm/mvcc/recent_changes.py",
         "            self.since = changes[-1][0]",
         "            pass",
-        Tested(TESTS + "fsm/test_changes.py::test_old_changes_make_room_for_new_ones"),
+        Tested(TESTS + "fsm/test_changes.py::test_old_changes_are_evicted_by_count_and_size"),
     ),
     Mutant(
         "skipped-history-not-compacted",
@@ -142,7 +138,7 @@ HISTORY = (
         "            return",
         Tested(
             TESTS + "fsm/test_history_model.py"
-            "::test_without_room_for_the_past_changes_are_told_and_not_kept"
+            "::test_with_history_disabled_changes_reach_watchers_but_are_not_stored"
         ),
     ),
     Mutant(
@@ -153,7 +149,7 @@ HISTORY = (
         ".protocol_version > 0",
         Tested(
             TESTS + "replica/test_forgetting.py"
-            "::test_nothing_is_counted_until_all_members_know_of_it"
+            "::test_revisions_stay_off_until_all_members_support_them"
         ),
     ),
     Mutant(
@@ -164,7 +160,7 @@ HISTORY = (
         "machine.applied_index < 0",
         Tested(
             TESTS + "replica/test_forgetting.py"
-            "::test_nothing_more_is_proposed_while_the_last_is_under_way"
+            "::test_nothing_is_proposed_while_the_last_proposal_is_pending"
         ),
     ),
 )

@@ -19,8 +19,8 @@ from tests.mutants.sources import Outdated, copy_sources
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-RUNS_MAX = 40  # most mutants are caught by the first simulation run
-LIMIT_SECONDS = 600  # for a loaded machine; a few seconds is typical
+MAX_RUNS = 40  # most mutants are caught by the first simulation run
+TIMEOUT_SECONDS = 600  # for a loaded machine; a few seconds is typical
 _SKIPPED = re.compile(r"^SKIPPED \[\d+\] \S+ (.*)$", re.MULTILINE)  # in the summary of ``-ra``
 
 
@@ -31,11 +31,11 @@ class Verdict(NamedTuple):
     """
 
     is_caught: bool
-    said: str
+    detail: str
     is_skipped: bool = False
 
 
-def judge(mutant: Mutant) -> Verdict:
+def check_mutant(mutant: Mutant) -> Verdict:
     """Apply a mutant to a copy of the sources and run its check."""
     with tempfile.TemporaryDirectory(prefix="anchor-mutant-") as name:
         directory = Path(name)
@@ -45,44 +45,44 @@ def judge(mutant: Mutant) -> Verdict:
                 return _simulate(mutant.name, mutant.check, directory)
             return _test(mutant.check, directory)
         except Outdated as outdated:
-            return Verdict(is_caught=False, said=str(outdated))
+            return Verdict(is_caught=False, detail=str(outdated))
         except subprocess.TimeoutExpired:
-            return Verdict(is_caught=False, said=f"took longer than {LIMIT_SECONDS} s")
+            return Verdict(is_caught=False, detail=f"took longer than {TIMEOUT_SECONDS} s")
 
 
 def _simulate(name: str, check: Simulated, directory: Path) -> Verdict:
-    tries = try_runs(name, RUNS_MAX, directory)
-    if tries.seed is None:
-        others = f"; other failures: {tries.others}" if tries.others else ""
-        return Verdict(is_caught=False, said=f"{tries.runs} runs did not catch it{others}")
-    failure = failure_of(replace(check.plan, seed=tries.seed))
+    result = try_runs(name, MAX_RUNS, directory)
+    if result.seed is None:
+        others = f"; other failures: {result.others}" if result.others else ""
+        return Verdict(is_caught=False, detail=f"{result.runs} runs did not catch it{others}")
+    failure = failure_of(replace(check.plan, seed=result.seed))
     if failure is not None:
-        return Verdict(is_caught=False, said=f"the unmodified code also fails: {failure}")
-    return Verdict(is_caught=True, said=f"{check.claim} (run {tries.runs})")
+        return Verdict(is_caught=False, detail=f"the unmodified code also fails: {failure}")
+    return Verdict(is_caught=True, detail=f"{check.claim} (run {result.runs})")
 
 
 def try_runs(name: str, runs: int, directory: Path, *, random: bool = False) -> Tries:
     """Run simulations in a mutated copy of the sources until one catches the mutant."""
-    how = ["random"] if random else []
-    finished = _run(["tests.mutants.simulate", name, str(runs), *how], directory)
+    mode = ["random"] if random else []
+    finished = _run(["tests.mutants.simulate", name, str(runs), *mode], directory)
     if finished.returncode:
         raise RuntimeError(finished.stderr)
     return Tries(*json.loads(finished.stdout))
 
 
 def _test(check: Tested, directory: Path) -> Verdict:
-    finished = _run(pytest_of([check.test]), directory)
+    finished = _run(pytest_arguments([check.test]), directory)
     if finished.returncode == 0:
         if skipped := _SKIPPED.search(finished.stdout):
-            return Verdict(is_caught=False, said=skipped[1], is_skipped=True)
-        return Verdict(is_caught=False, said=f"{check.test} does not catch it")
+            return Verdict(is_caught=False, detail=skipped[1], is_skipped=True)
+        return Verdict(is_caught=False, detail=f"{check.test} does not catch it")
     errors = [line for line in finished.stdout.splitlines() if line.startswith("E ")]
     if finished.returncode != 1 or not any(check.claim in line for line in errors):
-        return Verdict(is_caught=False, said=f"failed for another reason:\n{finished.stdout}")
-    return Verdict(is_caught=True, said=check.test.partition("::")[2])
+        return Verdict(is_caught=False, detail=f"failed for another reason:\n{finished.stdout}")
+    return Verdict(is_caught=True, detail=check.test.partition("::")[2])
 
 
-def pytest_of(tests: Sequence[str]) -> list[str]:
+def pytest_arguments(tests: Sequence[str]) -> list[str]:
     """Return the pytest arguments that run the tests until one fails."""
     return ["pytest", "-qx", "--tb=short", "-p", "no:cacheprovider", *tests]
 
@@ -97,5 +97,5 @@ def _run(arguments: Sequence[str], directory: Path) -> subprocess.CompletedProce
         capture_output=True,
         text=True,
         check=False,
-        timeout=LIMIT_SECONDS,
+        timeout=TIMEOUT_SECONDS,
     )

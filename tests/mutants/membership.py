@@ -12,7 +12,7 @@ MEMBERSHIP = (
         "raft/configuration.py",
         "if self.voters_outgoing:\n            return (self.voters, self.voters_outgoing)",
         "if not self.voters:\n            return (self.voters, self.voters_outgoing)",
-        Simulated(plans.CHANGING, "a leader lacks a committed entry"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "a leader lacks a committed entry"),
     ),
     Mutant(
         "no-joint-phase",
@@ -20,7 +20,7 @@ MEMBERSHIP = (
         "raft/configuration.py",
         "if len(self.voters ^ target.voters) <= 1:",
         "if self.voters:",
-        Simulated(plans.CHANGING, "a leader lacks a committed entry"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "a leader lacks a committed entry"),
     ),
     Mutant(
         "joint-phase-never-ends",
@@ -28,7 +28,7 @@ MEMBERSHIP = (
         "raft/leader.py",
         "if configuration.voters_outgoing:\n            # Thesis §4.3",
         "if not configuration.voters:\n            # Thesis §4.3",
-        Simulated(plans.CHANGING, "not well in time after all was healed"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "not well in time after all was healed"),
     ),
     Mutant(
         "learners-count",
@@ -36,7 +36,7 @@ MEMBERSHIP = (
         "raft/configuration.py",
         "return (self.voters,)",
         "return (self.voters | self.learners,)",
-        Simulated(plans.CHANGING, "committed without a quorum"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "committed without a quorum"),
     ),
     Mutant(
         "stale-learner-promoted",
@@ -65,7 +65,7 @@ MEMBERSHIP = (
         "raft/leader.py",
         "if core.configuration_index > self._log.commit_index or core.configuration.is_joint:",
         "if core.configuration.is_joint:",
-        Simulated(plans.CHANGING, "two changes at once"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "two changes at once"),
     ),
     Mutant(
         "removed-member-counts",
@@ -73,7 +73,7 @@ MEMBERSHIP = (
         "raft/leader.py",
         "self._core.activate_configuration(proposed.last_index, configuration)",
         "pass",
-        Simulated(plans.CHANGING, "not the newest configuration"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "not the newest configuration"),
     ),
     Mutant(
         "pending-change-counts-as-committed",
@@ -82,8 +82,7 @@ MEMBERSHIP = (
         "return self._by_index[0][1]",
         "return self._by_index[-1][1]",
         Tested(
-            "tests/raft/test_traps.py"
-            "::test_trap_10_the_committed_configuration_is_not_the_pending_one"
+            "tests/raft/test_traps.py::test_pitfall_10_a_snapshot_has_the_committed_configuration"
         ),
     ),
     Mutant(
@@ -92,7 +91,7 @@ MEMBERSHIP = (
         "raft/raft.py",
         "self._configurations.truncate(index)",
         "pass",
-        Simulated(plans.CHANGING, "not the newest configuration"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "not the newest configuration"),
     ),
     Mutant(
         "snapshot-configuration-wins",
@@ -112,7 +111,7 @@ MEMBERSHIP = (
         "raft/leader.py",
         "core.step_down()  # thesis §4.2.2",
         "pass  # thesis §4.2.2",
-        Simulated(plans.CHANGING, "not well in time after all was healed"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "not well in time after all was healed"),
     ),
     Mutant(
         "removed-member-campaigns",
@@ -156,7 +155,7 @@ MEMBERSHIP = (
         "return self._clock() - claim.received_at < self._claim_ttl_seconds",
         "return self._clock() < claim.received_at",
         Tested(
-            "tests/node/membership/test_alone.py::test_who_founded_before_it_was_missed_leaves_clients_to_the_others"
+            "tests/node/membership/test_alone.py::test_single_node_cluster_stops_serving_while_another_cluster_claims_it"
         ),
     ),
     Mutant(
@@ -178,7 +177,7 @@ MEMBERSHIP = (
         "return 0",
         Tested(
             "tests/node/membership/test_lost_disk.py"
-            "::test_it_waits_until_the_others_have_what_the_lost_disk_helped_to_commit"
+            "::test_replacement_waits_until_the_others_have_all_committed_entries"
         ),
     ),
     Mutant(
@@ -189,7 +188,7 @@ MEMBERSHIP = (
         "Configuration(members, frozenset(members), protocol_version=protocol)",
         "Configuration({parts.itself.id: parts.itself}, frozenset({parts.itself.id}))",
         Tested(
-            "tests/node/membership/test_founding.py::test_one_name_that_means_all_nodes_is_enough"
+            "tests/node/membership/test_founding.py::test_one_name_for_all_nodes_bootstraps_with_all_as_voters"
         ),
     ),
     Mutant(

@@ -8,7 +8,7 @@ from tests.mutants.mutant import Mutant, Simulated, Tested
 TESTS = "tests/raft/test_memory.py::test_"
 NODE_TESTS = "tests/node/membership/test_old_copy.py::test_"
 
-MEMORY = (
+STALE_DIRECTORIES = (
     Mutant(
         "lost-term-undetected",
         "a member that lost a term, and its vote in it, participates",
@@ -95,14 +95,14 @@ MEMORY = (
         "pass",
         Tested(
             "tests/node/monitoring/test_digests.py"
-            "::test_who_is_asked_remembers_whose_disks_have_what_is_compared"
+            "::test_follower_records_which_disks_hold_the_compared_entry"
         ),
     ),
     Mutant(
         "stale-directory-restarts",
         "a data directory found to be stale is accepted at the next start",
         "storage/stable.py",
-        'fields["forgotten"] = identity.forgotten',
+        'fields["lost_state"] = identity.lost_state',
         "pass",
         Tested(NODE_TESTS + "an_older_copy_is_refused_now_and_at_each_later_start", "DID NOT"),
     ),
@@ -110,16 +110,16 @@ MEMORY = (
         "stale-directory-keeps-incarnation",
         "members of older versions keep accepting a stale data directory",
         "storage/directory.py",
-        "incarnation=incarnation, forgotten=forgotten",
-        "forgotten=forgotten",
+        "incarnation=incarnation, lost_state=lost_state",
+        "lost_state=lost_state",
         Tested(NODE_TESTS + "an_older_copy_is_refused_now_and_at_each_later_start"),
     ),
     Mutant(
         "stale-check-only-at-start",
         "a peer that was down at start-up never reports a stale directory",
         "node/bootstrap/stale_directory.py",
-        "            if forgotten:\n                self._directory.disown",
-        "            if not others:\n                self._directory.disown",
+        "            if lost_state:\n                self._directory.mark_stale",
+        "            if not others:\n                self._directory.mark_stale",
         Tested(NODE_TESTS + "a_running_node_is_told_by_who_was_away", "Timeout"),
     ),
 )

@@ -28,8 +28,8 @@ class Mutant:
     """One fault: ``replacement`` replaces ``text`` in the file at ``path``."""
 
     name: str
-    breaks: str  # the faulty behaviour and the guarantee it violates
+    description: str  # the faulty behaviour and the guarantee it violates
     path: str  # relative to the package
     text: str  # must occur exactly once
-    instead: str
+    replacement: str
     check: Simulated | Tested

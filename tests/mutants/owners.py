@@ -6,14 +6,14 @@ from tests.mutants.mutant import Mutant, Tested
 
 _TESTS = "tests/api/test_owners.py::"
 
-OWNERS = (
+OWNERSHIP = (
     Mutant(
         "session-owner-ignored",
         "any authenticated user can renew or release another user's lock",
         "api/auth/ownership.py",
         "if known.owner or (by_number and",
         "if (by_number and",
-        Tested(_TESTS + "test_a_lease_is_its_owners_alone_though_all_may_know_its_number"),
+        Tested(_TESTS + "test_only_the_owner_or_an_admin_may_use_a_lease"),
     ),
     Mutant(
         "write-options-unauthorized",
@@ -21,7 +21,7 @@ OWNERS = (
         "api/auth/authorized_store.py",
         "if may_write and (has_no_options or",
         "if may_write or (has_no_options or",
-        Tested(_TESTS + "test_a_session_is_its_owners_alone_whoever_knows_its_id"),
+        Tested(_TESTS + "test_only_the_owner_or_an_admin_may_use_a_session"),
     ),
     Mutant(
         "session-in-a-nested-transaction",
@@ -29,7 +29,7 @@ OWNERS = (
         "api/auth/ownership.py",
         "            return self._check_transaction(operation)\n",
         "            return operation\n",
-        Tested(_TESTS + "test_a_lease_is_its_owners_alone_though_all_may_know_its_number"),
+        Tested(_TESTS + "test_only_the_owner_or_an_admin_may_use_a_lease"),
     ),
     Mutant(
         "lagging-node-misses-session",
@@ -37,7 +37,7 @@ OWNERS = (
         "api/auth/ownership.py",
         "            self._authorizer.catch_up()  #",
         "            pass  #",
-        Tested(_TESTS + "test_a_node_that_is_behind_lets_nobody_use_what_it_has_not_heard_of"),
+        Tested(_TESTS + "test_a_lagging_node_catches_up_before_it_checks_an_unknown_session"),
     ),
     Mutant(
         "lagging-node-uses-old-lease",
@@ -45,7 +45,7 @@ OWNERS = (
         "api/auth/authorized_store.py",
         "was_stale = request.resolved_locally and",
         "was_stale = False and",
-        Tested(_TESTS + "test_a_node_that_is_behind_takes_no_lease_for_a_later_one_of_that_number"),
+        Tested(_TESTS + "test_a_lagging_node_checks_the_current_owner_of_a_reused_number"),
     ),
     Mutant(
         "unused-lease-number-grants-access",
@@ -53,7 +53,7 @@ OWNERS = (
         "api/auth/ownership.py",
         "    return session[:_NUMBER_BYTES] + os.urandom(len(_ANY_TOKEN))",
         "    return session",
-        Tested(_TESTS + "test_a_number_that_was_free_is_nobody_elses_way_into_a_later_lease"),
+        Tested(_TESTS + "test_a_request_cannot_use_a_lease_that_takes_its_number_after_the_check"),
     ),
     Mutant(
         "owner-lost-in-a-restart",
@@ -61,7 +61,7 @@ OWNERS = (
         "fsm/encoding/session_records.py",
         "return Session(ttl_ms, used_ms, used_index, owner, sequence)",
         'return Session(ttl_ms, used_ms, used_index, b"", sequence)',
-        Tested("tests/fsm/test_sessions.py::test_a_session_has_the_owner_that_opened_it_for_good"),
+        Tested("tests/fsm/test_sessions.py::test_a_session_keeps_its_owner"),
     ),
     Mutant(
         "idempotency-keys-shared",
@@ -69,7 +69,7 @@ OWNERS = (
         "api/auth/ownership.py",
         "if self._authorizer.access.is_permissive_cluster else (user_digest, once.digest)",
         "if self else (user_digest, once.digest)",
-        Tested(_TESTS + "test_an_idempotency_key_is_its_users_alone"),
+        Tested(_TESTS + "test_an_idempotency_key_is_scoped_to_its_user"),
     ),
     Mutant(
         "retry-duplicated-when-auth-is-enabled",
@@ -77,6 +77,6 @@ OWNERS = (
         "api/auth/ownership.py",
         "IdempotencyKey(digests[0], once.fingerprint, digests[1])",
         "IdempotencyKey(digests[0], once.fingerprint)",
-        Tested(_TESTS + "test_a_retry_that_is_under_way_when_rights_begin_to_bind_is_known"),
+        Tested(_TESTS + "test_a_retry_is_recognized_across_a_change_of_permissive_mode"),
     ),
 )

@@ -6,7 +6,7 @@ from tests.mutants.mutant import Mutant, Tested
 
 
 def _found_by(target: str, claim: str) -> Tested:
-    test = "test_only_declared_errors_come_out"
+    test = "test_target_raises_only_declared_errors"
     if target == "peers":
         test += "_of_a_port"
     return Tested(f"tests/fuzzing/test_fuzzing.py::{test}[{target}]", claim)
@@ -41,9 +41,12 @@ PARSERS = (
         "malformed-response-unhandled",
         "the client raises undeclared errors when the server is not an anchor node",
         "client/transactions.py",
-        "    except NONSENSE:",
+        "    except PARSE_ERRORS:",
         "    except KeyError:",
-        Tested("tests/client/test_transactions.py::test_no_result_is_passed_over", "TypeError"),
+        Tested(
+            "tests/client/test_transactions.py::test_unknown_result_type_raises_refused",
+            "TypeError",
+        ),
     ),
     Mutant(
         "unknown-access-record-unhandled",

@@ -34,12 +34,14 @@ if TYPE_CHECKING:
     from tests.simulation.faults import Fault
 
 
-def again(every_ms: int, fault: Callable[[float], Fault], first_ms: int = 500) -> tuple[Fault, ...]:
+def repeated(
+    every_ms: int, fault: Callable[[float], Fault], first_ms: int = 500
+) -> tuple[Fault, ...]:
     """Return the fault repeated every ``every_ms``."""
     return tuple(fault(float(at_ms)) for at_ms in range(first_ms, int(FAULT_PHASE_MS), every_ms))
 
 
-def swap(at_ms: float, *voters: str) -> Fault:
+def set_voters(at_ms: float, *voters: str) -> Fault:
     """Return a membership change that makes n1 and these nodes the only voters."""
     learners = tuple(i for i in ("n2", "n3", "n4", "n5") if i not in voters)
     return ChangeMembers(at_ms, ANY, 1200, voters=("n1", *voters), learners=learners)
@@ -52,34 +54,34 @@ DEPOSED = Plan(  # leaders with unreplicated entries are partitioned, then retur
     election_ticks=10,
     lease_read_ratio=0.9,
     network=NetworkConditions(5.0),
-    faults=again(
+    faults=repeated(
         1500,
         lambda at_ms: Partition(at_ms, LEADER, 1400, companions=1, trigger=Trigger.UNCOMMITTED),
     ),
 )
 
-FALLING = Plan(  # leaders lose power as soon as they have uncommitted entries
+CRASHING_LEADERS = Plan(  # leaders lose power as soon as they have uncommitted entries
     0,
     think_ms=20.0,
     election_ticks=10,
     network=NetworkConditions(5.0, late=0.1),
     sync_ms=15.0,
-    faults=again(1500, lambda at_ms: Crash(at_ms, LEADER, 400, trigger=Trigger.UNCOMMITTED))
-    + again(2500, lambda at_ms: Crash(at_ms, LEADER, 300, trigger=Trigger.ELECTED), 650),
+    faults=repeated(1500, lambda at_ms: Crash(at_ms, LEADER, 400, trigger=Trigger.UNCOMMITTED))
+    + repeated(2500, lambda at_ms: Crash(at_ms, LEADER, 300, trigger=Trigger.ELECTED), 650),
 )
 
-ASLEEP = Plan(  # leaders are partitioned and paused during an election, then get reads
+PAUSED_LEADERS = Plan(  # leaders are partitioned and paused during an election, then get reads
     0,
     clients=6,
     think_ms=30.0,
     election_ticks=10,
     read_ratio=0.7,
     lease_read_ratio=0.9,
-    faults=again(2500, lambda at_ms: Partition(at_ms, LEADER, 2000))
-    + again(2500, lambda at_ms: Pause(at_ms, LEADER, 1600)),
+    faults=repeated(2500, lambda at_ms: Partition(at_ms, LEADER, 2000))
+    + repeated(2500, lambda at_ms: Pause(at_ms, LEADER, 1600)),
 )
 
-FOREIGN = Plan(  # etcd clients use all members, some lagging or about to lose power
+ETCD_CLIENTS = Plan(  # etcd clients use all members, some lagging or about to lose power
     0,
     clients=1,
     keys=2,
@@ -89,11 +91,11 @@ FOREIGN = Plan(  # etcd clients use all members, some lagging or about to lose p
     conditional_ratio=0.6,
     transaction_ratio=0.3,
     network=NetworkConditions(5.0),
-    faults=again(1500, lambda at_ms: Crash(at_ms, LEADER, 400, trigger=Trigger.UNCOMMITTED))
-    + again(1700, lambda at_ms: Partition(at_ms, FOLLOWER, 800)),
+    faults=repeated(1500, lambda at_ms: Crash(at_ms, LEADER, 400, trigger=Trigger.UNCOMMITTED))
+    + repeated(1700, lambda at_ms: Partition(at_ms, FOLLOWER, 800)),
 )
 
-UNANSWERED = Plan(  # etcd clients wait at followers partitioned after forwarding a write
+ETCD_TIMEOUTS = Plan(  # etcd clients wait at followers partitioned after forwarding a write
     0,
     clients=1,
     keys=2,
@@ -102,7 +104,9 @@ UNANSWERED = Plan(  # etcd clients wait at followers partitioned after forwardin
     think_ms=20.0,
     election_ticks=10,
     network=NetworkConditions(5.0),
-    faults=again(1000, lambda at_ms: Partition(at_ms, FOLLOWER, 2900, trigger=Trigger.UNCOMMITTED)),
+    faults=repeated(
+        1000, lambda at_ms: Partition(at_ms, FOLLOWER, 2900, trigger=Trigger.UNCOMMITTED)
+    ),
 )
 
 SLOW_CLOCK = Plan(  # the leader's clock nearly stops when it is partitioned
@@ -111,8 +115,8 @@ SLOW_CLOCK = Plan(  # the leader's clock nearly stops when it is partitioned
     election_ticks=10,
     read_ratio=0.7,
     lease_read_ratio=0.0,
-    faults=again(2500, lambda at_ms: ClockSkew(at_ms, LEADER, 2000, 0.1))
-    + again(2500, lambda at_ms: Partition(at_ms, LEADER, 2000)),
+    faults=repeated(2500, lambda at_ms: ClockSkew(at_ms, LEADER, 2000, 0.1))
+    + repeated(2500, lambda at_ms: Partition(at_ms, LEADER, 2000)),
 )
 
 BRIDGED = Plan(  # one follower reaches both the leader and a would-be candidate
@@ -122,17 +126,17 @@ BRIDGED = Plan(  # one follower reaches both the leader and a would-be candidate
     read_ratio=0.95,
     lease_read_ratio=1.0,
     network=NetworkConditions(10.0),
-    faults=again(1600, lambda at_ms: BridgePartition(at_ms, FOLLOWER, 1300)),
+    faults=repeated(1600, lambda at_ms: BridgePartition(at_ms, FOLLOWER, 1300)),
 )
 
-DEAF = Plan(  # leaders stop receiving messages when they start a transfer
+ONE_WAY_TRANSFERS = Plan(  # leaders stop receiving messages when they start a transfer
     0,
     clients=6,
     think_ms=20.0,
     election_ticks=10,
     lease_read_ratio=0.8,
-    faults=again(1000, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER))
-    + again(
+    faults=repeated(1000, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER))
+    + repeated(
         1000,
         lambda at_ms: OneWayPartition(
             at_ms, TRIGGERING, 600, inbound=True, trigger=Trigger.TRANSFERRING
@@ -141,34 +145,34 @@ DEAF = Plan(  # leaders stop receiving messages when they start a transfer
     ),
 )
 
-ECHOES = Plan(  # messages of one term arrive in a later term of the same leader
+LATE_MESSAGES = Plan(  # messages of one term arrive in a later term of the same leader
     0,
     think_ms=30.0,
     election_ticks=10,
     network=NetworkConditions(5.0, duplication=0.5, late=0.4, late_ms=2500.0),
-    faults=again(400, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER)),
+    faults=repeated(400, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER)),
 )
 
-HANDED_OVER = Plan(  # constant leadership transfers
+TRANSFERS = Plan(  # constant leadership transfers
     0,
     deduplication=(Deduplication.NONE,),
     think_ms=10.0,
     election_ticks=10,
     read_ratio=0.2,
     network=NetworkConditions(15.0),
-    faults=again(300, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER))
-    + again(300, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER), 540)
-    + again(900, lambda at_ms: Crash(at_ms, FOLLOWER, 100), 1000),
+    faults=repeated(300, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER))
+    + repeated(300, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER), 540)
+    + repeated(900, lambda at_ms: Crash(at_ms, FOLLOWER, 100), 1000),
 )
 
-CHANGING = Plan(  # the leader is partitioned during membership changes
+MEMBERSHIP_CHANGES = Plan(  # the leader is partitioned during membership changes
     0,
     spares=2,
     think_ms=40.0,
     election_ticks=10,
-    faults=again(1500, lambda at_ms: swap(at_ms, "n4", "n5"))
-    + again(1500, lambda at_ms: swap(at_ms, "n2", "n3"), 1250)
-    + again(
+    faults=repeated(1500, lambda at_ms: set_voters(at_ms, "n4", "n5"))
+    + repeated(1500, lambda at_ms: set_voters(at_ms, "n2", "n3"), 1250)
+    + repeated(
         750,
         lambda at_ms: Partition(at_ms, TRIGGERING, 600, companions=2, trigger=Trigger.CHANGING),
         1240,
@@ -183,12 +187,12 @@ UNEVEN_DISKS = Plan(  # two members sync so slowly that leaders change meanwhile
     faults=(
         SlowDisk(0, "n1", 8000, 900.0),
         SlowDisk(0, "n2", 8000, 900.0),
-        *again(
+        *repeated(
             1500,
             lambda at_ms: Partition(at_ms, LEADER, 700, companions=1, trigger=Trigger.UNCOMMITTED),
         ),
-        *again(2500, lambda at_ms: Crash(at_ms, "n1", 50), 2400),
-        *again(2500, lambda at_ms: Crash(at_ms, "n2", 50), 2700),
+        *repeated(2500, lambda at_ms: Crash(at_ms, "n1", 50), 2400),
+        *repeated(2500, lambda at_ms: Crash(at_ms, "n2", 50), 2700),
     ),
 )
 
@@ -197,19 +201,19 @@ SLOW_LEADER = Plan(  # followers commit entries before the leader's disk has the
     think_ms=20.0,
     election_ticks=10,
     lease_read_ratio=0.9,
-    faults=again(1500, lambda at_ms: SlowDisk(at_ms, LEADER, 1000, 300.0)),
+    faults=repeated(1500, lambda at_ms: SlowDisk(at_ms, LEADER, 1000, 300.0)),
 )
 
-HALVED = Plan(  # nothing commits for longer than the request timeout
+NO_QUORUM = Plan(  # nothing commits for longer than the request timeout
     0,
     voters=2,
     deduplication=(Deduplication.NONE,),
     think_ms=20.0,
     election_ticks=10,
-    faults=again(3500, lambda at_ms: Crash(at_ms, FOLLOWER, 2700, trigger=Trigger.UNCOMMITTED)),
+    faults=repeated(3500, lambda at_ms: Crash(at_ms, FOLLOWER, 2700, trigger=Trigger.UNCOMMITTED)),
 )
 
-LEFT_BEHIND = Plan(  # followers lag enough to need a snapshot, while their clients wait
+LAGGING_FOLLOWERS = Plan(  # followers lag enough to need a snapshot, while their clients wait
     0,
     clients=6,
     deduplication=(Deduplication.NONE,),
@@ -217,7 +221,9 @@ LEFT_BEHIND = Plan(  # followers lag enough to need a snapshot, while their clie
     election_ticks=10,
     read_ratio=0.1,
     snapshot_entries=10,
-    faults=again(900, lambda at_ms: Partition(at_ms, FOLLOWER, 600, trigger=Trigger.UNCOMMITTED)),
+    faults=repeated(
+        900, lambda at_ms: Partition(at_ms, FOLLOWER, 600, trigger=Trigger.UNCOMMITTED)
+    ),
 )
 
 JOINING = Plan(  # nodes join when they have a long log to catch up on
@@ -229,7 +235,7 @@ JOINING = Plan(  # nodes join when they have a long log to catch up on
     faults=(Join(2500, "n4", 2000), Join(3500, "n5", 2000)),
 )
 
-IMPATIENT = Plan(  # writes are so slow that clients retry them
+RETRIES = Plan(  # writes are so slow that clients retry them
     0,
     keys=1,
     deduplication=(Deduplication.SESSION, Deduplication.KEY),
@@ -251,12 +257,12 @@ REJOINING = Plan(  # membership changes, snapshots and restarts
     think_ms=20.0,
     election_ticks=10,
     snapshot_entries=10,
-    faults=again(1500, lambda at_ms: swap(at_ms, "n4", "n5"))
-    + again(1500, lambda at_ms: swap(at_ms, "n2", "n3"), 1250)
-    + again(400, lambda at_ms: Crash(at_ms, ANY, 100)),
+    faults=repeated(1500, lambda at_ms: set_voters(at_ms, "n4", "n5"))
+    + repeated(1500, lambda at_ms: set_voters(at_ms, "n2", "n3"), 1250)
+    + repeated(400, lambda at_ms: Crash(at_ms, ANY, 100)),
 )
 
-FOLLOWED = Plan(  # watchers switch nodes, and nodes lag and receive snapshots
+WATCHES = Plan(  # watchers switch nodes, and nodes lag and receive snapshots
     0,
     clients=6,
     think_ms=20.0,
@@ -265,20 +271,20 @@ FOLLOWED = Plan(  # watchers switch nodes, and nodes lag and receive snapshots
     election_ticks=10,
     snapshot_entries=20,
     history=Compact(kept_ms=300, kept_revisions=40),
-    faults=again(1300, lambda at_ms: Crash(at_ms, FOLLOWER, 200))
-    + again(1300, lambda at_ms: Partition(at_ms, FOLLOWER, 700), 900),
+    faults=repeated(1300, lambda at_ms: Crash(at_ms, FOLLOWER, 200))
+    + repeated(1300, lambda at_ms: Partition(at_ms, FOLLOWER, 700), 900),
 )
 
-LOCKED = Plan(  # several clients contend for one lock, and are paused and killed
+LOCK_CONTENTION = Plan(  # several clients contend for one lock, and are paused and killed
     0,
     clients=1,
     lock_clients=3,
     fault_phase_ms=20_000.0,
 )
 
-FORGETFUL = Plan(  # operators compact the history repeatedly
+COMPACTIONS = Plan(  # operators compact the history repeatedly
     0,
     think_ms=20.0,
     watchers=2,
-    faults=again(200, lambda at_ms: Compaction(at_ms, ANY)),
+    faults=repeated(200, lambda at_ms: Compaction(at_ms, ANY)),
 )

@@ -40,7 +40,9 @@ READS = (
         "raft/reads.py",
         "        self.begin(now_ticks)\n",
         "",
-        Tested("tests/raft/test_paper_clients.py::test_answers_to_earlier_rounds_confirm_nothing"),
+        Tested(
+            "tests/raft/test_paper_clients.py::test_responses_to_earlier_rounds_confirm_nothing"
+        ),
     ),
     Mutant(
         "read-before-applied",
@@ -72,7 +74,7 @@ READS = (
         "raft/raft.py",
         "self.now_ticks += elapsed_ticks",
         "self.now_ticks += 1",
-        Simulated(plans.ASLEEP, "a stale read"),
+        Simulated(plans.PAUSED_LEADERS, "a stale read"),
     ),
     Mutant(
         "lease-outlives-transfer",
@@ -81,7 +83,7 @@ READS = (
         "            and self.transferring_to is None\n"
         "            and not self._timeout_now_sent\n",
         "",
-        Simulated(plans.DEAF, "a stale lease"),
+        Simulated(plans.ONE_WAY_TRANSFERS, "a stale lease"),
     ),
     Mutant(
         "votes-against-lease",
@@ -99,7 +101,7 @@ READS = (
         "0",
         Tested(
             "tests/raft/test_traps_reads.py"
-            "::test_trap_12_a_restarted_voter_remembers_nothing_and_waits"
+            "::test_pitfall_12_a_restarted_voter_withholds_its_vote_for_one_timeout"
         ),
     ),
 )

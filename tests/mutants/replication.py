@@ -12,7 +12,7 @@ REPLICATION = (
         "raft/leader.py",
         "if index > self._log.commit_index and self._log.term(index) == self._core.term:",
         "if index > self._log.commit_index:",
-        Simulated(plans.FALLING, "committed by counting an old term"),
+        Simulated(plans.CRASHING_LEADERS, "committed by counting an old term"),
     ),
     Mutant(
         "acknowledgement-before-sync",
@@ -20,7 +20,7 @@ REPLICATION = (
         "raft/follower.py",
         "send = core.send_after_persist\n",
         "send = core.send\n",
-        Simulated(plans.FALLING, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
     ),
     Mutant(
         "heartbeat-acknowledges-unsynced",
@@ -28,7 +28,7 @@ REPLICATION = (
         "raft/follower.py",
         "match_index = min(match_index, self._log.persisted_index)",
         "match_index = min(match_index, self._log.last_index)",
-        Simulated(plans.FALLING, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
     ),
     Mutant(
         "leader-counts-itself",
@@ -46,7 +46,7 @@ REPLICATION = (
         "(number, last_index) for number, last_index in self._writes",
         Tested(
             "tests/raft/test_traps.py"
-            "::test_trap_4_a_write_under_way_does_not_vouch_for_the_one_that_undoes_it"
+            "::test_pitfall_4_a_pending_write_does_not_count_if_a_later_one_truncates_it"
         ),
     ),
     Mutant(
@@ -55,7 +55,7 @@ REPLICATION = (
         "raft/raft.py",
         "return self._leader if message.term == self.term else None",
         "return self._leader",
-        Simulated(plans.ECHOES, "InvalidMessage in on_append_response"),
+        Simulated(plans.LATE_MESSAGES, "InvalidMessage in on_append_response"),
     ),
     Mutant(
         "old-term-rejection",
@@ -63,7 +63,7 @@ REPLICATION = (
         "raft/follower.py",
         "is_current_term = message.term == core.term",
         "is_current_term = True",
-        Simulated(plans.ECHOES, "InvalidMessage in on_append_response"),
+        Simulated(plans.LATE_MESSAGES, "InvalidMessage in on_append_response"),
     ),
     Mutant(
         "old-epoch-acknowledgement",
@@ -75,7 +75,7 @@ REPLICATION = (
         "        self.needs_replication = True\n        if message.match_index > self._log.last_index or",
         Tested(
             "tests/raft/test_traps.py"
-            "::test_trap_15_acknowledgements_of_an_earlier_epoch_are_not_counted",
+            "::test_pitfall_15_acknowledgements_of_an_earlier_epoch_are_not_counted",
             "committed without a quorum",
         ),
     ),
@@ -109,7 +109,7 @@ REPLICATION = (
         "raft/follower.py",
         "if message.term < core.term:\n            self._reject_append(message, 0, 0)",
         "if message.term < core.term - 1:\n            self._reject_append(message, 0, 0)",
-        Simulated(plans.ASLEEP, "InvalidMessage in _check_against_committed"),
+        Simulated(plans.PAUSED_LEADERS, "InvalidMessage in _check_against_committed"),
     ),
     Mutant(
         "applied-before-durable",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Tested
 
-RIGHTS = (
+AUTHORIZATION = (
     Mutant(
         "range-exceeds-permission",
         "a user who may read some keys can list the keys after them",
@@ -12,7 +12,7 @@ RIGHTS = (
         "(end is not None and end <= last)",
         "end is not None",
         Tested(
-            "tests/security/test_rights.py::test_a_prefix_has_what_begins_so_and_nothing_else",
+            "tests/security/test_rights.py::test_a_prefix_range_contains_exactly_the_keys_with_that_prefix",
         ),
     ),
     Mutant(
@@ -21,7 +21,7 @@ RIGHTS = (
         "security/access_policy.py",
         "token = accounts.tokens.get(caller.token_hash)",
         "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.token_hash[:1]), None)",
-        Tested("tests/security/test_gate.py::test_a_token_is_known_by_all_of_it"),
+        Tested("tests/security/test_gate.py::test_only_the_exact_token_authenticates"),
     ),
     Mutant(
         "origin-prefix-match",
@@ -29,7 +29,7 @@ RIGHTS = (
         "api/http/origin_policy.py",
         'if environ.get("HTTP_ORIGIN") in self._origins:',
         'if environ.get("HTTP_ORIGIN", "-").startswith(tuple(self._origins)):',
-        Tested("tests/api/test_browsers.py::test_a_page_may_ask_only_for_itself"),
+        Tested("tests/api/test_browsers.py::test_cross_site_requests_are_rejected_without_effect"),
     ),
     Mutant(
         "fast-path-ignores-origin",
@@ -37,7 +37,7 @@ RIGHTS = (
         "api/http/fast_parser.py",
         'b"origin": _UNSUPPORTED,',
         "",
-        Tested("tests/api/test_browsers.py::test_no_door_is_left_open"),
+        Tested("tests/api/test_browsers.py::test_no_request_path_bypasses_the_origin_check"),
     ),
     Mutant(
         "unlisted-route-allowed",
@@ -70,7 +70,9 @@ RIGHTS = (
         '    "/etcdserverpb.KV/Put"',
         '    "/etcdserverpb.KV/New": Method(pb.WatchRequest, "new", is_streaming=True),\n'
         '    "/etcdserverpb.KV/Put"',
-        Tested("tests/etcd/test_users.py::test_each_call_says_what_it_needs"),
+        Tested(
+            "tests/etcd/test_users.py::test_method_without_an_access_rule_is_denied_even_to_the_admin"
+        ),
     ),
     Mutant(
         "unlisted-call-allowed",
@@ -78,7 +80,10 @@ RIGHTS = (
         "api/auth/authorizer.py",
         "requirement = CALL_REQUIREMENTS.get(call)",
         "requirement = CALL_REQUIREMENTS.get(call, Requirement.AUTHENTICATED)",
-        Tested("tests/etcd/test_users.py::test_each_call_says_what_it_needs", "DID NOT RAISE"),
+        Tested(
+            "tests/etcd/test_users.py::test_method_without_an_access_rule_is_denied_even_to_the_admin",
+            "DID NOT RAISE",
+        ),
     ),
     Mutant(
         "operation-without-a-rule",
@@ -87,8 +92,7 @@ RIGHTS = (
         "Union[Put, DeleteRange, Range, Transaction]",
         "Union[Put, DeleteRange, Range, Transaction, Comparison]",
         Tested(
-            "tests/fsm/test_transaction.py"
-            "::test_it_is_known_of_each_kind_of_operation_what_it_touches",
+            "tests/fsm/test_transaction.py::test_every_operation_type_is_covered_above",
         ),
     ),
     Mutant(
@@ -110,8 +114,7 @@ RIGHTS = (
         "    def write_all(",
         "    def new(self) -> None: ...\n\n    def write_all(",
         Tested(
-            "tests/api/test_judged.py"
-            "::test_it_is_known_of_all_that_a_node_does_who_may_have_it_done",
+            "tests/api/test_judged.py::test_every_store_method_is_classified",
         ),
     ),
     Mutant(
@@ -122,7 +125,7 @@ RIGHTS = (
         "permissions()\n        return self._store.deleted_before",
         Tested(
             "tests/api/test_judged.py"
-            "::test_nobody_has_anything_done_with_keys_of_others[deleted_before]",
+            "::test_every_key_operation_is_denied_without_permission[deleted_before]",
             "DID NOT RAISE",
         ),
     ),
@@ -142,7 +145,9 @@ RIGHTS = (
         "fsm/transaction.py",
         "if operation.value is None or operation.keeps_lifetime:",
         "if operation.value is None and operation.keeps_lifetime:",
-        Tested("tests/fsm/test_transaction.py::test_what_an_operation_looks_at_and_what_it_writes"),
+        Tested(
+            "tests/fsm/test_transaction.py::test_the_ranges_that_each_operation_reads_and_writes"
+        ),
     ),
     Mutant(
         "version-without-read-permission",
@@ -196,7 +201,7 @@ RIGHTS = (
         "return self._key_values.refuse(error)",
         Tested(
             "tests/api/test_callers.py"
-            "::test_etcds_clients_are_refused_in_its_words_on_either_path[False]",
+            "::test_etcd_clients_are_denied_with_etcd_errors_on_both_paths[False]",
         ),
     ),
     Mutant(
@@ -206,7 +211,7 @@ RIGHTS = (
         "if judged_by < machine.access_version:",
         "if judged_by < 0:",
         Tested(
-            "tests/replica/test_judging.py::test_a_write_that_a_member_behind_let_in_is_sent_back",
+            "tests/replica/test_judging.py::test_write_authorized_by_a_lagging_member_is_rejected",
         ),
     ),
     Mutant(
@@ -228,7 +233,7 @@ RIGHTS = (
         " and self._judge is None and ",
         " and ",
         Tested(
-            "tests/api/test_callers_at_a_time.py::test_each_user_has_idempotency_keys_of_his_own",
+            "tests/api/test_callers_at_a_time.py::test_idempotency_keys_are_scoped_to_their_user",
             "assert [None, None] == [None, 'true']",
         ),
     ),

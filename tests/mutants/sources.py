@@ -27,7 +27,7 @@ def mutated(mutant: Mutant, source: str) -> str:
             f"{mutant.name}: {PACKAGE}/{mutant.path} contains the text to replace {count} times, "
             "not once; rewrite the mutant for the current code"
         )
-    return source.replace(mutant.text, mutant.instead)
+    return source.replace(mutant.text, mutant.replacement)
 
 
 def copy_sources(target: Path, mutant: Mutant) -> None:

@@ -13,7 +13,7 @@ STATE = (
         "self._store.write({**changes, **self._sessions.changes(), **applied_record})",
         "self._store.write({**changes, **self._sessions.changes()})\n"
         "        self._store.write(applied_record)",
-        Simulated(plans.FALLING, "state machines differ"),
+        Simulated(plans.CRASHING_LEADERS, "state machines differ"),
     ),
     Mutant(
         "staged-changes-ignored",
@@ -21,7 +21,7 @@ STATE = (
         "fsm/apply/kv.py",
         "if stored_key in self.changes:\n            return self.changes[stored_key]",
         "if not stored_key:\n            return self.changes[stored_key]",
-        Simulated(plans.FALLING, "state machines differ"),
+        Simulated(plans.CRASHING_LEADERS, "state machines differ"),
     ),
     Mutant(
         "prepared-sessions-not-undone",
@@ -37,7 +37,7 @@ STATE = (
         "fsm/machine.py",
         "self._origins = _load_origins(store)",
         "self._origins = {}",
-        Simulated(plans.HANDED_OVER, "state machines differ"),
+        Simulated(plans.TRANSFERS, "state machines differ"),
     ),
     Mutant(
         "sessions-lost-on-restart",
@@ -45,7 +45,7 @@ STATE = (
         "fsm/machine.py",
         "Sessions(store.iterate(records.SESSION_PREFIX), ",
         "Sessions((), ",
-        Simulated(plans.FALLING, "state machines differ"),
+        Simulated(plans.CRASHING_LEADERS, "state machines differ"),
     ),
     Mutant(
         "configuration-not-stored",
@@ -64,7 +64,7 @@ STATE = (
         "        self.writes.expire(now, self._leader_known)\n"
         "        known = self.machine._applied\n"
         "        self.machine._applied = known._replace(clock_ms=int(now * 1000))\n",
-        Simulated(plans.FALLING, "state machines differ"),
+        Simulated(plans.CRASHING_LEADERS, "state machines differ"),
     ),
     Mutant(
         "clock-goes-back",
@@ -81,7 +81,7 @@ STATE = (
         "expires_at_ms = context.grace.expiry_ms(expiry.since_ms, expiry.ttl_ms)",
         "expires_at_ms = expiry.since_ms + expiry.ttl_ms",
         Tested(
-            "tests/fsm/test_ending.py::test_a_new_leader_gives_each_key_its_whole_time_again",
+            "tests/fsm/test_ending.py::test_an_election_restarts_ttls_while_grace_is_unlimited",
         ),
     ),
     Mutant(
@@ -90,7 +90,7 @@ STATE = (
         "fsm/apply/batch.py",
         'content = b"".join((head, entry.payload, *trace))',
         'content = b"".join((head, entry.payload))',
-        Tested("tests/fsm/test_machine.py::test_the_digest_tells_what_an_entry_found"),
+        Tested("tests/fsm/test_machine.py::test_the_digest_covers_the_state_that_an_entry_touches"),
     ),
     Mutant(
         "minority-stops-majority",
@@ -98,9 +98,7 @@ STATE = (
         "node/membership/corruption_check.py",
         "return digest if count > voters // 2 else None",
         "return digest",
-        Tested(
-            "tests/node/monitoring/test_digests.py::test_two_of_three_that_disagree_are_no_majority"
-        ),
+        Tested("tests/node/monitoring/test_digests.py::test_majority_is_counted_among_all_voters"),
     ),
     Mutant(
         "two-leases-of-one-number",
@@ -108,7 +106,7 @@ STATE = (
         "fsm/apply/sessions.py",
         "while self.id_of(number) is not None:",
         "while not number:",
-        Tested("tests/fsm/test_lease_numbers.py::test_no_two_sessions_have_the_same_number"),
+        Tested("tests/fsm/test_lease_numbers.py::test_session_numbers_are_unique"),
     ),
     Mutant(
         "undone-leases-keep-their-numbers",
@@ -118,7 +116,7 @@ STATE = (
         "for full_id in ():",
         Tested(
             "tests/fsm/test_lease_numbers.py"
-            "::test_what_was_prepared_and_undone_leaves_the_numbers_as_they_were"
+            "::test_discarded_prepared_entries_do_not_affect_session_numbers"
         ),
     ),
 )

@@ -11,7 +11,7 @@ STORAGE = (
         "storage/raft_database.py",
         "self._rocks.flush_wal(True)",
         "self._rocks.flush_wal(False)",
-        Tested("tests/storage/test_sync.py::test_a_sync_asks_the_disk"),
+        Tested("tests/storage/test_sync.py::test_sync_calls_fsync_and_reports_its_failure"),
     ),
     Mutant(
         "sync-of-one-log-of-two",
@@ -21,16 +21,16 @@ STORAGE = (
         "self._first and",
         Tested(
             "tests/storage/test_background_sync.py"
-            "::test_what_is_called_durable_is_in_the_file_that_was_synced"
+            "::test_entries_reported_durable_are_in_the_synced_file"
         ),
     ),
     Mutant(
         "mark-covers-too-much",
         "the sync mark covers data written during the sync",
         "storage/rocks_log.py",
-        "self._mark.note(counts)",
-        "self._mark.note(self._database.counts)",
-        Tested("tests/storage/test_sync.py::test_a_sync_vouches_for_nothing_written_meanwhile"),
+        "self._mark.record(counts)",
+        "self._mark.record(self._database.counts)",
+        Tested("tests/storage/test_sync.py::test_sync_mark_excludes_writes_made_during_the_sync"),
     ),
     Mutant(
         "damaged-log-is-cut",
@@ -39,7 +39,7 @@ STORAGE = (
         "DBRecoveryMode.tolerate_corrupted_tail_records()",
         "DBRecoveryMode.point_in_time()",
         Tested(
-            "tests/storage/rocksdb_files/test_write_ahead_log.py::test_a_flipped_byte_is_refused_wherever_it_is"
+            "tests/storage/rocksdb_files/test_write_ahead_log.py::test_flipped_byte_is_rejected_anywhere"
         ),
     ),
     Mutant(
@@ -60,7 +60,7 @@ STORAGE = (
         "max([synced, *database.receipts_in(log)])",
         "max([synced])",
         Tested(
-            "tests/storage/test_torn_tails.py::test_a_hole_in_any_synced_page_is_refused",
+            "tests/storage/test_torn_tails.py::test_a_hole_in_any_synced_page_is_rejected",
             "DID NOT RAISE",
         ),
     ),
@@ -71,7 +71,7 @@ STORAGE = (
         "if found != file:",
         "if found.name != file.name:",
         Tested(
-            "tests/storage/test_snapshots.py::test_a_damaged_snapshot_is_not_installed",
+            "tests/storage/test_snapshots.py::test_damaged_snapshot_is_not_installed_and_its_file_is_named",
             "CorruptionError",  # none, or one that says so too late
         ),
     ),

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from tests.mutants.elections import ELECTIONS
-from tests.mutants.encryption import ENCRYPTION
+from tests.mutants.encryption import TLS
 from tests.mutants.etcd import ETCD
 from tests.mutants.history import HISTORY
 from tests.mutants.locks import LOCKS
 from tests.mutants.membership import MEMBERSHIP
-from tests.mutants.memory import MEMORY
-from tests.mutants.owners import OWNERS
+from tests.mutants.memory import STALE_DIRECTORIES
+from tests.mutants.owners import OWNERSHIP
 from tests.mutants.parsers import PARSERS
 from tests.mutants.reads import READS
 from tests.mutants.replication import REPLICATION
-from tests.mutants.rights import RIGHTS
+from tests.mutants.rights import AUTHORIZATION
 from tests.mutants.state import STATE
 from tests.mutants.storage import STORAGE
 from tests.mutants.writes import WRITES
@@ -22,7 +22,7 @@ ALL = (
     *ELECTIONS,
     *REPLICATION,
     *MEMBERSHIP,
-    *MEMORY,
+    *STALE_DIRECTORIES,
     *READS,
     *WRITES,
     *STATE,
@@ -30,9 +30,9 @@ ALL = (
     *LOCKS,
     *ETCD,
     *STORAGE,
-    *ENCRYPTION,
-    *RIGHTS,
-    *OWNERS,
+    *TLS,
+    *AUTHORIZATION,
+    *OWNERSHIP,
     *PARSERS,
 )
 MUTANTS = {mutant.name: mutant for mutant in ALL}

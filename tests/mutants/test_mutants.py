@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.mutants import mutant
-from tests.mutants.judging import Verdict, judge
+from tests.mutants.judging import Verdict, check_mutant
 from tests.mutants.mutant import Mutant
 from tests.mutants.sources import PACKAGE, ROOT, mutated
 from tests.mutants.table import ALL, MUTANTS
@@ -30,7 +30,7 @@ HARMLESS = Mutant(
 SHARES = 4
 
 
-def in_turn() -> list[str]:
+def rotating_sample() -> list[str]:
     """Return a quarter of the mutants, chosen by commit hash, because all of them take long.
 
     ``python -m tests.mutants`` runs all of them.
@@ -40,18 +40,18 @@ def in_turn() -> list[str]:
     return [*MUTANTS][int(head or "0", 16) % SHARES :: SHARES]
 
 
-@pytest.mark.parametrize("name", in_turn())
-def test_a_mutant_is_seen(name: str) -> None:
+@pytest.mark.parametrize("name", rotating_sample())
+def test_a_mutant_is_caught(name: str) -> None:
     """It fails for the right reason, and the same check passes on the unmodified code."""
-    verdict = judge(MUTANTS[name])
+    verdict = check_mutant(MUTANTS[name])
     if verdict.is_skipped:
-        pytest.skip(verdict.said)
-    assert verdict.is_caught, f"{MUTANTS[name].breaks}: {verdict.said}"
+        pytest.skip(verdict.detail)
+    assert verdict.is_caught, f"{MUTANTS[name].description}: {verdict.detail}"
 
 
-def test_what_breaks_nothing_is_not_seen() -> None:
+def test_a_harmless_mutant_survives() -> None:
     """Otherwise a check that always fails would catch every mutant."""
-    assert "does not catch it" in judge(HARMLESS).said
+    assert "does not catch it" in check_mutant(HARMLESS).detail
 
 
 def test_a_mutant_whose_test_is_skipped_is_reported_as_skipped(
@@ -59,14 +59,14 @@ def test_a_mutant_whose_test_is_skipped_is_reported_as_skipped(
 ) -> None:
     """Without a compiler, the test that detects a missing fsync cannot run."""
     monkeypatch.setenv("PATH", str(tmp_path))
-    verdict = judge(MUTANTS["sync-without-fsync"])
-    assert verdict == Verdict(is_caught=False, said="there is no C compiler", is_skipped=True)
+    verdict = check_mutant(MUTANTS["sync-without-fsync"])
+    assert verdict == Verdict(is_caught=False, detail="there is no C compiler", is_skipped=True)
 
 
-def test_a_mutant_that_does_not_apply_says_so() -> None:
-    verdict = judge(replace(HARMLESS, text="no such text"))
+def test_an_outdated_mutant_is_reported() -> None:
+    verdict = check_mutant(replace(HARMLESS, text="no such text"))
     assert not verdict.is_caught
-    assert "0 times" in verdict.said
+    assert "0 times" in verdict.detail
 
 
 def test_each_mutant_applies() -> None:
@@ -75,6 +75,6 @@ def test_each_mutant_applies() -> None:
         mutated(each, (ROOT / PACKAGE / each.path).read_text())
 
 
-def test_no_two_mutants_have_one_name() -> None:
+def test_mutant_names_are_unique() -> None:
     """A duplicate would never be run."""
     assert len(MUTANTS) == len(ALL)

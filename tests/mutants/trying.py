@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from tests.simulation.plan import Plan
 
 
-class Tries(NamedTuple):
+class SearchResult(NamedTuple):
     """The result of several runs. ``seed`` is that of the run with the expected failure, if any."""
 
     runs: int
@@ -41,7 +41,7 @@ def failure_of(plan: Plan) -> SimulationFailed | None:
     return None
 
 
-def try_plans(plans: Iterable[Plan], claim: str) -> Tries:
+def try_plans(plans: Iterable[Plan], claim: str) -> SearchResult:
     """Run the plans until one violates ``claim``."""
     runs, others = 0, Counter[str]()
     for plan in plans:
@@ -50,22 +50,22 @@ def try_plans(plans: Iterable[Plan], claim: str) -> Tries:
         if failure is None:
             continue
         if claim in failure.claim:
-            return Tries(runs, plan.seed, str(failure).splitlines()[0], others)
+            return SearchResult(runs, plan.seed, str(failure).splitlines()[0], others)
         others[failure.claim] += 1
-    return Tries(runs, None, "", others)
+    return SearchResult(runs, None, "", others)
 
 
-def main(name: str, runs: str, *how: str) -> None:
+def main(name: str, runs: str, *mode: str) -> None:
     """Simulate one mutant and print the result."""
     check, seeds = MUTANTS[name].check, range(int(runs))
-    if how:
-        tries = try_plans(map(generate_plan, seeds), "")
+    if mode:
+        result = try_plans(map(generate_plan, seeds), "")
     else:
         assert isinstance(check, Simulated)
         plan = check.plan
         plans = (replace(plan, seed=plan.seed + seed) for seed in seeds)
-        tries = try_plans(plans, check.claim)
-    print(json.dumps(tries))
+        result = try_plans(plans, check.claim)
+    print(json.dumps(result))
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ WRITES = (
         "replica/replica.py",
         "number, self._syncing = self._syncing, 0",
         "number, self._syncing = self._written, 0",
-        Simulated(plans.FALLING, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
     ),
     Mutant(
         "messages-sent-before-persist",
@@ -22,7 +22,7 @@ WRITES = (
         "replica/replica.py",
         "self._held.append((ready.number, ready.messages_after_persist))",
         "self._host.send(ready.messages_after_persist)",
-        Simulated(plans.FALLING, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
     ),
     Mutant(
         "batch-applied-twice",
@@ -30,7 +30,7 @@ WRITES = (
         "fsm/apply/batch.py",
         "if seen is not None and number <= seen.number:",
         "if seen is not None and number < 0:",
-        Simulated(plans.HANDED_OVER, "not linearizable"),
+        Simulated(plans.TRANSFERS, "not linearizable"),
     ),
     Mutant(
         "uncertain-batch-renumbered",
@@ -38,7 +38,7 @@ WRITES = (
         "replica/writes.py",
         "if not batch.in_doubt and self._in_flight",
         "if self._in_flight",
-        Simulated(plans.HANDED_OVER, "not linearizable"),
+        Simulated(plans.TRANSFERS, "not linearizable"),
     ),
     Mutant(
         "batch-overtaken",
@@ -58,7 +58,7 @@ WRITES = (
                 )
 """,
         "            self._requeue(batch)\n",
-        Simulated(replace(plans.LEFT_BEHIND, seed=3), "not linearizable"),
+        Simulated(replace(plans.LAGGING_FOLLOWERS, seed=3), "not linearizable"),
     ),
     Mutant(
         "uncertain-write-reported-as-failed",
@@ -66,7 +66,7 @@ WRITES = (
         "replica/writes.py",
         "if batch.in_doubt:\n            return CommitUnknown",
         "if not batch.waiters:\n            return CommitUnknown",
-        Simulated(plans.HALVED, "not linearizable"),
+        Simulated(plans.NO_QUORUM, "not linearizable"),
     ),
     Mutant(
         "two-writes-share-an-index",
@@ -74,7 +74,7 @@ WRITES = (
         "replica/writes.py",
         "or not batch.keys.isdisjoint(keys)",
         "or not batch.keys",
-        Simulated(plans.HANDED_OVER, "not linearizable"),
+        Simulated(plans.TRANSFERS, "not linearizable"),
     ),
     Mutant(
         "session-retry-applied",
@@ -82,7 +82,7 @@ WRITES = (
         "fsm/apply/sessions.py",
         "if sequence != session[4] + 1:",
         "if sequence > session[4] + 1:",
-        Simulated(plans.IMPATIENT, "not linearizable"),
+        Simulated(plans.RETRIES, "not linearizable"),
     ),
     Mutant(
         "idempotent-retry-applied",
@@ -90,7 +90,7 @@ WRITES = (
         "fsm/apply/idempotency.py",
         "if expires_ms > clock_ms:\n                return replay",
         "if expires_ms > clock_ms + 2 * IDEMPOTENCY_TTL_MS:\n                return replay",
-        Simulated(plans.IMPATIENT, "not linearizable"),
+        Simulated(plans.RETRIES, "not linearizable"),
     ),
     Mutant(
         "expired-session-writes",

@@ -9,18 +9,18 @@ from anchor.node.watch.unsynced import ChunkCache
 from tests.api.fakes import FakeStore
 
 
-def test_what_many_lack_is_made_once_and_kept_while_any_of_them_is_there() -> None:
+def test_chunk_is_encoded_once_and_cached_while_any_user_remains() -> None:
     store = FakeStore()
-    parts = ChunkCache(store.watches)
-    place = WatchScope(KEY_PREFIX, is_prefix=True), ChangeFormat(chunked=False), 1
+    cache = ChunkCache(store.watches)
+    cursor = WatchScope(KEY_PREFIX, is_prefix=True), ChangeFormat(chunked=False), 1
     store.write(encode_put(b"a", b"1"), b"a", 1)
-    with parts:
-        with parts:
-            first = parts.after(place)
+    with cache:
+        with cache:
+            first = cache.after(cursor)
         store.write(encode_put(b"a", b"2"), b"a", 1)
-        assert parts.after(place) is first
-        both = parts.after(place, store.revision)
+        assert cache.after(cursor) is first
+        both = cache.after(cursor, store.revision)
         assert both.payload.startswith(first.payload)
         assert both.payload.count(b"\n") == 2
-        assert parts.after(place, first.revision) == first
-    assert parts.after(place) == both
+        assert cache.after(cursor, first.revision) == first
+    assert cache.after(cursor) == both

@@ -12,7 +12,7 @@ from anchor.fsm import encode_put
 from anchor.node.node import Node
 from anchor.node.requests.blocking import Serving
 from anchor.replica.errors import PermissionsChanged, Stopping
-from tests.node.test_space import MIB, Disk
+from tests.node.test_space import MIB, FakeDisk
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -27,7 +27,7 @@ def test_who_was_held_back_is_judged_again_if_rights_have_changed() -> None:
         machine.access_version += changes.pop(0)
 
     node = SimpleNamespace(
-        space=SimpleNamespace(wait_for_cleanup=hold_back), check_serving=lambda: None
+        monitor=SimpleNamespace(wait_for_cleanup=hold_back), check_serving=lambda: None
     )
     serving = cast("Serving", SimpleNamespace(_machine=machine, _node=node))
     Serving._hold_back(serving, [encode_put(b"k", b"v")], 5)
@@ -37,14 +37,14 @@ def test_who_was_held_back_is_judged_again_if_rights_have_changed() -> None:
 
 def test_who_is_held_back_is_told_at_once_that_the_node_stops() -> None:
     """Nobody tidies up any more; and whoever comes later does not begin to wait."""
-    disk = Disk()
-    disk.free, disk.untidied = 25 * MIB, 7 * MIB
-    space = disk.space()
-    disk.look(space)
+    disk = FakeDisk()
+    disk.free, disk.reclaimable = 25 * MIB, 7 * MIB
+    space = disk.monitor()
+    disk.poll(space)
     waiters = SimpleNamespace(end=lambda _: None, fail_all=lambda *_: None)
     replica = SimpleNamespace(writes=waiters, reads=waiters)
     node = SimpleNamespace(
-        space=space,
+        monitor=space,
         watches=waiters,
         replica=replica,
         forwarding=SimpleNamespace(renewals=SimpleNamespace(abandon=lambda: None)),
@@ -67,6 +67,6 @@ def test_who_is_held_back_is_told_at_once_that_the_node_stops() -> None:
     Node._fail_all(cast("Node", node), "the node is stopping")
     with gevent.Timeout(10), pytest.raises(Stopping):
         writer.get()
-    disk.look(space)
+    disk.poll(space)
     with gevent.Timeout(10), pytest.raises(Stopping):
         Serving.write(serving, put, b"k", 60)

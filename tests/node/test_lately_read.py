@@ -6,12 +6,12 @@ import random
 
 from anchor.fsm import Lifetime, Write
 from anchor.node.requests.read_cache import MOST_BYTES, MOST_RECORDS, PAUSE_KEYS, LatelyRead
-from tests.fsm.history import TTL_MS, History
+from tests.fsm.history import TTL_MS, Driver
 
 KEYS = [b"%d" % number for number in range(30)]
 
 
-def lookups_in(history: History) -> list[bytes]:
+def lookups_in(history: Driver) -> list[bytes]:
     """Give a list that gets each key that is looked up in the store from now on."""
     looked_up: list[bytes] = []
     get_many = history.store.get_many
@@ -26,15 +26,15 @@ def lookups_in(history: History) -> list[bytes]:
 
 def test_it_finds_what_the_state_has_whatever_happens() -> None:
     """Writes, deletions, keys that end, much between two reads, and a state that is loaded anew."""
-    draw, history = random.Random(5), History(has_revisions=True)
+    draw, history = random.Random(5), Driver(has_revisions=True)
     read = LatelyRead(history.machine)
     for number in range(600):
         for _ in range(300 if number % 50 == 0 else draw.randrange(3)):
             key, ends = draw.choice(KEYS), draw.choice((None, None, Lifetime(TTL_MS)))
             value = draw.choice((None, b"v%d" % draw.randrange(99)))
-            history.do(Write(key, value, lifetime=ends if value else None))
+            history.execute(Write(key, value, lifetime=ends if value else None))
         if number % 20 == 0:
-            history.pass_time(TTL_MS // 2)
+            history.advance_clock(TTL_MS // 2)
         if number % 90 == 0:
             history.machine.load(history.store)
         keys = draw.sample(KEYS, draw.randrange(1, 9))
@@ -43,16 +43,16 @@ def test_it_finds_what_the_state_has_whatever_happens() -> None:
 
 def test_only_what_is_new_is_looked_up() -> None:
     """What is remembered costs nothing; where it is too much, it begins anew."""
-    history = History(has_revisions=True)
+    history = Driver(has_revisions=True)
     for key in KEYS:
-        history.do(Write(key, b"v"))
+        history.execute(Write(key, b"v"))
     looked_up = lookups_in(history)
     read = LatelyRead(history.machine)
     read.get(KEYS[:3])
-    history.do(Write(KEYS[1], b"w"))
+    history.execute(Write(KEYS[1], b"w"))
     read.get(KEYS[:4])
     assert looked_up == [*KEYS[:3], KEYS[1], KEYS[3]]
-    history.do(Write(b"large", bytes(MOST_BYTES)))
+    history.execute(Write(b"large", bytes(MOST_BYTES)))
     read.get([b"large", *KEYS[:4]])
     looked_up.clear()
     read.get(KEYS[:2])
@@ -61,13 +61,13 @@ def test_only_what_is_new_is_looked_up() -> None:
 
 def test_nothing_is_remembered_for_a_while_where_few_keys_are_read_again() -> None:
     """And what was written meanwhile is found after it."""
-    history = History(has_revisions=True)
-    history.do(Write(b"k", b"1"))
+    history = Driver(has_revisions=True)
+    history.execute(Write(b"k", b"1"))
     looked_up, read = lookups_in(history), LatelyRead(history.machine)
     read.get([b"k", *(b"%d" % number for number in range(MOST_RECORDS))])
     looked_up.clear()
     read.get([b"k"] * (PAUSE_KEYS // 2))
-    history.do(Write(b"k", b"2"))
+    history.execute(Write(b"k", b"2"))
     read.get([b"k"] * (PAUSE_KEYS // 2))
     assert len(looked_up) == PAUSE_KEYS
     written = history.machine.get_records([b"k"])
@@ -78,8 +78,8 @@ def test_nothing_is_remembered_for_a_while_where_few_keys_are_read_again() -> No
 
 def test_nothing_is_remembered_while_changes_have_no_revisions() -> None:
     """Nobody could say what has changed."""
-    history = History()
+    history = Driver()
     read = LatelyRead(history.machine)
     for value in (b"1", b"2"):
-        history.do(Write(b"k", value))
+        history.execute(Write(b"k", value))
         assert read.get([b"k"]) == history.machine.get_records([b"k"])

@@ -21,8 +21,10 @@ if TYPE_CHECKING:
 VALUE = b"\x01" + bytes(24) + b"value"
 
 
-def test_a_page_is_as_of_one_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
+def test_page_does_not_see_concurrent_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0.0)
     with opened(tmp_path / "d") as directory:
         state = directory.state
         state.write({b"k%d" % i: VALUE for i in range(1, 9)})
@@ -38,10 +40,10 @@ def test_a_page_is_as_of_one_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         )
 
 
-def test_a_node_that_stops_ends_its_listings(
+def test_listing_fails_at_its_next_yield_when_the_node_stops(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0.0)
 
     def stopping() -> None:
         raise Stopping("the node is stopping")
@@ -52,7 +54,7 @@ def test_a_node_that_stops_ends_its_listings(
             read_page(directory, ListQuery(), 5, ReadPosition(7), stopping)
 
 
-def test_entries_are_as_of_one_moment_until_they_are_closed(tmp_path: Path) -> None:
+def test_export_does_not_see_later_writes_and_fails_on_shutdown(tmp_path: Path) -> None:
     with opened(tmp_path / "d") as directory:
         backups = Downloads(directory, "0")
         directory.state.write({b"k%d" % i: VALUE for i in range(1, 4)})
@@ -60,7 +62,7 @@ def test_entries_are_as_of_one_moment_until_they_are_closed(tmp_path: Path) -> N
         with pytest.raises(Overloaded):
             backups.begin_entries(b"", ReadPosition(7))
         directory.state.write({b"k2": None, b"k21": VALUE})
-        assert [each for piece in streams[0] for each in piece] == [
+        assert [entry for chunk in streams[0] for entry in chunk] == [
             (b"1", b"value"), (b"2", b"value"), (b"3", b"value"),
         ]  # fmt: skip
         streams[0].close()
@@ -71,7 +73,7 @@ def test_entries_are_as_of_one_moment_until_they_are_closed(tmp_path: Path) -> N
         streams[1].close()
 
 
-def test_large_values_make_a_page_short() -> None:
+def test_large_values_end_a_page_early() -> None:
     keys = [ListedKey(b"%d" % i, 1, 1, PAGE_BYTES // 2, 1, 1) for i in range(9)]
     page = page_of(iter(keys), 9, ReadPosition(1))
     assert (len(page.keys), page.next_after) == (3, b"2")

@@ -15,7 +15,7 @@ from anchor.fsm import (
     encode_put,
     revisions_suffix,
 )
-from anchor.node.diskspace import reclaim as reclamation_module
+from anchor.node.diskspace import reclaim as reclaim
 from anchor.node.diskspace.compactor import StateCompactor
 from anchor.node.diskspace.reclaim import CHECK_SECONDS, MAX_WAIT_SECONDS, SpaceReclaimer
 from anchor.node.snapshots import snapshots as snapshots_module
@@ -43,20 +43,20 @@ class Node(Member):
         self.machine: StateMachine = self.grow(1)
         self.now = 0.0
         self.passes = 0
-        self._tidying = StateCompactor(
+        self._compactor = StateCompactor(
             directory, cast("DiskSpaceMonitor", None), self.snapshots, self.machine
         )
         self.restart()
 
     def restart(self) -> None:
-        tidying = cast("StateCompactor", self)
-        self._reclamation = SpaceReclaimer(
-            self.directory, self.snapshots, tidying, self.machine, lambda: self.now
+        compactor = cast("StateCompactor", self)
+        self._reclaimer = SpaceReclaimer(
+            self.directory, self.snapshots, compactor, self.machine, lambda: self.now
         )
 
     def compact_state(self) -> bool:
         self.passes += 1
-        return self._tidying.compact_state()
+        return self._compactor.compact_state()
 
     def commit(self, command: bytes) -> None:
         index = self.directory.log.last_index() + 1
@@ -76,9 +76,9 @@ class Node(Member):
     def idle(self, seconds: float) -> None:
         for _ in range(int(seconds / CHECK_SECONDS)):
             self.now += CHECK_SECONDS
-            assert self._reclamation.is_due()
-            assert not self._reclamation.is_due(), "checks must not overlap"
-            self._reclamation.check()
+            assert self._reclaimer.is_due()
+            assert not self._reclaimer.is_due(), "checks must not overlap"
+            self._reclaimer.check()
 
     def data_bytes(self) -> int:
         """Return the size of all tables and write-ahead logs, counting hard links once."""
@@ -89,7 +89,7 @@ class Node(Member):
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     """Return a node with live data and a snapshot of it. The thresholds are scaled down."""
-    monkeypatch.setattr(reclamation_module, "MIN_GAIN_BYTES", DATA_BYTES // 4)
+    monkeypatch.setattr(reclaim, "MIN_GAIN_BYTES", DATA_BYTES // 4)
     monkeypatch.setattr(snapshots_module, "MIN_TAIL_BYTES", 0)
     with opened(tmp_path / "d") as directory:
         node = Node(directory)

@@ -15,7 +15,7 @@ from anchor.node.requests.forwarding import Forwarding
 from anchor.replica.errors import CommitUnknown
 from anchor.transport import ForwardRequest, TransportError
 from tests.replica.replicas import World
-from tests.replica.test_leader_clock import ask
+from tests.replica.test_leader_clock import submit
 
 if TYPE_CHECKING:
     from anchor.fsm import Command
@@ -34,7 +34,7 @@ class Pair:
     def __init__(self, protocol_version: int = 5) -> None:
         self.world = World(protocol_version)
         leader = self.world.elect("n1")
-        ask(self.world, "n2", OpenSession(TTL_MS, TOKEN, 10, SESSION))
+        submit(self.world, "n2", OpenSession(TTL_MS, TOKEN, 10, SESSION))
         self.world.slow_disks = {"n2"}
         transport = cast("Transport", SimpleNamespace(forward=lambda _: self))
         self.leader = Forwarding(leader, transport)

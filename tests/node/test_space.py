@@ -27,7 +27,7 @@ MIB = 1 << 20
 PUT, DELETE = encode_put(b"k", b"v"), encode_delete(b"k")
 
 
-class Disk:
+class FakeDisk:
     """A disk, ballast and state whose sizes the test sets."""
 
     def __init__(self) -> None:
@@ -35,10 +35,10 @@ class Disk:
         self.used = self.table_bytes = 0
         self.after_compaction = 0
         self.ballast_left = self.ballast_bytes = 16 * MIB
-        self.minimum_bytes, self.least_bytes = MIB, 16 * MIB
-        self.unfinished = self.untidied = 0
+        self.minimum_bytes, self.flush_reserve_bytes = MIB, 16 * MIB
+        self.compacting = self.reclaimable = 0
         self.now = 0.0
-        self.holds = 0
+        self.refills = 0
         self.quota_exceeded = False
         self.events = Events()
         self.warnings = deque[str]()
@@ -50,9 +50,9 @@ class Disk:
         """Return the reserve for a disk without tables."""
         return 24 * MIB
 
-    def hold(self) -> None:
+    def fill_ballast(self) -> None:
         """Fill the ballast, unless a file system quota prevents it."""
-        self.holds += 1
+        self.refills += 1
         if self.quota_exceeded:
             return
         self.free -= self.ballast_bytes - self.ballast_left
@@ -62,11 +62,11 @@ class Disk:
         """Drop the deleted data, which takes a second."""
         self.used, self.now = self.after_compaction, self.now + 1
 
-    def space(self, quota_bytes: int = 0) -> DiskSpaceMonitor:
+    def monitor(self, quota_bytes: int = 0) -> DiskSpaceMonitor:
         """Return a monitor for this disk."""
         state = SimpleNamespace(
             live_bytes=lambda: self.used,
-            packing=lambda: 1.0,
+            compression_ratio=lambda: 1.0,
             table_bytes=lambda: self.table_bytes,
             key_count=lambda: 3,
             compact=self.compact,
@@ -75,15 +75,15 @@ class Disk:
             disk=self,
             state=state,
             reserve_bytes=lambda: 32 * MIB,
-            unfinished_bytes=lambda: self.unfinished,
-            untidied_bytes=lambda: self.untidied,
+            compaction_bytes=lambda: self.compacting,
+            reclaimable_bytes=lambda: self.reclaimable,
             warnings=self.warnings,
         )
         return DiskSpaceMonitor(
             cast("DataDirectory", directory), quota_bytes, self.events, lambda: self.now
         )
 
-    def look(self, space: DiskSpaceMonitor) -> None:
+    def poll(self, space: DiskSpaceMonitor) -> None:
         """Advance time and poll."""
         self.now += MEASURE_SECONDS
         space.poll()
@@ -92,86 +92,86 @@ class Disk:
                 space._refill_greenlet.get()
 
 
-def test_a_disk_is_full_before_it_is_and_has_room_only_with_some_to_spare() -> None:
-    disk = Disk()
-    space = disk.space()
-    disk.look(space)
+def test_disk_is_full_below_the_reserve_and_recovers_with_hysteresis() -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
+    disk.poll(space)
     assert not space.rejects_writes
     disk.free = 32 * MIB - 1
-    disk.look(space)
-    refusal = space.rejection_for(PUT)
-    assert isinstance(refusal, DiskFull)
-    assert (refusal.status, refusal.code, refusal.retryable) == (507, "disk_full", True)
-    assert "delete keys" in str(refusal)
+    disk.poll(space)
+    error = space.rejection_for(PUT)
+    assert isinstance(error, DiskFull)
+    assert (error.status, error.code, error.retryable) == (507, "disk_full", True)
+    assert "delete keys" in str(error)
     assert space.rejection_for(DELETE) is None
     disk.free = 33 * MIB  # it would be full again at once
-    disk.look(space)
+    disk.poll(space)
     assert space.is_full
     disk.free = 37 * MIB
-    disk.look(space)
+    disk.poll(space)
     assert not space.rejects_writes
     assert space.rejection_for(PUT) is None
-    full, room = disk.events.after(0)
+    full, recovered = disk.events.after(0)
     assert (full.kind, full.message.partition(":")[0]) == ("disk", "the disk is full")
-    assert room.message.startswith("the disk has enough free space again")
+    assert recovered.message.startswith("the disk has enough free space again")
 
 
-def test_a_compaction_may_take_the_reserve_which_is_for_it() -> None:
-    disk = Disk()
-    space = disk.space()
-    disk.free, disk.unfinished = 20 * MIB, 12 * MIB
-    disk.look(space)
+def test_running_compaction_may_use_the_reserve() -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
+    disk.free, disk.compacting = 20 * MIB, 12 * MIB
+    disk.poll(space)
     assert not space.rejects_writes
     disk.free -= 1
-    disk.look(space)
+    disk.poll(space)
     assert space.rejects_writes
 
 
-def test_who_writes_waits_while_the_node_tidies_up() -> None:
+def test_writes_but_not_deletions_wait_for_pending_cleanup() -> None:
     """The disk does not count as full meanwhile."""
-    disk = Disk()
-    space = disk.space()
-    disk.free, disk.untidied = 25 * MIB, 7 * MIB
-    disk.look(space)
+    disk = FakeDisk()
+    space = disk.monitor()
+    disk.free, disk.reclaimable = 25 * MIB, 7 * MIB
+    disk.poll(space)
     assert (space.needs_cleanup, space.rejects_writes) == (True, False)
     space.wait_for_cleanup([DELETE], 60)
     writer = gevent.spawn(space.wait_for_cleanup, [DELETE, PUT], 60)
     gevent.idle()
     assert not writer.ready()
     disk.free = 32 * MIB
-    disk.look(space)
+    disk.poll(space)
     with gevent.Timeout(10):
         writer.get()
     assert (space.needs_cleanup, space.rejects_writes) == (False, False)
     assert not disk.events.after(0)
 
 
-def test_a_disk_that_tidying_up_does_not_help_is_full() -> None:
-    disk = Disk()
-    space = disk.space()
-    disk.free, disk.untidied = 25 * MIB, 7 * MIB
-    disk.look(space)
+def test_disk_is_full_if_cleanup_times_out_or_cannot_free_enough() -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
+    disk.free, disk.reclaimable = 25 * MIB, 7 * MIB
+    disk.poll(space)
     with pytest.raises(DiskFull):
         space.wait_for_cleanup([PUT], 0.001)
     disk.now += CLEANUP_TIMEOUT_SECONDS
-    disk.look(space)
+    disk.poll(space)
     assert (space.needs_cleanup, space.is_full) == (False, True)
     space.wait_for_cleanup([PUT], 60)  # ``check`` then rejects the write
-    for free, untidied in ((25 * MIB, 7 * MIB - 1), (24 * MIB - 1, 50 * MIB)):
-        disk = Disk()
-        space = disk.space()
-        disk.free, disk.untidied = free, untidied
-        disk.look(space)
+    for free, reclaimable in ((25 * MIB, 7 * MIB - 1), (24 * MIB - 1, 50 * MIB)):
+        disk = FakeDisk()
+        space = disk.monitor()
+        disk.free, disk.reclaimable = free, reclaimable
+        disk.poll(space)
         assert space.is_full
 
 
-def test_deletions_go_through_as_long_as_there_is_real_room() -> None:
-    disk = Disk()
-    space = disk.space()
+def test_deletions_are_accepted_while_a_flush_fits() -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
     seen = []
     for free in (16 * MIB, 16 * MIB - 1, 17 * MIB, 18 * MIB, 0):
         disk.free = free
-        disk.look(space)
+        disk.poll(space)
         seen.append(space.level)
         assert (space.rejection_for(DELETE) is None) == space.accepts_deletions
     assert seen == [
@@ -181,114 +181,114 @@ def test_deletions_go_through_as_long_as_there_is_real_room() -> None:
         FreeSpace.LOW,
         FreeSpace.VOTES_ONLY,
     ]
-    said = [event.message.partition(":")[0] for event in disk.events.after(0)]
-    nothing = "the disk is critically full"
-    assert said == ["the disk is full", nothing, "the disk is full", nothing]
+    messages = [event.message.partition(":")[0] for event in disk.events.after(0)]
+    critical = "the disk is critically full"
+    assert messages == ["the disk is full", critical, "the disk is full", critical]
 
 
-def test_what_the_directory_warns_of_is_said_once() -> None:
-    disk = Disk()
-    space = disk.space()
+def test_directory_warnings_are_logged_once_whenever_they_appear() -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
     for warning in ("others can look into it", "has no hard links"):
         disk.warnings.append(warning)
-        disk.look(space)
-        disk.look(space)
-    said = [event.message for event in disk.events.after(0)]
-    assert said == ["others can look into it", "has no hard links"]
+        disk.poll(space)
+        disk.poll(space)
+    messages = [event.message for event in disk.events.after(0)]
+    assert messages == ["others can look into it", "has no hard links"]
 
 
-def test_the_ballast_keeps_a_full_disk_from_being_exhausted() -> None:
-    disk = Disk()
-    space = disk.space()
-    disk.look(space)
+def test_ballast_keeps_a_full_disk_from_being_exhausted() -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
+    disk.poll(space)
     disk.free = 0
-    disk.look(space)
+    disk.poll(space)
     seen = [(space.is_full, space.is_exhausted)]
     disk.ballast_left = 0  # used up by writes, or taken by another process
-    disk.look(space)
+    disk.poll(space)
     seen.append((space.is_full, space.is_exhausted))
     disk.free = 3 * MIB
-    disk.look(space)
+    disk.poll(space)
     seen.append((space.is_full, space.is_exhausted))
     assert seen == [(True, False), (True, True), (True, False)]
 
 
-def test_the_ballast_is_taken_on_again_when_there_is_plenty() -> None:
-    disk = Disk()
+def test_ballast_is_refilled_only_with_ample_free_space() -> None:
+    disk = FakeDisk()
     disk.ballast_left = 0
-    space = disk.space()
+    space = disk.monitor()
     disk.free = 41 * MIB
-    disk.look(space)
+    disk.poll(space)
     assert not space.is_full
     assert not disk.ballast_left
     disk.free = 80 * MIB
-    disk.look(space)
+    disk.poll(space)
     assert disk.ballast_left == disk.ballast_bytes
 
 
-def test_the_hub_does_not_wait_for_the_ballast() -> None:
-    disk = Disk()
+def test_ballast_is_refilled_in_the_background_once_at_a_time() -> None:
+    disk = FakeDisk()
     disk.ballast_left = 0
-    space = disk.space()
+    space = disk.monitor()
     for _ in range(3):
         space.poll()
     assert not disk.ballast_left
     assert space._refill_greenlet is not None
     with gevent.Timeout(10):
         space._refill_greenlet.get()
-    assert disk.holds == 1
+    assert disk.refills == 1
     assert disk.ballast_left == disk.ballast_bytes
 
 
-def test_a_ballast_that_is_not_to_be_had_is_tried_for_again_after_a_pause() -> None:
+def test_failed_ballast_refill_is_retried_after_a_pause() -> None:
     """Under a user quota, the file system reports free space that cannot be used."""
-    disk = Disk()
+    disk = FakeDisk()
     disk.ballast_left = 0
     disk.quota_exceeded = True
-    space = disk.space()
+    space = disk.monitor()
     for _ in range(5):
-        disk.look(space)
-    assert disk.holds == 1
+        disk.poll(space)
+    assert disk.refills == 1
     disk.now += BALLAST_RETRY_SECONDS
-    disk.look(space)
-    assert disk.holds == 2
+    disk.poll(space)
+    assert disk.refills == 2
 
 
-def test_over_quota_deletions_go_through_and_writes_do_not() -> None:
-    disk = Disk()
-    space = disk.space(10 * MIB)
+def test_over_quota_writes_are_rejected_and_deletions_accepted() -> None:
+    disk = FakeDisk()
+    space = disk.monitor(10 * MIB)
     disk.used = 10 * MIB
-    disk.look(space)
-    refusal = space.rejection_for(PUT)
-    assert isinstance(refusal, QuotaExceeded)
-    assert (refusal.status, refusal.code, refusal.retryable) == (507, "quota_exceeded", False)
+    disk.poll(space)
+    error = space.rejection_for(PUT)
+    assert isinstance(error, QuotaExceeded)
+    assert (error.status, error.code, error.retryable) == (507, "quota_exceeded", False)
     assert space.rejection_for(DELETE) is None
-    assert "delete some keys" in str(refusal)
+    assert "delete some keys" in str(error)
 
 
-def test_a_quota_of_zero_is_none() -> None:
-    disk = Disk()
-    space = disk.space()
+def test_quota_of_zero_means_no_limit() -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
     disk.used = 1 << 50
-    disk.look(space)
+    disk.poll(space)
     assert not space.rejects_writes
 
 
-def test_just_below_the_quota_it_stays_imposed() -> None:
-    disk = Disk()
-    space = disk.space(10 * MIB)
+def test_quota_stays_exceeded_just_below_the_limit() -> None:
+    disk = FakeDisk()
+    space = disk.monitor(10 * MIB)
     disk.used = 10 * MIB
-    disk.look(space)
+    disk.poll(space)
     disk.used = int(9.8 * MIB)
-    disk.look(space)
+    disk.poll(space)
     assert space.is_over_quota
 
 
-def test_the_status_says_what_is_free_used_and_allowed() -> None:
-    disk = Disk()
-    space = disk.space(10 * MIB)
+def test_status_reports_free_used_and_quota_bytes() -> None:
+    disk = FakeDisk()
+    space = disk.monitor(10 * MIB)
     disk.used = 3 * MIB
-    disk.look(space)
+    disk.poll(space)
     assert space.status() == {
         "free_bytes": 100 * MIB,
         "reserve_bytes": 32 * MIB,

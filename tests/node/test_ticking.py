@@ -47,7 +47,7 @@ def test_a_tick_is_acted_on_at_once(*, more: bool) -> None:
 
 def test_those_who_look_round_do_it_together(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whenever they begin to wait, and however long their work took."""
-    monkeypatch.setattr(aligned_timers, "_FIRST", 3.25)
+    monkeypatch.setattr(aligned_timers, "_EPOCH", 3.25)
     wake_ups = set()
     for now in (50.0, 50.02, 50.07):
         monkeypatch.setattr("time.monotonic", lambda now=now: now)
@@ -57,7 +57,7 @@ def test_those_who_look_round_do_it_together(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_who_comes_early_waits_for_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """A timer may ring a moment too soon: that must not make two of one."""
-    monkeypatch.setattr(aligned_timers, "_FIRST", 0.0)
+    monkeypatch.setattr(aligned_timers, "_EPOCH", 0.0)
     monkeypatch.setattr("time.monotonic", lambda: 99.999)
     assert aligned_timers.until(0.1) == pytest.approx(0.101)
     monkeypatch.setattr("time.monotonic", lambda: 100.03)

@@ -16,7 +16,7 @@ from tests.fsm.stores import DictStore
 ALL = WatchScope(b"k", is_prefix=True)
 
 
-def test_who_is_a_little_behind_goes_on_though_no_past_is_kept() -> None:
+def test_watcher_catches_up_from_memory_when_no_history_is_kept() -> None:
     """No history is kept while a member's disk is full."""
     store = DictStore()
     machine = StateMachine(store)
@@ -33,14 +33,14 @@ def test_who_is_a_little_behind_goes_on_though_no_past_is_kept() -> None:
     assert caught.value.details == {"oldest_revision": 5}
 
 
-def test_who_waits_for_a_revision_is_called_once_it_is_there() -> None:
+def test_callbacks_run_at_their_revision_unless_cancelled() -> None:
     machine = StateMachine(DictStore())
     watches, called = WatchHub(machine), list[int]()
     waiting = [partial(called.append, number) for number in range(9)]
-    for number, call in enumerate(waiting):
-        watches.call_at(2 + number % 2, call)
-    for call in waiting[3:]:
-        watches.cancel_call(call)
+    for number, callback in enumerate(waiting):
+        watches.call_at(2 + number % 2, callback)
+    for callback in waiting[3:]:
+        watches.cancel_call(callback)
     watches.call_at(3, waiting[3])  # registered again
     assert watches.has_subscribers
     for index in range(1, 4):
@@ -50,7 +50,7 @@ def test_who_waits_for_a_revision_is_called_once_it_is_there() -> None:
     assert not watches.has_subscribers
 
 
-def test_who_waits_for_a_revision_is_called_when_the_node_ends_it() -> None:
+def test_callbacks_run_when_watches_are_cancelled() -> None:
     watches, called = WatchHub(StateMachine(DictStore())), list[int]()
     watches.call_at(100, partial(called.append, 1))
     watches.cancel_all(Stopping("the node stops"))

@@ -18,7 +18,7 @@ from tests.api.fakes import FakeStore
 from tests.node.fake_node import FakeNode
 from tests.packaging.conftest import ROOT
 from tests.prometheus import promtool
-from tests.security.folders import files_in, made_in
+from tests.security.folders import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -58,7 +58,7 @@ def dashboard_queries() -> list[str]:
 def series(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
     """The names of all series that a leader with TLS exports."""
     node, store = FakeNode(), FakeStore()
-    files = files_in(made_in(tmp_path_factory.mktemp("secure"), "n1") / "n1")
+    files = files_in(create_pki(tmp_path_factory.mktemp("secure"), "n1") / "n1")
     certificate = CertificateMonitor(Credentials(files, "n1"), store.events)
     metrics = [*node.figures(), *certificate.metrics()]
     store.figures = lambda: metrics  # type: ignore[method-assign]  # use a real node's metrics

@@ -59,7 +59,7 @@ def test_a_hanging_index_is_reported_before_pip_times_out(
     monkeypatch.setenv("PIP_DEFAULT_TIMEOUT", "250")
     monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 0.5)
     messages: SimpleQueue[str] = SimpleQueue()
-    monkeypatch.setattr(build_zipapp, "say", messages.put)
+    monkeypatch.setattr(build_zipapp, "report", messages.put)
     with ThreadPoolExecutor(1) as pool:
         failure = pool.submit(install, tmp_path)
         with index, index.accept()[0]:

@@ -95,7 +95,7 @@ class Image:
             return 0
         raise Compacted(index) if index < self.first_index else Unavailable(index)
 
-    def holds(self, index: int, term: int) -> bool:
+    def contains(self, index: int, term: int) -> bool:
         """Whether the entry (index, term) is in the log or inside the snapshot."""
         if 0 <= index - self.first_index < len(self.entries):
             return self.entries[index - self.first_index].term == term

@@ -25,7 +25,7 @@ from anchor.raft import (
 from tests.raft.disk import SimulatedDisk
 from tests.raft.invariants import Invariants
 from tests.raft.network import Network, everything
-from tests.raft.server import OPTIONS, AppliedState, Chosen, Server
+from tests.raft.server import OPTIONS, AppliedState, FixedRandom, Server
 
 if TYPE_CHECKING:
     import random
@@ -97,15 +97,15 @@ class Cluster:
             self.network,
             disk,
             options=self.options,
-            rng=self._rng(member_id) if self._rng else self._chosen(),
+            rng=self._rng(member_id) if self._rng else self._fixed_rng(),
             states=self.states,
-            watchers=[self.invariants],
+            observers=[self.invariants],
         )
         self.servers[member_id] = server
         return server
 
-    def _chosen(self) -> Chosen:
-        rng = Chosen()
+    def _fixed_rng(self) -> FixedRandom:
+        rng = FixedRandom()
         rng.fraction = min(0.9, 0.2 + 0.15 * len(self.servers))
         return rng
 
@@ -131,24 +131,24 @@ class Cluster:
             self.tick()
             self.deliver()
 
-    def run_until(self, condition: Callable[[], object], *, ticks_max: int = 200) -> int:
+    def run_until(self, condition: Callable[[], object], *, max_ticks: int = 200) -> int:
         """Run until ``condition`` holds and return the number of ticks."""
-        for ticks in range(ticks_max):
+        for ticks in range(max_ticks):
             if condition():
                 return ticks
             self.run()
-        raise AssertionError(f"not within {ticks_max} ticks: {self.statuses()}")
+        raise AssertionError(f"not within {max_ticks} ticks: {self.statuses()}")
 
-    def deliver(self, which: Callable[[Message], bool] = everything, *, count: int = -1) -> int:
+    def deliver(self, matches: Callable[[Message], bool] = everything, *, count: int = -1) -> int:
         """Deliver matching messages, including new ones, until none is left or ``count`` is hit."""
         delivered = 0
-        while delivered != count and (message := self.network.next(which)) is not None:
-            self.hand_over(message)
+        while delivered != count and (message := self.network.next(matches)) is not None:
+            self.deliver_message(message)
             delivered += 1
             assert delivered < 100_000, f"the cluster never becomes idle: {message}"
         return delivered
 
-    def hand_over(self, message: Message) -> None:
+    def deliver_message(self, message: Message) -> None:
         """Deliver one message, and report the result of a snapshot transfer to its sender.
 
         A failure is reported immediately, and a success when the response arrives.
@@ -208,7 +208,7 @@ class Cluster:
         timeout = self.options.election_timeout_ticks
         for other in self.up():  # let their leader stickiness expire
             if other is not server:
-                self._grow_patient(other, timeout)
+                self._tick_in_isolation(other, timeout)
         for _ in range(6 * timeout):
             if server.is_leader:
                 return server
@@ -216,7 +216,7 @@ class Cluster:
             self.deliver()
         raise AssertionError(f"{member_id} was not elected: {self.statuses()}")
 
-    def _grow_patient(self, server: Server, ticks: int) -> None:
+    def _tick_in_isolation(self, server: Server, ticks: int) -> None:
         for _ in range(ticks):
             if server.is_leader:
                 return
@@ -245,7 +245,7 @@ class Cluster:
         """Return the status of every server."""
         return [server.status() for server in self.servers.values()]
 
-    def refused(self, action: Callable[[], object]) -> str:
+    def rejection_of(self, action: Callable[[], object]) -> str:
         """Run ``action``, which must raise a RaftError, and return the error's class name."""
         try:
             action()

@@ -61,7 +61,7 @@ class Checker:
         """Called when ``server`` has finished its work and is idle."""
 
 
-class NothingOwed(Checker):
+class NoUnsentMessages(Checker):
     """An idle leader has sent each follower everything that flow control allows."""
 
     def changed(self, server: Server) -> None:
@@ -70,11 +70,11 @@ class NothingOwed(Checker):
         for member_id, progress in raft.progress.items():
             newest = min(raft.commit_index, progress.next_index - 1)
             wanted = newest if progress.eager else progress.commit_wanted
-            owes_entries = progress.next_index <= raft.last_log_index and progress.may_send_entries
-            owes_news = progress.commit_sent < wanted <= newest
-            owes_news &= progress.state is ProgressState.REPLICATE
-            owes = progress.must_send or owes_entries or owes_news
-            require(not owes, "an idle leader has an unsent message", server.id, member_id)
+            entries_due = progress.next_index <= raft.last_log_index and progress.may_send_entries
+            commit_due = progress.commit_sent < wanted <= newest
+            commit_due &= progress.state is ProgressState.REPLICATE
+            is_due = progress.must_send or entries_due or commit_due
+            require(not is_due, "an idle leader has an unsent message", server.id, member_id)
 
 
 class ElectionSafety(Checker):
@@ -87,7 +87,7 @@ class ElectionSafety(Checker):
         """Compare with the first leader of this term."""
         if server.raft.role is not Role.LEADER:
             return
-        me = (server.id, server.lives)
+        me = (server.id, server.start_count)
         first = self.leaders.setdefault(server.raft.term, me)
         require(first == me, f"two leaders in term {server.raft.term}", first, me)
 
@@ -96,20 +96,20 @@ class LeaderAppendOnly(Checker):
     """§5.3: a leader never overwrites or deletes entries in its log; it only appends."""
 
     def __init__(self) -> None:
-        self._ends: dict[str, tuple[int, int, int, int]] = {}
+        self._last_entries: dict[str, tuple[int, int, int, int]] = {}
 
     def changed(self, server: Server) -> None:
         """Check that the leader still has its previous last entry."""
         if server.raft.role is not Role.LEADER:
-            self._ends.pop(server.id, None)
+            self._last_entries.pop(server.id, None)
             return
         term, written = server.raft.term, server.disk.written
-        before = self._ends.get(server.id)
-        if before is not None and before[:2] == (server.lives, term):
-            kept = written.last_index >= before[2] and written.holds(before[2], before[3])
+        before = self._last_entries.get(server.id)
+        if before is not None and before[:2] == (server.start_count, term):
+            kept = written.last_index >= before[2] and written.contains(before[2], before[3])
             require(kept, "a leader rewrote its log", server.id, before, written.last_index)
         end = written.last_index
-        self._ends[server.id] = (server.lives, term, end, written.term(end))
+        self._last_entries[server.id] = (server.start_count, term, end, written.term(end))
 
 
 class LogMatching(Checker):
@@ -157,17 +157,17 @@ class CommittedEntries(Checker):
     def changed(self, server: Server) -> None:
         """Track the commit index, and check the logs of new leaders."""
         self._check_new_leader(server)
-        life = (server.id, server.lives)
-        before, commit = self._commits.get(life, 0), server.raft.commit_index
+        run = (server.id, server.start_count)
+        before, commit = self._commits.get(run, 0), server.raft.commit_index
         if commit == before:
             return
-        require(commit > before, "the commit index decreased", life, before, commit)
-        self._commits[life] = commit
+        require(commit > before, "the commit index decreased", run, before, commit)
+        self._commits[run] = commit
         written = server.disk.written
         for index in range(max(before + 1, written.first_index), commit + 1):
             term = written.term(index)
             known = self.entries.setdefault(index, (term, server.raft.term))
-            require(known[0] == term, "two entries committed at one index", life, index, known)
+            require(known[0] == term, "two entries committed at one index", run, index, known)
         if commit > self.last_index:
             self.last_index = commit
             if server.raft.role is Role.LEADER:
@@ -177,7 +177,7 @@ class CommittedEntries(Checker):
         """A committed entry is durable on a quorum, which need not include the leader (§5.3)."""
         term = leader.disk.written.term(commit)
         require(term == leader.raft.term, "committed by counting an old term", leader.id, commit)
-        holders = {s.id for s in self._servers.values() if s.disk.durable.holds(commit, term)}
+        holders = {s.id for s in self._servers.values() if s.disk.durable.contains(commit, term)}
         agreed = leader.raft.configuration
         for voters in (agreed.voters, agreed.voters_outgoing):
             majority = not voters or len(voters & holders) * 2 > len(voters)
@@ -187,13 +187,13 @@ class CommittedEntries(Checker):
         if server.raft.role is not Role.LEADER:
             return
         term = server.raft.term
-        if self._leading.get(server.id) == (server.lives, term):
+        if self._leading.get(server.id) == (server.start_count, term):
             return
-        self._leading[server.id] = (server.lives, term)
+        self._leading[server.id] = (server.start_count, term)
         written = server.disk.written
         for index, (entry_term, committed_in) in self.entries.items():
             if committed_in < term:
-                holds = written.holds(index, entry_term)
+                holds = written.contains(index, entry_term)
                 require(holds, "a leader lacks a committed entry", server.id, term, index)
 
 
@@ -212,7 +212,7 @@ class StateMachineSafety(Checker):
         require(same, "state machines differ", server.id, entry.index, digest)
 
 
-class NeverBack(Checker):
+class MonotonicState(Checker):
     """Figure 2: the durable term never decreases, a vote never changes, and commit ≤ last."""
 
     def __init__(self) -> None:
@@ -222,7 +222,7 @@ class NeverBack(Checker):
         """Compare the disk with its earlier state and with the core."""
         stored = server.disk.durable.hard_state
         if stored is not self._stored.get(server.id):
-            self._follow(server.id, stored)
+            self._check_hard_state(server.id, stored)
         raft, last_index = server.raft, server.raft.last_log_index
         require(raft.term >= stored.term, "behind its own disk", server.id, raft.term, stored)
         written = last_index == server.disk.written.last_index
@@ -230,11 +230,11 @@ class NeverBack(Checker):
         within = raft.last_applied <= raft.commit_index <= last_index
         require(within, "applied ≤ committed ≤ last", server)
 
-    def forget(self, server_id: str) -> None:
+    def reset(self, server_id: str) -> None:
         """Reset the recorded state of a server whose disk was replaced."""
         self._stored.pop(server_id, None)
 
-    def _follow(self, server_id: str, stored: HardState) -> None:
+    def _check_hard_state(self, server_id: str, stored: HardState) -> None:
         before = self._stored.get(server_id, HardState())
         require(stored.term >= before.term, "the durable term decreased", server_id, before, stored)
         if stored.term == before.term:
@@ -243,7 +243,7 @@ class NeverBack(Checker):
         self._stored[server_id] = stored
 
 
-class MatchesAreReal(Checker):
+class MatchIndexIsDurable(Checker):
     """Figure 2: a follower's disk contains the leader's matchIndex for it.
 
     This holds until the follower sees a later term, whose leader may truncate the entry.
@@ -265,11 +265,11 @@ class MatchesAreReal(Checker):
             own = server.disk.written
             if match_index < own.first_index or disk.written.hard_state.term > raft.term:
                 continue
-            holds = disk.durable.holds(match_index, own.term(match_index))
+            holds = disk.durable.contains(match_index, own.term(match_index))
             require(holds, "counted what is not there", server.id, member_id, match_index)
 
 
-class PromisesAreDurable(Checker):
+class DurableBeforeSend(Checker):
     """Figure 2: "updated on stable storage before responding to RPCs".
 
     A candidate or leader must also persist its term before sending in it. Otherwise it could crash
@@ -279,10 +279,10 @@ class PromisesAreDurable(Checker):
     def before_send(self, server: Server, messages: Sequence[Message]) -> None:
         """Check that the state which the messages acknowledge is durable."""
         for message in messages:
-            kept = self._kept(message, server.disk)
+            kept = self._is_durable(message, server.disk)
             require(kept, "sent before durable", server.id, message)
 
-    def _kept(self, message: Message, disk: SimulatedDisk) -> bool:
+    def _is_durable(self, message: Message, disk: SimulatedDisk) -> bool:
         stored = disk.durable.hard_state
         match message:
             case AppendEntries() | InstallSnapshot() | RequestVote(pre_vote=False):
@@ -300,13 +300,13 @@ class PromisesAreDurable(Checker):
 
     @staticmethod
     def _holds(
-        disk: SimulatedDisk, answer: AppendEntriesResponse | InstallSnapshotResponse
+        disk: SimulatedDisk, response: AppendEntriesResponse | InstallSnapshotResponse
     ) -> bool:
         """Return whether the acknowledged entry is durable, rather than one that it replaces."""
-        index, durable, written = answer.match_index, disk.durable, disk.written
+        index, durable, written = response.match_index, disk.durable, disk.written
         if index > durable.last_index:
             return False
-        if written.hard_state.term > answer.term:
+        if written.hard_state.term > response.term:
             return True  # a later leader may have truncated it
         try:
             return durable.term(index) == written.term(index)
@@ -314,29 +314,31 @@ class PromisesAreDurable(Checker):
             return True  # a snapshot has it
 
 
-class Reads(Checker):
+class LinearizableReads(Checker):
     """§8: a confirmed read index covers everything committed before the read was requested."""
 
     def __init__(self, committed: CommittedEntries) -> None:
         self._committed = committed
-        self._asked: dict[tuple[str, int, Hashable], int] = {}
+        self._requested: dict[tuple[str, int, Hashable], int] = {}
         self.confirmed = 0
 
-    def asked(self, server: Server, context: Hashable) -> None:
+    def on_request(self, server: Server, context: Hashable) -> None:
         """Record the commit index that a read must cover. Call this before ``read_index``."""
-        self._asked[server.id, server.lives, context] = self._committed.last_index
+        self._requested[server.id, server.start_count, context] = self._committed.last_index
 
     def ready(self, server: Server, ready: Ready) -> None:
         """Check that each confirmed read is fresh and that no read completes twice."""
         for read in ready.reads:
-            asked_at = self._asked.pop((server.id, server.lives, read.context), None)
-            require(asked_at is not None, "confirmed an unknown read", server.id, read)
-            covers = asked_at is not None and read.index >= asked_at
-            require(covers, "a stale read was confirmed", server.id, read, asked_at)
+            required_index = self._requested.pop(
+                (server.id, server.start_count, read.context), None
+            )
+            require(required_index is not None, "confirmed an unknown read", server.id, read)
+            covers = required_index is not None and read.index >= required_index
+            require(covers, "a stale read was confirmed", server.id, read, required_index)
             self.confirmed += 1
         for context in ready.aborted_reads:
-            asked_at = self._asked.pop((server.id, server.lives, context), None)
-            require(asked_at is not None, "aborted an unknown read", server.id, context)
+            required_index = self._requested.pop((server.id, server.start_count, context), None)
+            require(required_index is not None, "aborted an unknown read", server.id, context)
 
     def lease(self, server: Server) -> bool:
         """Return whether the lease is valid, and if so check it. Tick the server first."""
@@ -359,16 +361,16 @@ class ConfigurationSafety(Checker):
         """Compare the active configuration with the log, and the committed one with peers'."""
         raft, written = server.raft, server.disk.written
         newest = written.configurations[-1] if written.configurations else None
-        in_force, is_committed = raft.configuration, raft.configuration_index <= raft.commit_index
+        active, is_committed = raft.configuration, raft.configuration_index <= raft.commit_index
         # Skip the check unless one of its inputs has changed.
-        seen = (newest, written.snapshot, in_force, is_committed, raft.role)
+        seen = (newest, written.snapshot, active, is_committed, raft.role)
         before = self._seen.get(server.id, ())
         if is_committed and before and all(map(is_, seen, before)):
             return
         self._seen[server.id] = seen
-        self._look(server)
+        self._check(server)
 
-    def _look(self, server: Server) -> None:
+    def _check(self, server: Server) -> None:
         raft = server.raft
         expected, index = self._newest(server)
         require(raft.configuration == expected, "not the newest configuration", server.id, index)
@@ -406,16 +408,16 @@ class Invariants(Checker):
     def __init__(self, servers: dict[str, Server]) -> None:
         self.elections = ElectionSafety()
         self.committed = CommittedEntries(servers)
-        self.reads = Reads(self.committed)
+        self.reads = LinearizableReads(self.committed)
         self.checkers: list[Checker] = [
-            PromisesAreDurable(),
-            NothingOwed(),
+            DurableBeforeSend(),
+            NoUnsentMessages(),
             self.elections,
             LeaderAppendOnly(),
             LogMatching(),
             self.committed,
             StateMachineSafety(),
-            NeverBack(),
+            MonotonicState(),
             ConfigurationSafety(),
             self.reads,
         ]

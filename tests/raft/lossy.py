@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Weather:
+class NetworkFaults:
     """Fault rates. Probabilities are per message, and delays are in steps."""
 
     loss: float = 0.0
@@ -25,7 +25,7 @@ class Weather:
     late: float = 0.0  # the probability of a much longer delay
 
 
-CALM = Weather()
+NO_FAULTS = NetworkFaults()
 
 
 class LossyNetwork(Network):
@@ -33,7 +33,7 @@ class LossyNetwork(Network):
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__()
-        self.weather = CALM
+        self.faults = NO_FAULTS
         self.step = 0
         self._rng = rng
         self._number = 0
@@ -41,18 +41,18 @@ class LossyNetwork(Network):
 
     def _admit(self, message: Message) -> None:
         self.sent.clear()  # simulations do not inspect sent messages
-        weather, rng = self.weather, self._rng
-        if self.is_cut(message.sender, message.recipient) or rng.random() < weather.loss:
+        faults, rng = self.faults, self._rng
+        if self.is_cut(message.sender, message.recipient) or rng.random() < faults.loss:
             self.lost.append(message)
             return
         self._schedule(message)
-        if weather.duplication and rng.random() < weather.duplication:
+        if faults.duplication and rng.random() < faults.duplication:
             self._schedule(message)
 
     def _schedule(self, message: Message) -> None:
-        weather, rng = self.weather, self._rng
-        delay = rng.randint(0, weather.delay_steps_max)
-        if weather.late and rng.random() < weather.late:
+        faults, rng = self.faults, self._rng
+        delay = rng.randint(0, faults.delay_steps_max)
+        if faults.late and rng.random() < faults.late:
             delay += rng.randint(10, 100)
         self._number += 1
         heapq.heappush(self._due, (self.step + delay, self._number, message))
@@ -66,7 +66,7 @@ class LossyNetwork(Network):
             self.lost.append(message)
         return None
 
-    def put_off(self, message: Message, steps: int) -> None:
+    def postpone(self, message: Message, steps: int) -> None:
         """Delay a message that its recipient could not receive yet."""
         self._number += 1
         heapq.heappush(self._due, (self.step + steps, self._number, message))

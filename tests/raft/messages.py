@@ -116,24 +116,24 @@ def timeout_now(term: int, *, sender: str = "n2", recipient: str = "n1") -> Time
     return TimeoutNow(term=term, sender=sender, recipient=recipient)
 
 
-def answer(server: Server, message: Message, kind: type[M]) -> M:
+def response_to(server: Server, message: Message, kind: type[M]) -> M:
     """Deliver ``message`` to ``server`` and return its only response of type ``kind``."""
     server.network.take_sent()
     server.step(message)
-    answers = [m for m in server.network.take_sent() if isinstance(m, kind)]
-    assert len(answers) == 1, f"wanted one {kind.__name__}, got {answers}"
+    responses = [m for m in server.network.take_sent() if isinstance(m, kind)]
+    assert len(responses) == 1, f"wanted one {kind.__name__}, got {responses}"
     server.network.in_flight.clear()
-    return answers[0]
+    return responses[0]
 
 
-def asks_vote(server: Server, message: RequestVote) -> RequestVoteResponse:
+def vote_response_to(server: Server, message: RequestVote) -> RequestVoteResponse:
     """Deliver a RequestVote and return the response."""
-    return answer(server, message, RequestVoteResponse)
+    return response_to(server, message, RequestVoteResponse)
 
 
-def appends(server: Server, message: AppendEntries) -> AppendEntriesResponse:
+def append_response_to(server: Server, message: AppendEntries) -> AppendEntriesResponse:
     """Deliver an AppendEntries and return the response."""
-    return answer(server, message, AppendEntriesResponse)
+    return response_to(server, message, AppendEntriesResponse)
 
 
 def sent(cluster: Cluster, kind: type[M], *, recipient: str | None = None) -> list[M]:

@@ -15,7 +15,7 @@ from anchor.raft import Message
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-Which: TypeAlias = Callable[[Message], bool]
+MessageFilter: TypeAlias = Callable[[Message], bool]
 
 
 def everything(_: Message) -> bool:
@@ -25,7 +25,7 @@ def everything(_: Message) -> bool:
 
 def between(
     sender: str | None = None, recipient: str | None = None, kind: type | None = None
-) -> Which:
+) -> MessageFilter:
     """Match messages by sender, recipient and type."""
 
     def matches(message: Message) -> bool:
@@ -47,7 +47,7 @@ class Network:
         self.sent: list[Message] = []  # every sent message, for assertions
         self.lost: list[Message] = []
         self._cuts: set[tuple[str, str]] = set()
-        self._holds: list[Which] = []
+        self._holds: list[MessageFilter] = []
 
     def send(self, messages: Iterable[Message]) -> None:
         """Accept messages from a member, subject to cuts and holds."""
@@ -63,7 +63,7 @@ class Network:
         else:
             self.in_flight.append(message)
 
-    def next(self, which: Which = everything) -> Message | None:
+    def next(self, which: MessageFilter = everything) -> Message | None:
         """Remove and return the oldest matching message in flight."""
         for position, message in enumerate(self.in_flight):
             if which(message):
@@ -77,14 +77,14 @@ class Network:
 
     # Faults ------------------------------------------------------------------------------
 
-    def drop(self, which: Which = everything) -> list[Message]:
+    def drop(self, which: MessageFilter = everything) -> list[Message]:
         """Drop the matching messages in flight and return them, for late delivery."""
         dropped = [m for m in self.in_flight if which(m)]
         self.in_flight = [m for m in self.in_flight if not which(m)]
         self.lost.extend(dropped)
         return dropped
 
-    def duplicate(self, which: Which = everything) -> None:
+    def duplicate(self, which: MessageFilter = everything) -> None:
         """Put a second copy of the matching messages in flight."""
         self.in_flight.extend([m for m in self.in_flight if which(m)])
 
@@ -96,7 +96,7 @@ class Network:
         """Put extra messages in flight, such as delayed or duplicated ones."""
         self.in_flight.extend(messages)
 
-    def hold(self, which: Which) -> None:
+    def hold(self, which: MessageFilter) -> None:
         """From now on park matching messages, those in flight included."""
         self._holds.append(which)
         self.held.extend([m for m in self.in_flight if which(m)])

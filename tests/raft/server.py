@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from anchor.raft import Entry, Message, Proposed, ReadState, Ready
     from tests.raft.network import Network
 
-READYS_MAX = 1000  # more consecutive Readys indicate an endless loop
+MAX_READYS = 1000  # more consecutive Readys indicate an endless loop
 OPTIONS = Options(election_timeout_ticks=10, heartbeat_ticks=2, lease_ticks=7)
 
 
@@ -60,7 +60,7 @@ class AppliedState:
         return SnapshotMetadata(self.index, self.term, self.configuration, self.configuration_index)
 
 
-class Watcher(Protocol):
+class Observer(Protocol):
     """Observes a server and raises if an invariant is violated."""
 
     def before_send(self, server: Server, messages: Sequence[Message]) -> None:
@@ -76,7 +76,7 @@ class Watcher(Protocol):
         """Called when ``server`` has finished its work and is idle."""
 
 
-class Chosen(random.Random):
+class FixedRandom(random.Random):
     """A fake generator that always returns the value at ``fraction`` of the range."""
 
     fraction = 0.5
@@ -107,21 +107,21 @@ class Server:
         options: Options = OPTIONS,
         rng: random.Random | None = None,
         states: dict[int, AppliedState] | None = None,
-        watchers: Sequence[Watcher] = (),
+        observers: Sequence[Observer] = (),
     ) -> None:
         self.id = member_id
         self.network = network
         self.disk = disk
         self.options = options
-        self.rng = rng or Chosen()
+        self.rng = rng or FixedRandom()
         # shared by all servers, to simulate snapshots
         self.states = {} if states is None else states
-        self.watchers = watchers
+        self.observers = observers
         self.incarnation = 0
         self.auto_persist = True
         self.auto_apply = True
         self.is_busy = False  # if set, inputs accumulate before the next Ready
-        self.lives = 0
+        self.start_count = 0
         self.flushed = AppliedState()  # the state machine's durable state
         self.start()
 
@@ -129,7 +129,7 @@ class Server:
 
     def start(self) -> None:
         """Start or restart from the disk."""
-        self.lives += 1
+        self.start_count += 1
         self.up = True
         self.state = self.flushed
         snapshot = self.disk.durable.snapshot
@@ -195,7 +195,7 @@ class Server:
         self.raft.read_index(context)
         self.settle()
 
-    def want_commit(self, member_id: str, index: int) -> None:
+    def notify_on_commit(self, member_id: str, index: int) -> None:
         """Have the core notify ``member_id`` as soon as ``index`` is committed."""
         self.raft.notify_on_commit(member_id, index)
         self.settle()
@@ -225,13 +225,13 @@ class Server:
         while self.raft.has_ready():
             self._handle(self.raft.ready())
             rounds += 1
-            assert rounds < READYS_MAX, f"{self.id} never becomes idle"
-        for watcher in self.watchers:
-            watcher.changed(self)
+            assert rounds < MAX_READYS, f"{self.id} never becomes idle"
+        for observer in self.observers:
+            observer.changed(self)
 
     def _handle(self, ready: Ready) -> None:
-        for watcher in self.watchers:
-            watcher.ready(self, ready)
+        for observer in self.observers:
+            observer.ready(self, ready)
         snapshot = None if ready.snapshot is None else ready.snapshot.snapshot
         if snapshot is not None:
             self._install(snapshot)
@@ -259,8 +259,8 @@ class Server:
         self.raft.applied(snapshot.last_included_index)
 
     def _send(self, messages: Sequence[Message]) -> None:
-        for watcher in self.watchers:
-            watcher.before_send(self, messages)
+        for observer in self.observers:
+            observer.before_send(self, messages)
         self.network.send(messages)
 
     def persist(self, count: int | None = None) -> None:
@@ -288,8 +288,8 @@ class Server:
             self.states.setdefault(entry.index, self.state)
             if entry.kind is EntryKind.COMMAND:
                 self.commands.append(entry.payload)
-            for watcher in self.watchers:
-                watcher.applied(self, entry)
+            for observer in self.observers:
+                observer.applied(self, entry)
             if not self.unapplied or count is not None:
                 self.raft.applied(self.state.index)
 

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 
 from anchor.raft import InstallSnapshot, Message, Options, RejectedError
 from tests.raft.harness import Cluster, configuration
-from tests.raft.lossy import CALM, LossyNetwork, Weather
+from tests.raft.lossy import NO_FAULTS, LossyNetwork, NetworkFaults
 
 if TYPE_CHECKING:
     from tests.raft.server import Server
@@ -42,16 +42,16 @@ OPTIONS = Options(
 )
 DRIFT = 0.08  # lease_ticks leaves more than this: 6 / 0.92 + 2 < 10 / 1.08
 STEPS = 500
-MESSAGES_A_STEP_MAX = 5000
-FAILURES_MAX = 5  # the command line stops after this many failed seeds
-CONVERGENCE_STEPS_MAX = 800
+MAX_MESSAGES_PER_STEP = 5000
+MAX_FAILURES = 5  # the command line stops after this many failed seeds
+MAX_CONVERGENCE_STEPS = 800
 
 
 @dataclass(frozen=True, slots=True)
-class Climate:
+class EventRates:
     """The probability of each event per step in one run, and per server where noted."""
 
-    weather: Weather
+    faults: NetworkFaults
     crash: float
     restart: float
     partition: float
@@ -69,38 +69,38 @@ class Climate:
     campaign: float
 
     @classmethod
-    def draw(cls, rng: random.Random) -> Climate:
+    def draw(cls, rng: random.Random) -> EventRates:
         """Choose whether each event occurs in this run, and how often."""
 
-        def often(most: float, chance: float = 0.7) -> float:
-            return rng.random() * most if rng.random() < chance else 0.0
+        def rate(max_rate: float, chance: float = 0.7) -> float:
+            return rng.random() * max_rate if rng.random() < chance else 0.0
 
-        weather = Weather(often(0.3), often(0.2), rng.choice([0, 1, 3, 8]), often(0.05))
+        faults = NetworkFaults(rate(0.3), rate(0.2), rng.choice([0, 1, 3, 8]), rate(0.05))
         drawn = cls(
-            weather=weather,
-            crash=often(0.04),
-            restart=0.05 + often(0.2),
-            partition=often(0.03),
-            heal=0.03 + often(0.1),
-            pause=often(0.02),
+            faults=faults,
+            crash=rate(0.04),
+            restart=0.05 + rate(0.2),
+            partition=rate(0.03),
+            heal=0.03 + rate(0.1),
+            pause=rate(0.02),
             persist=rng.choice([0.2, 0.5, 0.9, 1.0]),
             apply=rng.choice([0.1, 0.5, 1.0]),
             propose=rng.choice([0.1, 0.5, 0.9]),
             read=rng.choice([0.0, 0.2, 0.5]),
-            transfer=often(0.03),
-            change=often(0.06),
-            compact=often(0.15),
-            disconnect=often(0.02),
+            transfer=rate(0.03),
+            change=rate(0.06),
+            compact=rate(0.15),
+            disconnect=rate(0.02),
             busy=rng.choice([0.0, 0.0, 0.5, 1.0]),
-            campaign=often(0.01),
+            campaign=rate(0.01),
         )
-        return drawn if rng.random() < 0.7 else drawn.made_brisk(rng)
+        return drawn if rng.random() < 0.7 else drawn.with_leader_churn(rng)
 
-    def made_brisk(self, rng: random.Random) -> Climate:
+    def with_leader_churn(self, rng: random.Random) -> EventRates:
         """Return rates with frequent leader changes and fast writes, which expose lease bugs."""
         return replace(
             self,
-            weather=Weather(0.0, 0.0, rng.choice([0, 0, 1]), self.weather.late),
+            faults=NetworkFaults(0.0, 0.0, rng.choice([0, 0, 1]), self.faults.late),
             partition=0.04,
             heal=0.06,
             persist=1.0,
@@ -120,7 +120,7 @@ class Simulation:
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self.rng = random.Random(seed)
-        self.climate = Climate.draw(self.rng)
+        self.event_rates = EventRates.draw(self.rng)
         self.network = LossyNetwork(self.rng)
         self.cluster = Cluster(
             IDS[: self.rng.choice([3, 3, 4, 5, 5])],
@@ -132,11 +132,11 @@ class Simulation:
         for member_id in IDS[len(self.cluster.servers) :]:
             self.cluster.add(member_id)
         self.servers = list(self.cluster.servers.values())
-        self.rates = {i: 1 + self.rng.uniform(-DRIFT, DRIFT) for i in IDS}
+        self.clock_rates = {i: 1 + self.rng.uniform(-DRIFT, DRIFT) for i in IDS}
         self.clocks = dict.fromkeys(IDS, 0.0)
         self.paused_until = dict.fromkeys(IDS, 0)
         self.step = 0
-        self.asked = 0
+        self.read_count = 0
         self.trace = 0  # a checksum of all delivered messages, to test determinism
         self.seen: Counter[str] = Counter()
         for server in self.servers:
@@ -147,11 +147,11 @@ class Simulation:
     def run(self) -> Simulation:
         """Run the simulation. Raises SimulationFailed."""
         try:
-            self.network.weather = self.climate.weather
+            self.network.faults = self.event_rates.faults
             for _ in range(STEPS):
-                self._break_something()
+                self._inject_fault()
                 self._pass_time()
-                self._ask_for_something()
+                self._send_requests()
             self._converge()
         except Exception as error:
             replay = f"python -m tests.raft.simulation --seeds {self.seed}:{self.seed + 1}"
@@ -165,7 +165,7 @@ class Simulation:
         self.step += 1
         self.network.step = self.step
         for server in self.servers:
-            server.is_busy = self.rng.random() < self.climate.busy
+            server.is_busy = self.rng.random() < self.event_rates.busy
         duties = [self._tick, self._receive]
         self.rng.shuffle(duties)  # a resumed server may see its timers or its messages first
         for duty in duties:
@@ -179,7 +179,7 @@ class Simulation:
 
     def _tick(self) -> None:
         for server in self.servers:
-            self.clocks[server.id] += self.rates[server.id]
+            self.clocks[server.id] += self.clock_rates[server.id]
             if not server.up:
                 self.clocks[server.id] %= 1
             elif self._awake(server) and self.clocks[server.id] >= 1:
@@ -196,42 +196,46 @@ class Simulation:
         arrived = 0
         while (message := self.network.take_due()) is not None:
             arrived += 1
-            assert arrived < MESSAGES_A_STEP_MAX, f"a storm of messages: {message}"
+            assert arrived < MAX_MESSAGES_PER_STEP, f"a storm of messages: {message}"
             recipient = self.cluster.servers[message.recipient]
             if recipient.up and not self._awake(recipient):
-                self.network.put_off(message, 1)
+                self.network.postpone(message, 1)
                 continue
-            self._note(message)
-            self.cluster.hand_over(message)
+            self._record(message)
+            self.cluster.deliver_message(message)
             if isinstance(message, InstallSnapshot) and recipient.up and self.rng.random() < 0.5:
                 self.cluster.report_transfer(message.sender, message.recipient, success=True)
         for lost in self.network.failed_transfers():
             self.cluster.report_transfer(lost.sender, lost.recipient, success=False)
 
-    def _note(self, message: Message) -> None:
+    def _record(self, message: Message) -> None:
         kind = type(message).__name__
-        said = f"{self.step}{kind}{message.sender}{message.recipient}{message.term}"
-        self.trace = zlib.crc32(said.encode(), self.trace)
+        summary = f"{self.step}{kind}{message.sender}{message.recipient}{message.term}"
+        self.trace = zlib.crc32(summary.encode(), self.trace)
         self.seen[kind] += 1
 
     def _work(self, server: Server) -> None:
         server.is_busy = False
         server.settle()
-        if server.disk.queue and self.rng.random() < self.climate.persist:
+        if server.disk.queue and self.rng.random() < self.event_rates.persist:
             server.persist(self.rng.randint(1, 3))
-        if server.unapplied and self.rng.random() < self.climate.apply:
+        if server.unapplied and self.rng.random() < self.event_rates.apply:
             server.apply(self.rng.randint(1, 5))
 
     # What clients and operators do ---------------------------------------------------------
 
-    def _ask_for_something(self) -> None:
+    def _send_requests(self) -> None:
         for server in self.servers:
             if self._awake(server) and server.is_leader:
-                self._ask_leader(server)
+                self._send_to_leader(server)
         server = self.rng.choice(self.servers)
-        if self._awake(server) and self.rng.random() < self.climate.campaign:
+        if self._awake(server) and self.rng.random() < self.event_rates.campaign:
             server.campaign()
-        if self._awake(server) and self.rng.random() < self.climate.compact and server.state.index:
+        if (
+            self._awake(server)
+            and self.rng.random() < self.event_rates.compact
+            and server.state.index
+        ):
             self._compact(server)
 
     def _compact(self, server: Server) -> None:
@@ -242,24 +246,24 @@ class Simulation:
             server.compact(tail=self.rng.choice([0, 0, 3, 10]))
             self.seen["compact"] += 1
 
-    def _ask_leader(self, leader: Server) -> None:
-        rng, climate = self.rng, self.climate
-        if rng.random() < climate.propose:
+    def _send_to_leader(self, leader: Server) -> None:
+        rng, event_rates = self.rng, self.event_rates
+        if rng.random() < event_rates.propose:
             payloads = [b"%d.%d" % (self.step, i) for i in range(rng.choice([1, 1, 1, 3, 8]))]
             self._try("propose", lambda: leader.propose(*payloads))
-        if rng.random() < climate.read:
-            self.asked += 1
-            self.cluster.invariants.reads.asked(leader, self.asked)
-            self._try("read", lambda: leader.read_index(self.asked))
-        if rng.random() < climate.transfer:
+        if rng.random() < event_rates.read:
+            self.read_count += 1
+            self.cluster.invariants.reads.on_request(leader, self.read_count)
+            self._try("read", lambda: leader.read_index(self.read_count))
+        if rng.random() < event_rates.transfer:
             target = rng.choice(IDS)
             self._try("transfer", lambda: leader.transfer_leadership(target))
-        if rng.random() < climate.change:
+        if rng.random() < event_rates.change:
             self._change(leader)
-        if rng.random() < climate.disconnect:
+        if rng.random() < event_rates.disconnect:
             leader.disconnected(rng.choice(IDS))
         if rng.random() < 0.1:
-            leader.want_commit(rng.choice(IDS), leader.raft.last_log_index)
+            leader.notify_on_commit(rng.choice(IDS), leader.raft.last_log_index)
 
     def _change(self, leader: Server) -> None:
         voters = set(leader.raft.configuration.voters)
@@ -275,29 +279,29 @@ class Simulation:
     def _try(self, what: str, action: object) -> None:
         try:
             action()  # type: ignore[operator]
-        except RejectedError as refused:
-            self.seen[f"{what} {type(refused).__name__}"] += 1
+        except RejectedError as error:
+            self.seen[f"{what} {type(error).__name__}"] += 1
         else:
             self.seen[what] += 1
 
     # Faults ------------------------------------------------------------------------------
 
-    def _break_something(self) -> None:
-        rng, climate = self.rng, self.climate
+    def _inject_fault(self) -> None:
+        rng, event_rates = self.rng, self.event_rates
         server = self._victim()
-        if server.up and rng.random() < climate.crash:
+        if server.up and rng.random() < event_rates.crash:
             if rng.random() < 0.5:
                 self._flush(server)
             server.crash(keep=rng.randint(0, 3))
             self.seen["crash"] += 1
-        elif not server.up and rng.random() < climate.restart:
+        elif not server.up and rng.random() < event_rates.restart:
             server.start()
-        if rng.random() < climate.pause:
+        if rng.random() < event_rates.pause:
             self.paused_until[server.id] = self.step + rng.choice([3, 15, 60])
             self.seen["pause"] += 1
-        if rng.random() < climate.partition:
+        if rng.random() < event_rates.partition:
             self._partition(server)
-        if rng.random() < climate.heal:
+        if rng.random() < event_rates.heal:
             self.network.heal()
 
     def _flush(self, server: Server) -> None:
@@ -325,7 +329,7 @@ class Simulation:
 
     def _converge(self) -> None:
         """Heal all faults and check that all members reach the same state."""
-        self.network.weather = CALM
+        self.network.faults = NO_FAULTS
         self.network.heal()
         for server in self.servers:
             self.paused_until[server.id] = 0
@@ -334,17 +338,17 @@ class Simulation:
                 server.start()
             server.persist()
             server.apply()
-        asked_at = 0
-        for steps in range(CONVERGENCE_STEPS_MAX):
+        proposed_at = 0
+        for steps in range(MAX_CONVERGENCE_STEPS):
             self._pass_time()
-            if asked_at and self._agreed() and steps > asked_at + 8:
+            if proposed_at and self._has_converged() and steps > proposed_at + 8:
                 self.seen["steps to converge"] += steps
                 return
-            if not asked_at and steps > 120:
-                asked_at = steps if self._ask_last() else 0
+            if not proposed_at and steps > 120:
+                proposed_at = steps if self._propose_final() else 0
         raise AssertionError("no agreement after all was healed")
 
-    def _ask_last(self) -> bool:
+    def _propose_final(self) -> bool:
         leaders = self.cluster.leaders()
         if len(leaders) != 1:
             return False
@@ -354,7 +358,7 @@ class Simulation:
             return False
         return True
 
-    def _agreed(self) -> bool:
+    def _has_converged(self) -> bool:
         leaders = self.cluster.leaders()
         if len(leaders) != 1:
             return False
@@ -378,16 +382,16 @@ def main() -> int:
     first, end = map(int, parser.parse_args().seeds.split(":"))
     seen: Counter[str] = Counter()
     failed = 0
-    began = time.monotonic()
+    started = time.monotonic()
     for seed in range(first, end):
         try:
             seen.update(Simulation(seed).run().seen)
         except SimulationFailed as failure:
             failed += 1
             print(failure, flush=True)
-            if failed == FAILURES_MAX:
+            if failed == MAX_FAILURES:
                 break
-    seconds = time.monotonic() - began
+    seconds = time.monotonic() - started
     print(f"seeds {first} to {seed}: {failed} failed, {seconds:.1f} s")
     print(", ".join(f"{what} {count}" for what, count in sorted(seen.items())))
     return 1 if failed else 0

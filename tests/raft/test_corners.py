@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from tests.raft.server import Server
 
 
-def led() -> Cluster:
+def stable_cluster() -> Cluster:
     """Return an idle, caught-up cluster with n1 as the leader."""
     cluster = Cluster(3)
     cluster.elect("n1")
@@ -55,7 +55,7 @@ def led() -> Cluster:
     st.integers(0, 40),
     st.integers(0, 10),
 )
-def test_the_last_entry_not_after_a_term_is_found(
+def test_conflict_search_matches_a_linear_scan(
     terms: list[int], compacted: int, index: int, term: int
 ) -> None:
     entries = log_of(terms, configuration(["n1"]))
@@ -72,20 +72,20 @@ def test_the_last_entry_not_after_a_term_is_found(
 class CountingDisk(SimulatedDisk):
     """Counts term lookups."""
 
-    asked = 0
+    lookups = 0
 
     def term(self, index: int) -> int:
         """Count the lookup and return the term."""
-        self.asked += 1
+        self.lookups += 1
         return super().term(index)
 
 
-def test_few_entries_are_looked_at_to_find_where_logs_part() -> None:
+def test_conflict_search_reads_few_entries() -> None:
     """Otherwise a follower's false hint could stall the leader."""
     disk = CountingDisk()
     disk.written.append(log_of([2] * 5000, configuration(["n1"])))
     assert Log(disk, 0, 0).find_conflict_by_term(5000, 1) == 0
-    assert disk.asked < 40
+    assert disk.lookups < 40
 
 
 # Leader-only calls -----------------------------------------------------------------------
@@ -94,46 +94,46 @@ def test_few_entries_are_looked_at_to_find_where_logs_part() -> None:
 @pytest.mark.parametrize(
     "report",
     [
-        lambda server: server.want_commit("n1", 2),
+        lambda server: server.notify_on_commit("n1", 2),
         lambda server: server.disconnected("n1"),
         lambda server: server.snapshot_sent("n1", success=True),
         lambda server: server.raft.step_down(),
     ],
     ids=["want_commit", "disconnected", "snapshot_sent", "step_down"],
 )
-def test_reports_to_a_follower_do_nothing(report: Callable[[Server], None]) -> None:
+def test_leader_only_reports_are_ignored_by_a_follower(report: Callable[[Server], None]) -> None:
     """The caller need not check the current role."""
-    cluster = led()
+    cluster = stable_cluster()
     before = cluster.statuses()
     report(cluster["n2"])
     cluster.deliver()
     assert cluster.statuses() == before
 
 
-@pytest.mark.parametrize("stranger", ["n9", "n1"])
-def test_reports_about_strangers_do_nothing(stranger: str) -> None:
+@pytest.mark.parametrize("member_id", ["n9", "n1"])
+def test_reports_about_non_followers_are_ignored(member_id: str) -> None:
     """The member may have been removed, and the leader is not its own follower."""
-    cluster = led()
+    cluster = stable_cluster()
     before = cluster.statuses()
     leader = cluster["n1"]
-    leader.want_commit(stranger, 2)
-    leader.disconnected(stranger)
-    leader.snapshot_sent(stranger, success=False)
+    leader.notify_on_commit(member_id, 2)
+    leader.disconnected(member_id)
+    leader.snapshot_sent(member_id, success=False)
     leader.snapshot_sent("n2", success=False)  # none was sent
     assert cluster.statuses() == before
     assert leader.raft.progress["n2"].state.value == "replicate"
 
 
-def test_a_leader_told_to_step_down_follows() -> None:
-    cluster = led()
+def test_step_down_makes_the_leader_a_follower() -> None:
+    cluster = stable_cluster()
     cluster["n1"].raft.step_down()
     assert cluster["n1"].raft.role is Role.FOLLOWER
     assert not cluster["n1"].raft.lease_valid()
     assert dict(cluster["n1"].raft.progress) == {}
 
 
-def test_campaign_of_a_leader_changes_nothing() -> None:
-    cluster = led()
+def test_campaign_on_the_leader_changes_nothing() -> None:
+    cluster = stable_cluster()
     cluster["n1"].campaign()
     assert cluster.leaders() == ["n1"]
     assert cluster["n1"].raft.term == 2
@@ -142,7 +142,7 @@ def test_campaign_of_a_leader_changes_nothing() -> None:
 # Unusual messages ------------------------------------------------------------------------
 
 
-def test_a_server_that_knows_nothing_grants_pre_votes() -> None:
+def test_an_empty_server_grants_pre_votes() -> None:
     newcomer = Cluster(1).add("n2")
     newcomer.step(request_vote(1, (0, 0), sender="n1", recipient="n2", pre_vote=True))
     assert sent_by(newcomer) == [
@@ -156,16 +156,16 @@ def sent_by(server: Server) -> list[Message]:
     return [m for m in server.network.take_sent() if m.sender == server.id]
 
 
-def test_timeout_now_of_a_later_term_is_obeyed_in_that_term() -> None:
+def test_timeout_now_with_a_higher_term_starts_an_election_after_that_term() -> None:
     """§5.1: the term is adopted first, then incremented."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster["n2"].step(timeout_now(7, sender="n3", recipient="n2"))
     assert (cluster["n2"].raft.role, cluster["n2"].raft.term) == (Role.CANDIDATE, 8)
 
 
-def test_a_snapshot_from_a_second_leader_of_the_term_is_refused() -> None:
+def test_a_snapshot_from_a_second_leader_of_the_term_is_rejected() -> None:
     """§5.2: a term has at most one leader."""
-    cluster = led()
+    cluster = stable_cluster()
     state = cluster["n1"].state
     with pytest.raises(InvalidMessage):
         cluster["n1"].step(InstallSnapshot(2, "n2", "n1", state.metadata(), epoch=1))
@@ -174,19 +174,19 @@ def test_a_snapshot_from_a_second_leader_of_the_term_is_refused() -> None:
 
 def test_a_snapshot_of_a_later_term_deposes_a_leader() -> None:
     """§5.1 holds for InstallSnapshot as well."""
-    cluster = led()
+    cluster = stable_cluster()
     state = cluster["n1"].state
     cluster["n1"].step(InstallSnapshot(3, "n2", "n1", state.metadata(), epoch=1))
     assert (cluster["n1"].raft.role, cluster["n1"].raft.leader_id) == (Role.FOLLOWER, "n2")
 
 
-def test_a_refusal_of_something_else_than_the_probe_is_old_news() -> None:
-    cluster = led()
+def test_a_probing_leader_ignores_rejections_of_other_appends() -> None:
+    cluster = stable_cluster()
     leader = cluster["n1"]
     leader.disconnected("n2")
     progress = leader.raft.progress["n2"]
     before = progress.next_index
-    refusal = AppendEntriesResponse(
+    rejection = AppendEntriesResponse(
         term=2,
         sender="n2",
         recipient="n1",
@@ -198,12 +198,12 @@ def test_a_refusal_of_something_else_than_the_probe_is_old_news() -> None:
         read_round=0,
         epoch=progress.epoch,
     )
-    leader.step(refusal)
+    leader.step(rejection)
     assert (progress.state.value, progress.next_index) == ("probe", before)
 
 
-def test_what_is_in_flight_can_be_seen() -> None:
-    cluster = led()
+def test_progress_counts_inflight_appends() -> None:
+    cluster = stable_cluster()
     cluster["n1"].propose(b"x")
     cluster["n1"].propose(b"y")
     assert cluster["n1"].raft.progress["n2"].inflight == 2
@@ -229,12 +229,12 @@ def test_a_stale_conflict_below_a_compaction_ends_in_a_snapshot() -> None:
     assert cluster["n3"].state == cluster["n1"].state
 
 
-def test_the_old_leader_hands_nothing_out_after_its_own_removal() -> None:
+def test_a_read_confirmed_by_the_response_that_removes_the_leader_completes_once() -> None:
     """One response both confirms the read's round and commits the leader's removal."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     leader.is_busy = True  # so that the read and the change go in one message
-    cluster.invariants.reads.asked(leader, "read")
+    cluster.invariants.reads.on_request(leader, "read")
     leader.read_index("read")
     leader.propose_configuration(configuration(["n2", "n3"]))
     leader.is_busy = False
@@ -245,18 +245,18 @@ def test_the_old_leader_hands_nothing_out_after_its_own_removal() -> None:
     assert leader.aborted_reads == []
 
 
-def test_a_change_waits_for_a_transfer() -> None:
+def test_a_membership_change_is_rejected_during_a_transfer() -> None:
     """Thesis §3.10: no entries are appended during a transfer."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster["n1"].transfer_leadership("n2")
     target = configuration(["n1", "n2"])
-    refused = cluster.refused(lambda: cluster["n1"].propose_configuration(target))
-    assert refused == "TransferInProgress"
+    rejection = cluster.rejection_of(lambda: cluster["n1"].propose_configuration(target))
+    assert rejection == "TransferInProgress"
 
 
 def test_commits_before_a_pending_change_do_not_complete_it() -> None:
     """§6: the leader appends C_new, or steps down, only when the change itself commits."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     leader.propose(b"x")
     cluster.deliver(between("n1", "n2"))
@@ -275,7 +275,7 @@ def test_commits_before_a_pending_change_do_not_complete_it() -> None:
     assert leader.raft.is_learner
 
 
-def test_a_denied_snapshot_sends_the_leader_back_to_probing() -> None:
+def test_a_rejected_snapshot_returns_the_follower_to_probing() -> None:
     """No current follower rejects one; the leader would probe from the match index."""
     cluster = Cluster(3, options=replace(Cluster(1).options, max_log_cache_bytes=0))
     cluster.elect("n1")
@@ -288,18 +288,18 @@ def test_a_denied_snapshot_sends_the_leader_back_to_probing() -> None:
     cluster.run(4)
     progress = cluster["n1"].raft.progress["n3"]
     assert progress.state.value == "snapshot"
-    denial = InstallSnapshotResponse(2, "n3", "n1", False, 0, epoch=progress.epoch)
-    cluster["n1"].raft.step(denial)
+    rejection = InstallSnapshotResponse(2, "n3", "n1", False, 0, epoch=progress.epoch)
+    cluster["n1"].raft.step(rejection)
     assert (progress.state.value, progress.next_index) == ("probe", progress.match_index + 1)
 
 
-def test_questions_asked_before_anything_is_sent_share_a_round() -> None:
+def test_reads_requested_before_a_ready_share_a_round() -> None:
     """Thesis §6.4."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     cluster.network.take_sent()
     for context in ("a", "b"):
-        cluster.invariants.reads.asked(leader, context)
+        cluster.invariants.reads.on_request(leader, context)
         leader.raft.read_index(context)
     leader.settle()
     assert len({m.read_round for m in sent(cluster, AppendEntries) if m.read_round}) == 1
@@ -310,7 +310,7 @@ def test_questions_asked_before_anything_is_sent_share_a_round() -> None:
 # Formats ---------------------------------------------------------------------------------
 
 
-def test_an_entry_is_what_its_bytes_say() -> None:
+def test_entry_encoding_round_trips() -> None:
     entry = Entry(7, 3, EntryKind.COMMAND, b"payload")
     encoded = entry.encode()
     assert encoded == b"\x01" + (3).to_bytes(8, "big") + b"payload"
@@ -319,12 +319,12 @@ def test_an_entry_is_what_its_bytes_say() -> None:
 
 
 @pytest.mark.parametrize("encoded", [b"", b"\x01\x00", b"\x09" + bytes(8)])
-def test_bytes_that_are_no_entry_are_refused(encoded: bytes) -> None:
+def test_an_invalid_entry_encoding_is_rejected(encoded: bytes) -> None:
     with pytest.raises(ValueError, match=r"entry|EntryKind"):
         Entry.decode(7, encoded)
 
 
-def test_a_configuration_is_what_its_bytes_say() -> None:
+def test_configuration_encoding_round_trips_and_is_deterministic() -> None:
     members = {
         "n1": Member("n1", "host:1", "host:2", incarnation=2**63 + 5),
         "n2": Member("n2", promote=True),
@@ -355,18 +355,18 @@ VALID = json.loads(configuration(["n1"], learners=["n2"]).encode())
         {"voters": []},
     ],
 )
-def test_bytes_that_are_no_configuration_are_refused(changes: dict[str, object]) -> None:
+def test_an_invalid_configuration_encoding_is_rejected(changes: dict[str, object]) -> None:
     with pytest.raises(ValueError, match=r"configuration"):
         Configuration.decode(json.dumps({**VALID, **changes}).encode())
 
 
-def test_half_a_character_is_no_name() -> None:
+def test_a_lone_surrogate_in_a_member_id_is_rejected() -> None:
     """JSON can represent one, but a message cannot."""
     with pytest.raises(ValueError, match="surrogates"):
         Configuration.decode(configuration(["\ud800"]).encode())
 
 
-def test_a_member_listed_under_another_id_is_refused() -> None:
+def test_a_member_listed_under_another_id_is_rejected() -> None:
     wrong = Configuration({"n1": Member("n2")}, frozenset({"n1"}))
     with pytest.raises(InvalidConfiguration):
         wrong.validate()
@@ -381,14 +381,14 @@ def test_a_member_listed_under_another_id_is_refused() -> None:
         {"lease_ticks": -1},
     ],
 )
-def test_options_that_cannot_work_are_refused(changes: dict[str, int]) -> None:
+def test_inconsistent_options_are_rejected(changes: dict[str, int]) -> None:
     with pytest.raises(ValueError, match=r"heartbeats|lease"):
         Options(**changes)
 
 
-def test_an_eager_member_hears_of_each_commit_at_once() -> None:
+def test_an_eager_follower_learns_of_each_commit_immediately() -> None:
     """Other followers learn of it with the next entries or heartbeat."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster["n2"].raft.set_eager(True)
     for payload in (b"x", b"y"):  # the response to the first one sets the flag
         cluster["n1"].propose(payload)

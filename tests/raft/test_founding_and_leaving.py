@@ -36,7 +36,7 @@ def persist(raft: Raft) -> None:
             raft.applied(ready.committed[-1].index)
 
 
-def test_whoever_founds_a_cluster_leads_it_alone() -> None:
+def test_the_bootstrapping_member_becomes_the_only_leader() -> None:
     """The first configuration is entry 1 of term 1."""
     raft = fresh()
     proposed = raft.bootstrap(configuration(["n1"]))
@@ -52,7 +52,7 @@ def test_whoever_founds_a_cluster_leads_it_alone() -> None:
     assert raft.committed_configuration == configuration(["n1"])
 
 
-def test_who_is_the_whole_cluster_asks_nobody_about_reads() -> None:
+def test_a_sole_member_needs_no_quorum_round_for_reads() -> None:
     """It must have committed in its term (§8) and still be a member."""
     raft = fresh()
     seen = [raft.is_sole_member]
@@ -67,7 +67,7 @@ def test_who_is_the_whole_cluster_asks_nobody_about_reads() -> None:
         assert not raft.is_sole_member
 
 
-def test_only_a_member_without_a_past_can_found_a_cluster() -> None:
+def test_only_a_member_without_state_can_bootstrap() -> None:
     """A term is state too: the member may have voted in it."""
     raft = fresh()
     with pytest.raises(InvalidConfiguration):
@@ -83,7 +83,7 @@ def test_only_a_member_without_a_past_can_found_a_cluster() -> None:
         Raft("n1", log, Options(), random.Random(1)).bootstrap(configuration(["n1"]))
 
 
-def test_a_member_that_was_told_that_it_is_out_campaigns_no_more() -> None:
+def test_a_member_marked_as_removed_does_not_campaign() -> None:
     """Its own log does not contain the removal."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
@@ -93,7 +93,7 @@ def test_a_member_that_was_told_that_it_is_out_campaigns_no_more() -> None:
     assert (n1.raft.role, n1.raft.term) == (Role.FOLLOWER, 1)
 
 
-def test_being_told_ends_a_campaign() -> None:
+def test_marking_a_member_as_removed_ends_its_campaign() -> None:
     cluster = Cluster(3)
     cluster.isolate("n1")
     n1 = cluster["n1"]
@@ -103,7 +103,7 @@ def test_being_told_ends_a_campaign() -> None:
     assert n1.raft.role.value == "follower"
 
 
-def test_a_member_that_nobody_can_dial_leaves_it_to_others_to_lead() -> None:
+def test_an_unreachable_member_votes_but_does_not_campaign() -> None:
     cluster = Cluster(3)
     n1 = cluster["n1"]
     n1.raft.set_reachable(False)
@@ -116,7 +116,7 @@ def test_a_member_that_nobody_can_dial_leaves_it_to_others_to_lead() -> None:
     assert cluster.elect("n1").raft.role is Role.LEADER
 
 
-def test_a_leader_that_speaks_to_it_lets_a_member_back_in() -> None:
+def test_a_message_from_a_leader_clears_the_removal_mark() -> None:
     """The member has been added again."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
@@ -125,7 +125,7 @@ def test_a_leader_that_speaks_to_it_lets_a_member_back_in() -> None:
     assert not n1.raft.is_removed
 
 
-def test_a_leader_knows_better_than_to_be_told() -> None:
+def test_a_leader_ignores_the_removal_mark() -> None:
     cluster = Cluster(3)
     leader = cluster.elect("n1")
     leader.raft.mark_removed()
@@ -133,7 +133,7 @@ def test_a_leader_knows_better_than_to_be_told() -> None:
     assert leader.raft.role is Role.LEADER
 
 
-def test_who_hears_of_its_membership_and_its_end_at_once_knows_that_it_was_removed() -> None:
+def test_removal_is_detected_when_it_commits_together_with_the_addition() -> None:
     """After a restart the commit index is unknown, so one message commits both entries."""
     log = MemoryLog()
     both, alone = configuration(["n1", "n2"]), configuration(["n2"])
@@ -146,7 +146,7 @@ def test_who_hears_of_its_membership_and_its_end_at_once_knows_that_it_was_remov
     assert raft.is_removed
 
 
-def test_a_learner_that_hears_nothing_forgets_who_led() -> None:
+def test_an_isolated_learner_clears_its_leader() -> None:
     """It cannot campaign, but must not forward clients to a failed leader."""
     cluster = Cluster(3, learners=("n4",))
     cluster.elect("n1")

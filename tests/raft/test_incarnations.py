@@ -42,7 +42,7 @@ def settle(raft: Raft, log: MemoryLog) -> None:
             raft.applied(ready.committed[-1].index)
 
 
-def test_another_data_directory_under_an_old_id_has_nothing() -> None:
+def test_a_new_incarnation_starts_with_match_index_zero() -> None:
     log = MemoryLog()
     first = configuration(Member("n1"))
     log.append([Entry(1, 1, EntryKind.CONFIGURATION, first.encode())], HardState(1))
@@ -63,7 +63,7 @@ def test_another_data_directory_under_an_old_id_has_nothing() -> None:
     assert raft.progress["n2"].epoch != progress.epoch
 
 
-def test_a_member_that_was_removed_knows_it_after_a_restart() -> None:
+def test_a_removed_member_knows_of_its_removal_after_a_restart() -> None:
     """The log contains both the configuration with it and the one without it."""
     log = MemoryLog()
     both = configuration(Member("n1"), Member("n2"))
@@ -82,7 +82,7 @@ def test_a_member_that_was_removed_knows_it_after_a_restart() -> None:
     assert not newcomer.is_removed
 
 
-def test_who_takes_a_lost_disks_place_was_never_removed() -> None:
+def test_a_replacement_does_not_inherit_the_removal_of_its_predecessor() -> None:
     log = MemoryLog()
     with_old = configuration(Member("n1", incarnation=1), Member("n2"))
     alone = configuration(Member("n2"))

@@ -11,10 +11,10 @@ from tests.raft.harness import Cluster
 from tests.raft.messages import acknowledgement, request_vote, vote
 from tests.raft.network import between
 
-HAD = AckedState(term=5, match_index=80, committed_index=70)
+ACKED = AckedState(term=5, match_index=80, committed_index=70)
 
 
-def led(voters: int = 3) -> Cluster:
+def stable_cluster(voters: int = 3) -> Cluster:
     """Return a cluster led by n1 whose members have the incarnations 1, 2, 3 and so on."""
     cluster = Cluster(voters)
     for number, server in enumerate(cluster.servers.values(), 1):
@@ -30,7 +30,7 @@ def led(voters: int = 3) -> Cluster:
     return cluster
 
 
-def put_back(cluster: Cluster, member_id: str, keep: int, term: int | None = None) -> None:
+def roll_back(cluster: Cluster, member_id: str, keep: int, term: int | None = None) -> None:
     """Restore an older copy of a member's disk, whose log has only ``keep`` entries."""
     disk = cluster[member_id].disk
     disk.durable.entries = disk.durable.entries[:keep]
@@ -43,79 +43,81 @@ def put_back(cluster: Cluster, member_id: str, keep: int, term: int | None = Non
 
 
 @pytest.mark.parametrize(
-    ("term", "last_log_index", "why"),
+    ("term", "last_log_index", "reason"),
     [
         (4, 100, "it took part in a later term"),
         (5, 79, "it acknowledged more in this one"),
         (6, 69, "it had an entry that is committed"),
     ],
 )
-def test_a_disk_that_lacks_what_it_promised_has_forgotten(
-    term: int, last_log_index: int, why: str
+def test_a_disk_without_the_acknowledged_state_is_stale(
+    term: int, last_log_index: int, reason: str
 ) -> None:
-    assert HAD.is_lost_by(term, last_log_index), why
+    assert ACKED.is_lost_by(term, last_log_index), reason
 
 
 @pytest.mark.parametrize(
-    ("term", "last_log_index", "why"),
+    ("term", "last_log_index", "reason"),
     [
         (5, 80, "it has exactly what it acknowledged"),
         (6, 70, "a later leader truncated what was not committed"),
         (9, 900, "it has more"),
     ],
 )
-def test_a_disk_that_kept_its_word_has_not(term: int, last_log_index: int, why: str) -> None:
-    assert not HAD.is_lost_by(term, last_log_index), why
+def test_a_disk_with_the_acknowledged_state_is_not_stale(
+    term: int, last_log_index: int, reason: str
+) -> None:
+    assert not ACKED.is_lost_by(term, last_log_index), reason
     assert not NO_ACKS.is_lost_by(0, 0)
 
 
-def test_an_older_promise_takes_nothing_back() -> None:
+def test_an_older_acknowledgement_does_not_lower_the_record() -> None:
     """Responses may be reordered or belong to an earlier term."""
-    memory = PeerAcks()
-    memory.record(7, term=5, match_index=80, committed_index=70)
-    memory.record(7, term=5, match_index=60, committed_index=50)
-    memory.record(7, term=4, match_index=95, committed_index=40)
-    assert memory.get(7) == HAD
-    memory.record(7, term=6)
-    assert memory.get(7) == AckedState(term=6, match_index=0, committed_index=70)
+    acks = PeerAcks()
+    acks.record(7, term=5, match_index=80, committed_index=70)
+    acks.record(7, term=5, match_index=60, committed_index=50)
+    acks.record(7, term=4, match_index=95, committed_index=40)
+    assert acks.get(7) == ACKED
+    acks.record(7, term=6)
+    assert acks.get(7) == AckedState(term=6, match_index=0, committed_index=70)
 
 
-def test_strangers_do_not_fill_the_memory() -> None:
-    memory = PeerAcks()
+def test_the_least_recently_seen_incarnations_are_evicted() -> None:
+    acks = PeerAcks()
     for incarnation in range(1, MAX_INCARNATIONS + 3):
-        memory.record(1, term=1)
-        memory.record(incarnation, term=3)
-    assert memory.get(2) == NO_ACKS
-    assert memory.get(1) == memory.get(MAX_INCARNATIONS + 2) == AckedState(term=3)
+        acks.record(1, term=1)
+        acks.record(incarnation, term=3)
+    assert acks.get(2) == NO_ACKS
+    assert acks.get(1) == acks.get(MAX_INCARNATIONS + 2) == AckedState(term=3)
 
 
-def test_without_incarnations_nothing_is_remembered() -> None:
+def test_incarnation_zero_is_not_recorded() -> None:
     """It cannot distinguish two disks with the same member ID."""
-    memory = PeerAcks()
-    memory.record(0, term=3)
-    assert memory.get(0) == NO_ACKS
+    acks = PeerAcks()
+    acks.record(0, term=3)
+    assert acks.get(0) == NO_ACKS
 
 
 # --------------------------------------------------------------------- recording
 
 
-def test_who_led_remembers_what_was_acknowledged() -> None:
-    cluster = led()
+def test_a_former_leader_keeps_the_acknowledged_and_committed_indexes() -> None:
+    cluster = stable_cluster()
     leader = cluster["n1"].raft
     last = leader.last_log_index
-    had = AckedState(leader.term, last, last)
+    acked = AckedState(leader.term, last, last)
     leader.step_down()
-    assert leader.acked_state(2) == had
+    assert leader.acked_state(2) == acked
     cluster.elect("n2")
     cluster.commit(b"more")
-    assert leader.acked_state(3) == had
+    assert leader.acked_state(3) == acked
     assert leader.acked_state(3).is_lost_by(leader.term, last - 1)
     assert not leader.acked_state(3).is_lost_by(leader.term, last)
 
 
-def test_what_is_not_committed_is_remembered_for_its_term_only() -> None:
+def test_an_uncommitted_index_is_recorded_only_for_its_term() -> None:
     """The next leader may truncate it."""
-    cluster = led(5)
+    cluster = stable_cluster(5)
     leader = cluster["n1"]
     committed = leader.raft.commit_index
     cluster.isolate("n1", "n2")
@@ -125,23 +127,23 @@ def test_what_is_not_committed_is_remembered_for_its_term_only() -> None:
     assert leader.raft.acked_state(3).match_index == committed
 
 
-def test_a_vote_and_a_candidacy_are_remembered() -> None:
-    cluster = led()
+def test_votes_and_vote_requests_are_recorded_but_pre_votes_are_not() -> None:
+    cluster = stable_cluster()
     follower, term = cluster["n3"], cluster["n1"].raft.term
-    asked = replace(request_vote(term + 4, (9, 1), recipient="n3"), incarnation=2)
-    follower.step(replace(asked, pre_vote=True))
+    request = replace(request_vote(term + 4, (9, 1), recipient="n3"), incarnation=2)
+    follower.step(replace(request, pre_vote=True))
     assert follower.raft.acked_state(2).term < term + 4
-    follower.step(asked)
+    follower.step(request)
     assert follower.raft.acked_state(2).term == term + 4
-    answer = replace(vote(term + 6, granted=False, recipient="n3"), incarnation=1)
-    follower.step(replace(answer, pre_vote=True, vote_granted=True))
+    response = replace(vote(term + 6, granted=False, recipient="n3"), incarnation=1)
+    follower.step(replace(response, pre_vote=True, vote_granted=True))
     assert follower.raft.acked_state(1).term < term + 6
-    follower.step(answer)
+    follower.step(response)
     assert follower.raft.acked_state(1).term == term + 6
 
 
-def test_votes_and_candidacies_name_the_disk_they_are_of() -> None:
-    cluster = led()
+def test_voters_and_candidates_record_each_others_incarnation() -> None:
+    cluster = stable_cluster()
     candidate = cluster.elect("n2")
     assert cluster["n3"].raft.acked_state(2).term == candidate.raft.term
     assert candidate.raft.acked_state(3).term == candidate.raft.term
@@ -150,23 +152,23 @@ def test_votes_and_candidacies_name_the_disk_they_are_of() -> None:
 # --------------------------------------------------------------------- the leader's side
 
 
-def test_what_an_older_copy_has_lost_is_not_committed_by_counting_it() -> None:
+def test_entries_lost_by_a_rollback_do_not_count_towards_a_quorum() -> None:
     """§5.3: the follower counts again once it has received them again."""
-    cluster = led(5)
-    leader, forgetful = cluster["n1"], cluster["n2"]
-    kept = len(forgetful.disk.durable.entries)
+    cluster = stable_cluster(5)
+    leader, stale = cluster["n1"], cluster["n2"]
+    kept = len(stale.disk.durable.entries)
     cluster.isolate("n1", "n2")
     index = leader.propose(b"on two of five").last_index
     cluster.deliver()
     assert leader.raft.progress["n2"].match_index == index
     cluster.crash("n2")
     leader.disconnected("n2")
-    put_back(cluster, "n2", kept)
+    roll_back(cluster, "n2", kept)
     cluster.restart("n2")
     cluster.deliver(between("n1", "n2"), count=1)
     cluster.deliver(between("n2", "n1"), count=1)
     assert leader.raft.take_lost_indexes() == {"n2": index}
-    assert leader.raft.take_lost_indexes() == forgetful.raft.take_lost_indexes() == {}
+    assert leader.raft.take_lost_indexes() == stale.raft.take_lost_indexes() == {}
     assert leader.raft.acked_state(2).match_index == index
     cluster.network.hold(between("n1", "n2"))
     cluster.heal()
@@ -179,9 +181,9 @@ def test_what_an_older_copy_has_lost_is_not_committed_by_counting_it() -> None:
     assert leader.raft.commit_index == index
 
 
-def test_a_refusal_that_was_overtaken_denies_nothing() -> None:
+def test_a_reordered_rejection_is_not_taken_for_a_rollback() -> None:
     """The follower rejected the entry before it received and acknowledged it."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"].raft
     progress = leader.progress["n2"]
     index = cluster["n1"].propose(b"late").last_index
@@ -193,27 +195,27 @@ def test_a_refusal_that_was_overtaken_denies_nothing() -> None:
     assert leader.take_lost_indexes() == {}
 
 
-def test_nobody_is_asked_to_take_over_who_was_out_of_touch_since_it_had_everything() -> None:
+def test_a_reconnected_transfer_target_is_probed_before_timeout_now() -> None:
     """With a rolled-back disk it could win the votes of other lagging members."""
-    cluster = led()
-    leader, forgetful = cluster["n1"], cluster["n2"]
-    kept = len(forgetful.disk.durable.entries)
+    cluster = stable_cluster()
+    leader, stale = cluster["n1"], cluster["n2"]
+    kept = len(stale.disk.durable.entries)
     cluster.isolate("n3")
     index = cluster.commit(b"on two of three")
     cluster.crash("n2")
     leader.disconnected("n2")
-    put_back(cluster, "n2", kept)
+    roll_back(cluster, "n2", kept)
     cluster.restart("n2")
     cluster.heal()
     cluster.network.hold(between("n1", "n3"))
     leader.transfer_leadership("n2")
     cluster.deliver()
-    assert forgetful.is_leader
-    assert forgetful.disk.durable.last_index > index
+    assert stale.is_leader
+    assert stale.disk.durable.last_index > index
 
 
-def test_a_leader_knows_whose_disks_have_an_entry() -> None:
-    cluster = led()
+def test_only_the_leader_knows_which_incarnations_have_an_entry() -> None:
+    cluster = stable_cluster()
     cluster.isolate("n3")
     index = cluster["n1"].propose(b"on two of three").last_index
     cluster.deliver()

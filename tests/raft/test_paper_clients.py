@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from tests.raft.server import Server
 
 
-def led(size: int = 3) -> Cluster:
+def stable_cluster(size: int = 3) -> Cluster:
     """Return an idle, caught-up cluster with n1 as the leader."""
     cluster = Cluster(size)
     cluster.elect("n1")
@@ -22,17 +22,17 @@ def led(size: int = 3) -> Cluster:
     return cluster
 
 
-def ask(cluster: Cluster, server: Server, context: object) -> None:
+def request_read(cluster: Cluster, server: Server, context: object) -> None:
     """Request a ReadIndex and register it with the checker."""
-    cluster.invariants.reads.asked(server, context)
+    cluster.invariants.reads.on_request(server, context)
     server.read_index(context)
 
 
-def test_a_read_is_confirmed_by_a_majority_at_the_commit_index_of_its_asking() -> None:
+def test_a_read_is_confirmed_by_a_majority_at_the_commit_index_of_its_request() -> None:
     """§8: the leader exchanges messages with a majority before it serves a read."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
-    ask(cluster, leader, "read")
+    request_read(cluster, leader, "read")
     assert leader.reads == []
     cluster.run(cluster.options.heartbeat_ticks)
     assert [(r.context, r.index) for r in leader.reads] == [("read", 2)]
@@ -40,31 +40,31 @@ def test_a_read_is_confirmed_by_a_majority_at_the_commit_index_of_its_asking() -
 
 def test_a_read_does_not_wait_for_the_next_heartbeat() -> None:
     """Thesis §6.4: the round is started at once."""
-    cluster = led()
-    ask(cluster, cluster["n1"], "read")
+    cluster = stable_cluster()
+    request_read(cluster, cluster["n1"], "read")
     cluster.deliver()
     assert len(cluster["n1"].reads) == 1
 
 
 def test_a_read_without_a_majority_is_never_confirmed() -> None:
     """§8: a leader that was deposed without knowing it must not serve stale data."""
-    cluster = led(5)
+    cluster = stable_cluster(5)
     cluster.isolate("n1", "n2")
-    ask(cluster, cluster["n1"], "read")
+    request_read(cluster, cluster["n1"], "read")
     cluster.run(8)
     assert cluster["n1"].reads == []
     cluster.run(40)
     assert cluster["n1"].aborted_reads == ["read"]
 
 
-def test_answers_to_earlier_rounds_confirm_nothing() -> None:
+def test_responses_to_earlier_rounds_confirm_nothing() -> None:
     """Thesis §6.4: only messages sent after the request prove leadership for it."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     cluster.tick(cluster.options.heartbeat_ticks, only=["n1"])
     cluster.deliver(between("n1", "n2"))  # n2's response is in flight before the read is requested
     cluster.network.hold(lambda m: isinstance(m, AppendEntries))
-    ask(cluster, leader, "read")
+    request_read(cluster, leader, "read")
     cluster.deliver()
     assert leader.reads == []
     cluster.network.release()
@@ -74,56 +74,56 @@ def test_answers_to_earlier_rounds_confirm_nothing() -> None:
 
 def test_many_reads_share_a_round() -> None:
     """Thesis §6.4: one round serves all reads that were waiting when it began."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     cluster.network.take_sent()
     for i in range(50):
-        ask(cluster, leader, i)
+        request_read(cluster, leader, i)
     cluster.deliver()
     cluster.run(2)
     assert [r.context for r in leader.reads] == list(range(50))
     assert len([m for m in cluster.network.sent if isinstance(m, AppendEntries)]) <= 110
 
 
-def test_reads_of_a_sole_member_are_confirmed_at_once() -> None:
+def test_reads_of_a_sole_member_are_confirmed_immediately() -> None:
     """§8: a majority of one needs no messages."""
     cluster = Cluster(1)
     leader = cluster.elect("n1")
-    ask(cluster, leader, "read")
+    request_read(cluster, leader, "read")
     assert [r.context for r in leader.reads] == ["read"]
 
 
 def test_a_deposed_leader_aborts_its_reads() -> None:
     """§8: the client retries with another server."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     cluster.isolate("n1")
-    ask(cluster, leader, "a")
-    ask(cluster, leader, "b")
+    request_read(cluster, leader, "a")
+    request_read(cluster, leader, "b")
     cluster.run(40)
     assert leader.raft.role is not Role.LEADER
     assert sorted(map(str, leader.aborted_reads)) == ["a", "b"]
     assert leader.reads == []
 
 
-def test_followers_refuse_read_index() -> None:
+def test_followers_reject_read_index() -> None:
     """§8: only the leader can confirm a read; the caller forwards it."""
-    cluster = led()
-    assert cluster.refused(lambda: cluster["n2"].read_index("x")) == "NotLeader"
+    cluster = stable_cluster()
+    assert cluster.rejection_of(lambda: cluster["n2"].read_index("x")) == "NotLeader"
 
 
-def test_the_lease_is_valid_while_a_majority_answers() -> None:
+def test_the_lease_is_valid_while_a_majority_responds() -> None:
     """Thesis §6.4.1: heartbeats acknowledged by a majority extend the lease."""
-    cluster = led()
+    cluster = stable_cluster()
     for _ in range(50):
         cluster.run()
         assert cluster.invariants.reads.lease(cluster["n1"])
         assert not cluster["n2"].raft.lease_valid()
 
 
-def test_the_lease_runs_out_without_a_majority() -> None:
+def test_the_lease_expires_without_a_majority() -> None:
     """Thesis §6.4.1: it ends lease_ticks after the last acknowledged round was sent."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     assert leader.raft.lease_valid()
     cluster.isolate("n1")
@@ -143,9 +143,9 @@ def test_a_sole_member_always_has_the_lease_once_its_noop_is_committed() -> None
     assert leader.raft.lease_valid()
 
 
-def test_a_lease_starts_when_the_round_was_sent_not_when_it_was_answered() -> None:
+def test_a_lease_starts_when_its_round_was_sent() -> None:
     """Thesis §6.4.1: a response does not say when the follower received the message."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     cluster.tick(cluster.options.lease_ticks, only=["n1"])
     assert not leader.raft.lease_valid()
@@ -166,7 +166,7 @@ def test_writes_wait_for_the_noop_and_so_do_reads(size: int) -> None:
     leader = cluster["n1"]
     cluster.network.hold(between("n1", kind=AppendEntries))
     cluster.elect("n1")
-    ask(cluster, leader, "early")
+    request_read(cluster, leader, "early")
     cluster.deliver()
     assert leader.reads == []
     assert not leader.raft.lease_valid()

@@ -9,7 +9,7 @@ import pytest
 
 from anchor.raft import AppendEntries, RequestVote, Role
 from tests.raft.harness import Cluster
-from tests.raft.messages import append_entries, appends, request_vote, sent, vote
+from tests.raft.messages import append_entries, append_response_to, request_vote, sent, vote
 from tests.raft.network import between
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ def test_servers_start_as_followers() -> None:
     assert cluster["n1"].raft.leader_id is None
 
 
-def test_a_follower_stays_one_while_a_leader_is_heard() -> None:
+def test_a_follower_stays_a_follower_while_it_receives_heartbeats() -> None:
     """§5.2: a server remains in follower state as long as it receives valid RPCs from a leader."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
@@ -43,7 +43,7 @@ def test_silence_for_an_election_timeout_starts_an_election() -> None:
     assert all(server.raft.role is Role.PRE_CANDIDATE for server in cluster.up())
 
 
-def test_a_candidate_increments_its_term_votes_for_itself_and_asks_all() -> None:
+def test_a_candidate_increments_its_term_votes_for_itself_and_requests_votes() -> None:
     """§5.2: increment currentTerm, vote for self, send RequestVote to all other servers."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
@@ -52,16 +52,16 @@ def test_a_candidate_increments_its_term_votes_for_itself_and_asks_all() -> None
     sent(cluster, RequestVote)
     n1.step(vote(2, pre=True))
     assert (n1.raft.role, n1.raft.term, n1.raft.voted_for) == (Role.CANDIDATE, 2, "n1")
-    asked = sent(cluster, RequestVote)
-    assert {(m.recipient, m.term, m.pre_vote) for m in asked} == {
+    requests = sent(cluster, RequestVote)
+    assert {(m.recipient, m.term, m.pre_vote) for m in requests} == {
         ("n2", 2, False),
         ("n3", 2, False),
     }
-    assert {(m.last_log_index, m.last_log_term) for m in asked} == {(1, 1)}
+    assert {(m.last_log_index, m.last_log_term) for m in requests} == {(1, 1)}
 
 
 @pytest.mark.parametrize(
-    ("size", "foreign_votes", "wins"),
+    ("size", "peer_votes", "wins"),
     [
         (1, 0, True),
         (2, 0, False),
@@ -78,7 +78,7 @@ def test_a_candidate_increments_its_term_votes_for_itself_and_asks_all() -> None
 )
 def test_a_candidate_wins_with_the_votes_of_a_majority(
     size: int,
-    foreign_votes: int,
+    peer_votes: int,
     *,
     wins: bool,
 ) -> None:
@@ -90,7 +90,7 @@ def test_a_candidate_wins_with_the_votes_of_a_majority(
     for i in range(size // 2):
         n1.step(vote(n1.raft.term + 1, sender=f"n{i + 2}", pre=True))
     assert n1.raft.role is (Role.LEADER if size == 1 else Role.CANDIDATE)
-    for i in range(foreign_votes):
+    for i in range(peer_votes):
         n1.step(vote(n1.raft.term, sender=f"n{i + 2}"))
     assert n1.is_leader is wins
 
@@ -117,7 +117,7 @@ def test_votes_of_other_terms_and_other_rounds_do_not_count() -> None:
     assert n1.is_leader
 
 
-def test_votes_of_strangers_and_learners_do_not_count() -> None:
+def test_votes_of_non_members_and_learners_do_not_count() -> None:
     """§6: only voters of the configuration elect."""
     cluster = Cluster(3, learners=["n4"])
     n1 = campaigning(cluster)
@@ -139,7 +139,7 @@ def campaigning(cluster: Cluster) -> Server:
     return n1
 
 
-def test_a_refused_vote_does_not_count() -> None:
+def test_a_rejected_vote_does_not_count() -> None:
     """§5.2: a higher term in the rejection also ends the candidacy."""
     cluster = Cluster(3)
     n1 = campaigning(cluster)
@@ -150,7 +150,7 @@ def test_a_refused_vote_does_not_count() -> None:
     assert (n1.raft.role, n1.raft.term) == (Role.FOLLOWER, term + 3)
 
 
-def test_a_new_leader_announces_itself_at_once_and_keeps_doing_so() -> None:
+def test_a_new_leader_sends_heartbeats_immediately_and_periodically() -> None:
     """§5.2: it sends heartbeats to all to establish its authority, in idle periods too."""
     cluster = Cluster(3)
     cluster.elect("n1")
@@ -174,7 +174,7 @@ def test_a_split_vote_ends_in_a_new_election() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_candidate_that_is_refused_waits_for_less_than_a_timeout(seed: int) -> None:
+def test_a_rejected_candidate_retries_within_one_timeout(seed: int) -> None:
     """§5.2: after a split vote with the third member down, both retry at random times."""
     cluster = Cluster(3)
     cluster["n1"].rng = random.Random(seed)
@@ -232,14 +232,14 @@ def test_a_vote_or_a_leader_restarts_the_timeout() -> None:
     n1.step(request_vote(5, (1, 1)))
     n1.tick(timeout - 1)
     assert n1.status()["role"] == "follower"
-    appends(n1, append_entries(5, (1, 1)))
+    append_response_to(n1, append_entries(5, (1, 1)))
     n1.tick(timeout - 1)
     assert n1.status()["role"] == "follower"
     n1.tick(timeout)
     assert n1.status()["role"] == "pre_candidate"
 
 
-def test_a_refused_vote_does_not_restart_the_timeout() -> None:
+def test_a_rejected_vote_request_does_not_restart_the_timeout() -> None:
     """Figure 2: only granting a vote resets the timer."""
     cluster = Cluster(3, logs={"n1": (1, 1, 1)})
     n1 = cluster["n1"]
@@ -249,7 +249,7 @@ def test_a_refused_vote_does_not_restart_the_timeout() -> None:
     assert sent(cluster, RequestVote)  # it started its own pre-vote meanwhile
 
 
-def test_an_idle_cluster_of_two_partitions_never_has_two_leaders_in_a_term() -> None:
+def test_repeated_partitions_never_give_two_leaders_in_a_term() -> None:
     """§5.2: Election Safety, enforced by the checker in invariants.py."""
     cluster = Cluster(5)
     cluster.elect("n1")
@@ -265,7 +265,7 @@ def test_an_idle_cluster_of_two_partitions_never_has_two_leaders_in_a_term() -> 
     assert len(terms) >= 3
 
 
-def test_a_leader_that_hears_no_majority_steps_down() -> None:
+def test_a_leader_without_a_quorum_steps_down() -> None:
     """Thesis §6.2: it steps down after an election timeout without a majority's responses."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
@@ -276,7 +276,7 @@ def test_a_leader_that_hears_no_majority_steps_down() -> None:
     assert leader.raft.leader_id is None
 
 
-def test_one_answering_follower_of_two_is_enough_to_lead() -> None:
+def test_one_responding_follower_of_two_is_enough_to_lead() -> None:
     """Thesis §6.2: a majority, the leader included, is enough."""
     cluster = Cluster(3)
     cluster.elect("n1")
@@ -285,7 +285,7 @@ def test_one_answering_follower_of_two_is_enough_to_lead() -> None:
     assert "n1" in cluster.leaders()
 
 
-def test_a_follower_that_heard_the_leader_refuses_to_elect_another() -> None:
+def test_a_follower_with_a_live_leader_ignores_vote_requests() -> None:
     """§6, thesis §4.2.3: leader stickiness lasts for the minimum election timeout."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
@@ -299,7 +299,7 @@ def test_a_follower_that_heard_the_leader_refuses_to_elect_another() -> None:
         assert cluster["n2"].raft.voted_for == "n1"
 
 
-def test_a_leader_that_is_heard_refuses_to_be_replaced() -> None:
+def test_a_leader_with_a_quorum_ignores_vote_requests() -> None:
     """Thesis §4.2.3."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
@@ -310,7 +310,7 @@ def test_a_leader_that_is_heard_refuses_to_be_replaced() -> None:
     assert leader.raft.term == term
 
 
-def test_only_the_asked_kind_of_silence_elects() -> None:
+def test_a_pre_vote_fails_while_a_majority_has_a_leader() -> None:
     """Thesis §9.6."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
@@ -323,7 +323,7 @@ def test_only_the_asked_kind_of_silence_elects() -> None:
     assert not cluster.network.next(between(kind=RequestVote, sender="n2"))
 
 
-def test_role_changes_are_announced() -> None:
+def test_role_changes_are_reported() -> None:
     """Ready.role_changed: the role, term or leader differs from the previous Ready."""
     cluster = Cluster(3)
     cluster.elect("n1")
@@ -335,14 +335,14 @@ def test_role_changes_are_announced() -> None:
     assert counts == {server.id: server.role_changes for server in cluster.up()}
 
 
-def test_a_member_says_how_long_it_will_be_patient() -> None:
+def test_ticks_until_election_counts_down_to_the_campaign() -> None:
     """The caller may sleep that long, because the core has no work before then."""
     cluster = Cluster(3)
     raft = cluster["n1"].raft
-    while (patience := raft.ticks_until_election) > 1:
+    while (remaining := raft.ticks_until_election) > 1:
         raft.tick()
         assert not raft.has_ready()
-        assert raft.ticks_until_election == patience - 1
+        assert raft.ticks_until_election == remaining - 1
     raft.tick()
     assert raft.role is Role.PRE_CANDIDATE
     cluster.elect("n2")

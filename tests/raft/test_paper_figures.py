@@ -51,12 +51,12 @@ def test_figure_7_conflicts_are_found_in_few_round_trips(follower: str) -> None:
     cluster = figure_7()
     cluster.elect("leader")
     cluster.run(5)
-    refusals = [
+    rejections = [
         m
         for m in cluster.network.sent
         if isinstance(m, AppendEntriesResponse) and not m.success and m.sender == follower
     ]
-    assert len(refusals) <= 3, refusals
+    assert len(rejections) <= 3, rejections
 
 
 def test_figure_7_followers_with_shorter_logs_cannot_win() -> None:
@@ -83,9 +83,9 @@ def carries_term_4(message: Message) -> bool:
 
 def figure_8_c() -> Cluster:
     """Return state (c) of the figure: the old entry is on a majority, no entry of term 4 is."""
-    one_entry_a_message = replace(OPTIONS, max_append_bytes=1)
+    one_entry_per_message = replace(OPTIONS, max_append_bytes=1)
     terms = dict.fromkeys(FIGURE_8, 3)
-    cluster = Cluster(list(FIGURE_8), logs=FIGURE_8, terms=terms, options=one_entry_a_message)
+    cluster = Cluster(list(FIGURE_8), logs=FIGURE_8, terms=terms, options=one_entry_per_message)
     cluster.crash("s5")
     cluster.network.hold(carries_term_4)
     s1 = cluster.elect("s1")
@@ -118,7 +118,7 @@ def test_figure_8_such_an_entry_can_still_be_overwritten() -> None:
         assert server.raft.commit_index == 3
 
 
-def test_figure_8_an_entry_of_the_own_term_commits_all_before_it() -> None:
+def test_figure_8_an_entry_of_the_current_term_commits_all_before_it() -> None:
     """§5.4.2, Figure 8 (e): with term 4's entry on a majority both are committed; s5 cannot win."""
     cluster = figure_8_c()
     cluster.network.release()

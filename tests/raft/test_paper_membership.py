@@ -10,7 +10,7 @@ from tests.raft.messages import sent
 from tests.raft.network import between
 
 
-def led(
+def stable_cluster(
     voters: int = 3, *, learners: tuple[str, ...] = (), joiners: tuple[str, ...] = ()
 ) -> Cluster:
     """Return a caught-up cluster with n1 as the leader, plus empty servers that may join."""
@@ -22,14 +22,14 @@ def led(
     return cluster
 
 
-def in_force(cluster: Cluster) -> dict[str, Configuration]:
+def active_configurations(cluster: Cluster) -> dict[str, Configuration]:
     """Return the active configuration of each running server."""
     return {server.id: server.raft.configuration for server in cluster.up()}
 
 
 def test_a_learner_gets_the_log_and_has_no_vote() -> None:
     """Thesis §4.2.1: a non-voting member is replicated to and counted in no majority."""
-    cluster = led(2, learners=("n3",))
+    cluster = stable_cluster(2, learners=("n3",))
     cluster["n2"].crash()
     cluster["n1"].propose(b"x")
     cluster.run(3)
@@ -40,7 +40,7 @@ def test_a_learner_gets_the_log_and_has_no_vote() -> None:
 
 def test_a_learner_does_not_campaign() -> None:
     """Thesis §4.2.1: it waits for a leader indefinitely."""
-    cluster = led(3, learners=("n4",))
+    cluster = stable_cluster(3, learners=("n4",))
     cluster.isolate("n4")
     cluster.run(100)
     assert cluster["n4"].raft.role is Role.FOLLOWER
@@ -50,7 +50,7 @@ def test_a_learner_does_not_campaign() -> None:
 
 def test_a_new_server_is_added_as_learner_and_caught_up() -> None:
     """§6: new servers join first as non-voting members, so that the cluster stays available."""
-    cluster = led(3, joiners=("n4",))
+    cluster = stable_cluster(3, joiners=("n4",))
     cluster.commit(b"a", b"b")
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n3"], learners=["n4"]))
     cluster.run(5)
@@ -61,19 +61,19 @@ def test_a_new_server_is_added_as_learner_and_caught_up() -> None:
 
 def test_promoting_a_learner_is_one_simple_change() -> None:
     """Thesis §4.1: one voter more or less needs no joint configuration."""
-    cluster = led(3, learners=("n4",))
+    cluster = stable_cluster(3, learners=("n4",))
     target = configuration(["n1", "n2", "n3", "n4"])
     cluster["n1"].propose_configuration(target)
     assert cluster["n1"].raft.configuration == target
     cluster.run(5)
-    assert in_force(cluster) == dict.fromkeys(["n1", "n2", "n3", "n4"], target)
+    assert active_configurations(cluster) == dict.fromkeys(["n1", "n2", "n3", "n4"], target)
     assert not cluster["n4"].raft.is_learner
     assert cluster["n1"].raft.committed_configuration == target
 
 
-def test_a_configuration_is_in_force_when_appended() -> None:
+def test_a_configuration_takes_effect_when_appended() -> None:
     """§6: a server uses the latest configuration in its log, committed or not."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     target = configuration(["n1", "n2"])
     cluster["n1"].propose_configuration(target)
     assert cluster["n1"].raft.configuration == target
@@ -85,7 +85,7 @@ def test_a_configuration_is_in_force_when_appended() -> None:
 
 def test_a_change_is_committed_by_the_new_configuration() -> None:
     """Thesis §4.1: the new configuration's majority commits its own entry."""
-    cluster = led(3, learners=("n4",))
+    cluster = stable_cluster(3, learners=("n4",))
     for other in ("n3", "n4"):
         cluster.network.cut("n1", other)
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n3", "n4"]))
@@ -105,7 +105,7 @@ def test_joint_consensus_needs_both_majorities(old_up: int, new_up: int, *, comm
 
     Old: n1 n2 n3, new: n1 n4 n5. The counts say how many of each are up, n1 included.
     """
-    cluster = led(3, joiners=("n4", "n5"))
+    cluster = stable_cluster(3, joiners=("n4", "n5"))
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n3"], learners=["n4", "n5"]))
     cluster.run(6)
     base = cluster["n1"].raft.commit_index
@@ -120,14 +120,14 @@ def test_joint_consensus_needs_both_majorities(old_up: int, new_up: int, *, comm
 
 def test_swapping_one_voter_for_another_is_a_joint_change() -> None:
     """Thesis §4.1: two voters change at once: old and new majorities need not share a member."""
-    cluster = led(3, learners=("n4",))
+    cluster = stable_cluster(3, learners=("n4",))
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n4"]))
     assert cluster["n1"].raft.configuration.voters_outgoing == {"n1", "n2", "n3"}
 
 
-def test_joint_consensus_ends_by_itself_in_the_new_configuration() -> None:
+def test_joint_consensus_is_left_automatically() -> None:
     """§6: once C_old,new is committed the leader appends C_new, which drops the old servers."""
-    cluster = led(3, joiners=("n4", "n5"))
+    cluster = stable_cluster(3, joiners=("n4", "n5"))
     target = configuration(["n1", "n4", "n5"])
     cluster["n1"].propose_configuration(target)
     cluster.run(15)
@@ -140,7 +140,7 @@ def test_joint_consensus_ends_by_itself_in_the_new_configuration() -> None:
 
 def test_elections_during_the_joint_phase_need_both_majorities() -> None:
     """§6: neither the old nor the new majority alone can elect a leader."""
-    cluster = led(3, joiners=("n4", "n5"))
+    cluster = stable_cluster(3, joiners=("n4", "n5"))
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n3"], learners=["n4", "n5"]))
     cluster.run(6)
     cluster.network.hold(lambda m: isinstance(m, AppendEntries) and m.commit_index >= 4)
@@ -162,7 +162,7 @@ def test_elections_during_the_joint_phase_need_both_majorities() -> None:
 
 def test_a_new_leader_finishes_a_joint_change_it_inherits() -> None:
     """§6: the change outlives the leader that began it."""
-    cluster = led(3, joiners=("n4", "n5"))
+    cluster = stable_cluster(3, joiners=("n4", "n5"))
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n3"], learners=["n4", "n5"]))
     cluster.run(6)
     cluster.network.hold(lambda m: isinstance(m, AppendEntries) and m.commit_index >= 4)
@@ -171,37 +171,38 @@ def test_a_new_leader_finishes_a_joint_change_it_inherits() -> None:
     cluster.crash("n1")
     cluster.network.held.clear()
     cluster.network.release()
-    cluster.run_until(cluster.leaders, ticks_max=100)
+    cluster.run_until(cluster.leaders, max_ticks=100)
     cluster.run(15)
     assert cluster.leader().raft.committed_configuration == configuration(["n2", "n3", "n4"])
 
 
 def test_a_second_change_waits_for_the_first() -> None:
     """Thesis §4.1: the next change only after the last one is committed."""
-    cluster = led(3, learners=("n4",))
+    cluster = stable_cluster(3, learners=("n4",))
     leader = cluster["n1"]
     leader.propose_configuration(configuration(["n1", "n2", "n3", "n4"]))
     target = configuration(["n1", "n2", "n3"])
-    assert cluster.refused(lambda: leader.propose_configuration(target)) == "ChangeInProgress"
+    assert cluster.rejection_of(lambda: leader.propose_configuration(target)) == "ChangeInProgress"
     cluster.run(5)
     leader.propose_configuration(target)
 
 
 def test_a_change_waits_for_the_end_of_the_joint_phase() -> None:
     """§6: C_new has to be committed before the next change."""
-    cluster = led(3, joiners=("n4", "n5"))
+    cluster = stable_cluster(3, joiners=("n4", "n5"))
     leader = cluster["n1"]
     cluster.network.hold(between(recipient="n1"))
     leader.propose_configuration(configuration(["n1", "n4", "n5"]))
     cluster.deliver()
     assert (
-        cluster.refused(lambda: leader.propose_configuration(cluster.initial)) == "ChangeInProgress"
+        cluster.rejection_of(lambda: leader.propose_configuration(cluster.initial))
+        == "ChangeInProgress"
     )
 
 
 def test_the_leader_removes_itself_after_committing_the_change() -> None:
     """§6: a leader that is not in C_new steps down once C_new is committed, not counting itself."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     leader = cluster["n1"]
     leader.propose_configuration(configuration(["n2", "n3"]))
     cluster.deliver(between("n1", "n2"))
@@ -215,9 +216,9 @@ def test_the_leader_removes_itself_after_committing_the_change() -> None:
     assert cluster["n3"].commands == [b"x"]
 
 
-def test_a_removed_server_is_told_and_stays_quiet() -> None:
+def test_a_removed_server_learns_of_its_removal_and_does_not_campaign() -> None:
     """§6, the third issue: a removed server must not disrupt the cluster."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(6)
     cluster.network.take_sent()
@@ -227,9 +228,9 @@ def test_a_removed_server_is_told_and_stays_quiet() -> None:
     assert cluster.leaders() == ["n1"]
 
 
-def test_a_removed_server_that_heard_nothing_disturbs_nobody() -> None:
+def test_a_server_unaware_of_its_removal_does_not_disrupt_the_cluster() -> None:
     """§6: servers that believe a leader exists disregard RequestVote."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster.isolate("n3")
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(30)
@@ -240,9 +241,9 @@ def test_a_removed_server_that_heard_nothing_disturbs_nobody() -> None:
     assert cluster.leaders() == ["n1"]
 
 
-def test_a_server_comes_back_after_removal() -> None:
+def test_a_removed_server_can_be_added_again() -> None:
     """§6."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(6)
     cluster["n1"].propose_configuration(cluster.initial)
@@ -262,19 +263,22 @@ def test_a_server_comes_back_after_removal() -> None:
         pytest.param(Configuration({}, frozenset({"n1"})), id="a voter that is no member"),
     ],
 )
-def test_a_nonsense_configuration_is_refused(target: Configuration) -> None:
-    cluster = led(3)
+def test_an_invalid_configuration_is_rejected(target: Configuration) -> None:
+    cluster = stable_cluster(3)
     leader = cluster["n1"]
     before = leader.raft.last_log_index
-    assert cluster.refused(lambda: leader.propose_configuration(target)) == "InvalidConfiguration"
+    assert (
+        cluster.rejection_of(lambda: leader.propose_configuration(target)) == "InvalidConfiguration"
+    )
     assert leader.raft.last_log_index == before
 
 
-def test_followers_refuse_changes() -> None:
+def test_followers_reject_membership_changes() -> None:
     """§6: only the leader changes the configuration."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     assert (
-        cluster.refused(lambda: cluster["n2"].propose_configuration(cluster.initial)) == "NotLeader"
+        cluster.rejection_of(lambda: cluster["n2"].propose_configuration(cluster.initial))
+        == "NotLeader"
     )
 
 
@@ -284,7 +288,7 @@ def test_a_server_whose_removal_is_not_committed_still_campaigns() -> None:
     n1 appended its own removal and more, and n2 has none of it: only n1 can be elected, by
     n2's vote, and only to commit its own removal.
     """
-    cluster = led(2)
+    cluster = stable_cluster(2)
     leader = cluster["n1"]
     cluster.isolate("n1")
     leader.propose_configuration(configuration(["n2"]))
@@ -301,9 +305,9 @@ def test_a_server_whose_removal_is_not_committed_still_campaigns() -> None:
 # Leadership transfer (thesis §3.10) --------------------------------------------------------
 
 
-def test_leadership_goes_to_the_member_asked_for() -> None:
+def test_leadership_is_transferred_to_the_target() -> None:
     """Thesis §3.10: the leader catches the target up and tells it to campaign immediately."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster["n1"].transfer_leadership("n3")
     cluster.deliver()
     assert cluster.leaders() == ["n3"]
@@ -312,7 +316,7 @@ def test_leadership_goes_to_the_member_asked_for() -> None:
 
 def test_the_target_is_brought_up_to_date_first() -> None:
     """Thesis §3.10: TimeoutNow is sent only when the target's log is the leader's."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster.network.hold(between("n1", "n3"))
     cluster["n1"].propose(b"x")
     cluster.deliver()
@@ -326,17 +330,17 @@ def test_the_target_is_brought_up_to_date_first() -> None:
     assert cluster["n3"].commands == [b"x"]
 
 
-def test_a_leader_takes_no_proposals_while_handing_over() -> None:
+def test_a_leader_rejects_proposals_during_a_transfer() -> None:
     """Thesis §3.10: it stops accepting client requests until the transfer is over."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster["n1"].transfer_leadership("n3")
     assert cluster["n1"].raft.transferring_to == "n3"
-    assert cluster.refused(lambda: cluster["n1"].propose(b"x")) == "TransferInProgress"
+    assert cluster.rejection_of(lambda: cluster["n1"].propose(b"x")) == "TransferInProgress"
 
 
-def test_a_transfer_that_fails_is_given_up_after_an_election_timeout() -> None:
+def test_a_transfer_is_aborted_after_an_election_timeout() -> None:
     """Thesis §3.10: the leader then accepts proposals again."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster.isolate("n3")
     cluster["n1"].transfer_leadership("n3")
     cluster.run(cluster.options.election_timeout_ticks + 1)
@@ -345,44 +349,44 @@ def test_a_transfer_that_fails_is_given_up_after_an_election_timeout() -> None:
     cluster.commit(b"x")
 
 
-def test_a_transfer_to_one_that_is_lost_is_given_up_at_once() -> None:
+def test_a_transfer_is_aborted_when_the_target_disconnects() -> None:
     """Thesis §3.10. The disconnect of another follower does not abort it."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster.isolate("n2")
     cluster["n1"].transfer_leadership("n2")
     cluster["n1"].raft.disconnected("n3")
-    assert cluster.refused(lambda: cluster["n1"].propose(b"x")) == "TransferInProgress"
+    assert cluster.rejection_of(lambda: cluster["n1"].propose(b"x")) == "TransferInProgress"
     cluster["n1"].raft.disconnected("n2")
     cluster.commit(b"x")
 
 
 def test_transfer_goes_to_voters_only() -> None:
     """Thesis §3.10: a learner, a non-member and the leader itself are invalid targets."""
-    cluster = led(3, learners=("n4",))
+    cluster = stable_cluster(3, learners=("n4",))
     before = cluster.statuses()
     for target in ("n4", "stranger", "n1"):
         with pytest.raises(UnknownMember):
             cluster["n1"].transfer_leadership(target)
-    assert cluster.refused(lambda: cluster["n2"].transfer_leadership("n3")) == "NotLeader"
+    assert cluster.rejection_of(lambda: cluster["n2"].transfer_leadership("n3")) == "NotLeader"
     assert cluster.statuses() == before
 
 
 def test_a_second_transfer_waits_for_the_first() -> None:
     """One at a time: the first target may campaign at any moment."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster.isolate("n3")
     cluster["n1"].transfer_leadership("n3")
-    refused = cluster.refused(lambda: cluster["n1"].transfer_leadership("n2"))
-    assert refused == "TransferInProgress"
+    rejection = cluster.rejection_of(lambda: cluster["n1"].transfer_leadership("n2"))
+    assert rejection == "TransferInProgress"
     cluster.run(cluster.options.election_timeout_ticks + 1)
     cluster["n1"].transfer_leadership("n2")
     cluster.deliver()
     assert "n2" in cluster.leaders()
 
 
-def test_timeout_now_is_ignored_by_who_cannot_lead() -> None:
+def test_timeout_now_is_ignored_by_a_learner_or_from_an_old_term() -> None:
     """Thesis §3.10."""
-    cluster = led(3, learners=("n4",))
+    cluster = stable_cluster(3, learners=("n4",))
     cluster["n4"].step(TimeoutNow(cluster["n1"].raft.term, "n1", "n4"))
     assert cluster["n4"].raft.role is Role.FOLLOWER
     cluster["n2"].step(TimeoutNow(1, "n1", "n2"))
@@ -391,7 +395,7 @@ def test_timeout_now_is_ignored_by_who_cannot_lead() -> None:
 
 def test_a_transfer_needs_no_pre_vote_and_overrides_stickiness() -> None:
     """Thesis §4.2.3: the request says that it is a transfer, so voters do not disregard it."""
-    cluster = led(5)
+    cluster = stable_cluster(5)
     cluster["n1"].transfer_leadership("n2")
     sent(cluster, TimeoutNow)
     ticks = cluster.run_until(lambda: cluster["n2"].is_leader)

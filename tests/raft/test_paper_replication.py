@@ -13,7 +13,7 @@ from tests.raft.network import between
 from tests.raft.server import OPTIONS
 
 
-def led(size: int = 3, **keywords: object) -> Cluster:
+def stable_cluster(size: int = 3, **keywords: object) -> Cluster:
     """Return an idle, caught-up cluster with n1 as the leader."""
     cluster = Cluster(size, **keywords)  # type: ignore[arg-type]
     cluster.elect("n1")
@@ -33,7 +33,7 @@ def test_a_new_leader_appends_a_noop_of_its_term() -> None:
 
 def test_a_command_is_appended_with_the_leaders_term_and_the_next_index() -> None:
     """§5.3: each entry stores a command and the term when the leader received it."""
-    cluster = led()
+    cluster = stable_cluster()
     proposed = cluster["n1"].propose(b"x", b"y")
     assert (proposed.first_index, proposed.last_index) == (3, 4)
     assert proposed.term == cluster["n1"].raft.term
@@ -46,7 +46,7 @@ def test_a_command_is_appended_with_the_leaders_term_and_the_next_index() -> Non
 
 def test_entries_are_sent_to_every_other_member_with_what_precedes_them() -> None:
     """§5.3: AppendEntries carry the index and term of the entry right before the new ones."""
-    cluster = led()
+    cluster = stable_cluster()
     proposed = cluster["n1"].propose(b"x")
     messages = sent(cluster, AppendEntries)
     assert {m.recipient for m in messages} == {"n2", "n3"}
@@ -57,7 +57,7 @@ def test_entries_are_sent_to_every_other_member_with_what_precedes_them() -> Non
 
 def test_an_entry_on_a_majority_is_committed_and_applied() -> None:
     """§5.3: committed once replicated on a majority; the leader applies it then, not before."""
-    cluster = led(5)
+    cluster = stable_cluster(5)
     leader = cluster["n1"]
     leader.propose(b"x")
     cluster.deliver(between("n1", "n2"))
@@ -70,7 +70,7 @@ def test_an_entry_on_a_majority_is_committed_and_applied() -> None:
 
 def test_followers_learn_the_commit_index_from_later_appends() -> None:
     """§5.3: the highest committed index travels in AppendEntries, heartbeats included."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster["n1"].propose(b"x")
     cluster.deliver()
     assert cluster["n2"].commands == []
@@ -78,21 +78,21 @@ def test_followers_learn_the_commit_index_from_later_appends() -> None:
     assert cluster["n2"].commands == cluster["n3"].commands == [b"x"]
 
 
-def test_a_follower_whose_client_waits_hears_of_the_commit_at_once() -> None:
-    cluster = led()
+def test_notify_on_commit_sends_the_commit_index_without_a_heartbeat() -> None:
+    cluster = stable_cluster()
     proposed = cluster["n1"].propose(b"x")
-    cluster["n1"].want_commit("n2", proposed.last_index)
+    cluster["n1"].notify_on_commit("n2", proposed.last_index)
     cluster.deliver()
     assert cluster["n2"].commands == [b"x"]
     assert cluster["n3"].commands == []
 
 
-def test_a_follower_that_waits_for_several_entries_hears_of_each_at_once() -> None:
-    cluster = led()
+def test_a_later_awaited_index_does_not_delay_an_earlier_notification() -> None:
+    cluster = stable_cluster()
     leader = cluster["n1"]
-    leader.want_commit("n2", leader.propose(b"x").last_index)
+    leader.notify_on_commit("n2", leader.propose(b"x").last_index)
     cluster.deliver(between("n1", "n2"))
-    leader.want_commit("n2", leader.propose(b"y").last_index)
+    leader.notify_on_commit("n2", leader.propose(b"y").last_index)
     cluster.deliver(between("n2", "n1"))
     cluster.deliver(between("n1", "n2"))
     assert cluster["n2"].commands == [b"x"]
@@ -100,18 +100,18 @@ def test_a_follower_that_waits_for_several_entries_hears_of_each_at_once() -> No
     assert cluster["n2"].commands == [b"x", b"y"]
 
 
-def test_a_follower_is_told_at_once_of_what_is_committed_already() -> None:
-    cluster = led()
+def test_notify_on_commit_of_a_committed_index_sends_immediately() -> None:
+    cluster = stable_cluster()
     proposed = cluster["n1"].propose(b"x")
     cluster.deliver()
-    cluster["n1"].want_commit("n3", proposed.last_index)
+    cluster["n1"].notify_on_commit("n3", proposed.last_index)
     cluster.deliver()
     assert cluster["n3"].commands == [b"x"]
 
 
-def test_all_logs_become_the_leaders() -> None:
+def test_all_logs_converge_to_the_leaders() -> None:
     """§5.3: in the end every server's log and state are the same."""
-    cluster = led(5)
+    cluster = stable_cluster(5)
     for i in range(20):
         cluster["n1"].propose(b"%d" % i)
         cluster.run()
@@ -134,7 +134,7 @@ def test_next_index_starts_after_the_leaders_last_entry() -> None:
 
 def test_match_index_starts_at_zero_and_only_rises() -> None:
     """Figure 2, leaders: matchIndex is initialized to 0 and increases monotonically."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     epoch = epochs(cluster)["n2"]
     leader.propose(b"x")
@@ -153,22 +153,22 @@ def epochs(cluster: Cluster) -> dict[str, int]:
     return found
 
 
-def test_a_refusal_moves_next_index_back_and_asks_again() -> None:
+def test_a_rejection_moves_next_index_back_and_retries() -> None:
     """Figure 2, leaders: AppendEntries fails for inconsistency: decrement nextIndex and retry."""
     cluster = Cluster(3, logs={"n1": (1, 1, 1, 2, 2), "n2": (1, 1), "n3": (1, 1, 1, 2, 2)})
     cluster.elect("n1")
     cluster.deliver()
-    refusals = [
+    rejections = [
         m for m in cluster.network.sent if isinstance(m, AppendEntriesResponse) and not m.success
     ]
-    assert refusals
-    assert all(m.sender == "n2" for m in refusals)
+    assert rejections
+    assert all(m.sender == "n2" for m in rejections)
     assert cluster["n2"].log_terms() == [1, 1, 1, 2, 2, 3]
 
 
 def test_lost_appends_are_sent_again_until_stored() -> None:
     """§5.3: the leader retries indefinitely, even after it has responded to the client."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster.network.cut("n1", "n3")
     cluster.commit(b"x")
     assert cluster["n3"].raft.last_log_index == 2
@@ -177,9 +177,9 @@ def test_lost_appends_are_sent_again_until_stored() -> None:
     assert cluster["n3"].commands == [b"x"]
 
 
-def test_lost_acknowledgements_are_made_up_for() -> None:
+def test_lost_acknowledgements_are_recovered() -> None:
     """§5.5: a repeated append is acknowledged again, so a lost response only costs time."""
-    cluster = led()
+    cluster = stable_cluster()
     for follower in ("n2", "n3"):
         cluster.network.cut(follower, "n1")
     cluster["n1"].propose(b"x")
@@ -192,7 +192,7 @@ def test_lost_acknowledgements_are_made_up_for() -> None:
 
 def test_reordered_and_repeated_appends_end_in_the_same_log() -> None:
     """§5.5: whatever the network does, the log is the leader's."""
-    cluster = led()
+    cluster = stable_cluster()
     for i in range(6):
         cluster["n1"].propose(b"%d" % i)
     cluster.network.duplicate()
@@ -204,7 +204,7 @@ def test_reordered_and_repeated_appends_end_in_the_same_log() -> None:
 
 def test_appends_are_pipelined() -> None:
     """Thesis §10.2.1: the next append is sent before the previous one is acknowledged."""
-    cluster = led()
+    cluster = stable_cluster()
     for i in range(5):
         cluster["n1"].propose(b"%d" % i)
     to_n2 = sent(cluster, AppendEntries, recipient="n2")
@@ -213,7 +213,7 @@ def test_appends_are_pipelined() -> None:
 
 def test_the_window_bounds_what_is_in_flight_by_count() -> None:
     """Options.max_inflight_appends: an unresponsive follower is not flooded."""
-    cluster = led(options=replace(OPTIONS, max_inflight_appends=4))
+    cluster = stable_cluster(options=replace(OPTIONS, max_inflight_appends=4))
     for i in range(20):
         cluster["n1"].propose(b"%d" % i)
     assert len(sent(cluster, AppendEntries, recipient="n2")) == 4
@@ -223,7 +223,7 @@ def test_the_window_bounds_what_is_in_flight_by_count() -> None:
 
 def test_the_window_bounds_what_is_in_flight_by_bytes() -> None:
     """Options.max_inflight_bytes: large entries also wait for acknowledgements."""
-    cluster = led(options=replace(OPTIONS, max_inflight_bytes=3000))
+    cluster = stable_cluster(options=replace(OPTIONS, max_inflight_bytes=3000))
     for _ in range(20):
         cluster["n1"].propose(bytes(1000))
     messages = sent(cluster, AppendEntries, recipient="n2")
@@ -234,7 +234,7 @@ def test_the_window_bounds_what_is_in_flight_by_bytes() -> None:
 
 def test_an_append_is_bounded_in_bytes_but_holds_at_least_one_entry() -> None:
     """Options.max_append_bytes: many small entries are split, one large goes alone."""
-    cluster = led(options=replace(OPTIONS, max_append_bytes=500))
+    cluster = stable_cluster(options=replace(OPTIONS, max_append_bytes=500))
     cluster["n1"].propose(*[bytes(100)] * 10, bytes(5000))
     cluster.deliver()
     appended = [m for m in sent(cluster, AppendEntries, recipient="n2") if m.entries]
@@ -243,9 +243,9 @@ def test_an_append_is_bounded_in_bytes_but_holds_at_least_one_entry() -> None:
     assert cluster["n1"].raft.commit_index == 13
 
 
-def test_a_full_window_does_not_keep_heartbeats_back() -> None:
+def test_a_full_window_does_not_block_heartbeats() -> None:
     """§5.2: otherwise a busy leader would be deposed."""
-    cluster = led(options=replace(OPTIONS, max_inflight_appends=1))
+    cluster = stable_cluster(options=replace(OPTIONS, max_inflight_appends=1))
     for i in range(5):
         cluster["n1"].propose(b"%d" % i)
     sent(cluster, AppendEntries)
@@ -255,7 +255,7 @@ def test_a_full_window_does_not_keep_heartbeats_back() -> None:
 
 def test_a_heartbeat_does_not_commit_past_what_the_member_has() -> None:
     """Figure 2, AppendEntries 5: a heartbeat's commit index is bounded by what it verified."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster.network.cut("n1", "n3")
     cluster.commit(b"x", b"y")
     cluster.heal()
@@ -277,7 +277,7 @@ def test_a_follower_with_more_in_its_log_than_the_leader_commits_nothing_of_it()
 
 
 @pytest.mark.parametrize("eager", [True, False])
-def test_a_single_member_commits_by_itself(*, eager: bool) -> None:
+def test_a_single_member_commits_once_the_entry_is_durable(*, eager: bool) -> None:
     """§5.3: a majority of one."""
     cluster = Cluster(1, eager=eager)
     leader = cluster.elect("n1")
@@ -288,20 +288,20 @@ def test_a_single_member_commits_by_itself(*, eager: bool) -> None:
     assert leader.commands == [b"x"]
 
 
-def test_followers_refuse_proposals_and_say_who_leads() -> None:
+def test_followers_reject_proposals_and_name_the_leader() -> None:
     """§5.1: followers redirect clients to the leader."""
-    cluster = led()
+    cluster = stable_cluster()
     for member_id in ("n2", "n3"):
         follower = cluster[member_id]
         assert follower.raft.leader_id == "n1"
-        with pytest.raises(NotLeader) as refused:
+        with pytest.raises(NotLeader) as raised:
             follower.propose(b"x")
-        assert refused.value.leader_id == "n1"
+        assert raised.value.leader_id == "n1"
 
 
-def test_a_deposed_leader_stops_counting() -> None:
+def test_a_deposed_leader_ignores_late_acknowledgements() -> None:
     """§5.1: a server that sees a higher term becomes a follower."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     term = leader.raft.term
     epoch = epochs(cluster)["n2"]
@@ -312,9 +312,9 @@ def test_a_deposed_leader_stops_counting() -> None:
     assert leader.raft.commit_index == 2
 
 
-def test_the_leader_refuses_more_than_it_can_hold_uncommitted() -> None:
+def test_proposals_beyond_max_uncommitted_bytes_are_rejected() -> None:
     """Nothing is appended, and a later retry succeeds."""
-    cluster = led(options=replace(OPTIONS, max_uncommitted_bytes=3000))
+    cluster = stable_cluster(options=replace(OPTIONS, max_uncommitted_bytes=3000))
     leader = cluster["n1"]
     for _ in range(3):
         leader.propose(bytes(1000))
@@ -325,17 +325,17 @@ def test_the_leader_refuses_more_than_it_can_hold_uncommitted() -> None:
     leader.propose(bytes(1000))
 
 
-def test_one_proposal_larger_than_the_bound_is_still_taken_when_nothing_waits() -> None:
+def test_an_oversized_proposal_is_accepted_when_nothing_is_uncommitted() -> None:
     """Otherwise it could never pass Options.max_uncommitted_bytes."""
-    cluster = led(options=replace(OPTIONS, max_uncommitted_bytes=100))
+    cluster = stable_cluster(options=replace(OPTIONS, max_uncommitted_bytes=100))
     cluster["n1"].propose(bytes(1000))
     cluster.deliver()
     assert cluster["n1"].raft.commit_index == 3
 
 
-def test_committed_entries_are_handed_out_in_bounded_pieces() -> None:
+def test_committed_entries_per_ready_are_bounded() -> None:
     """Options.max_committed_bytes: the rest follows in later Readys."""
-    cluster = led(options=replace(OPTIONS, max_committed_bytes=300))
+    cluster = stable_cluster(options=replace(OPTIONS, max_committed_bytes=300))
     ranges: list[int] = []
     leader = cluster["n1"]
     original = leader._handle
@@ -352,9 +352,9 @@ def test_committed_entries_are_handed_out_in_bounded_pieces() -> None:
     assert max(ranges) <= 300
 
 
-def test_a_broken_stream_starts_over_with_a_probe() -> None:
+def test_a_disconnect_restarts_replication_with_a_probe() -> None:
     """In-flight messages may be lost, so the probe starts a new epoch."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster["n1"]
     old = epochs(cluster)["n2"]
     leader.propose(b"x")
@@ -367,14 +367,14 @@ def test_a_broken_stream_starts_over_with_a_probe() -> None:
     assert cluster["n2"].commands == [b"x"]
 
 
-def test_news_of_a_commit_wait_for_entries_the_window_keeps_back() -> None:
+def test_a_commit_notification_waits_for_entries_held_back_by_flow_control() -> None:
     """It is sent once, together with those entries."""
-    cluster = led(options=replace(OPTIONS, max_inflight_appends=1))
+    cluster = stable_cluster(options=replace(OPTIONS, max_inflight_appends=1))
     leader = cluster["n1"]
     cluster.network.hold(between("n1", "n3"))
     for i in range(4):
         leader.propose(b"%d" % i)
-    leader.want_commit("n3", leader.raft.last_log_index)
+    leader.notify_on_commit("n3", leader.raft.last_log_index)
     cluster.deliver()
     assert leader.raft.commit_index == 6
     assert len(cluster.network.held) <= 3

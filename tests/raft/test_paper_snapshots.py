@@ -14,12 +14,12 @@ from anchor.raft import (
     SnapshotMetadata,
 )
 from tests.raft.harness import Cluster, configuration
-from tests.raft.messages import append_entries, appends, sent
+from tests.raft.messages import append_entries, append_response_to, sent
 from tests.raft.network import between
 from tests.raft.server import OPTIONS, AppliedState
 
 
-def behind(*, eager: bool = True, tail: int = 0) -> Cluster:
+def cluster_with_lagging_follower(*, eager: bool = True, tail: int = 0) -> Cluster:
     """Return a cluster whose n3 lacks entries 3 to 7, which n1 and n2 have compacted.
 
     The log cache is disabled, so they are not in memory either.
@@ -38,7 +38,7 @@ def behind(*, eager: bool = True, tail: int = 0) -> Cluster:
 @pytest.mark.parametrize("eager", [True, False])
 def test_a_follower_too_far_behind_gets_a_snapshot(*, eager: bool) -> None:
     """§7: InstallSnapshot is sent when the leader has discarded what a follower needs next."""
-    cluster = behind(eager=eager)
+    cluster = cluster_with_lagging_follower(eager=eager)
     cluster.run(8)
     n3 = cluster["n3"]
     assert any(isinstance(m, InstallSnapshot) for m in cluster.network.sent)
@@ -51,15 +51,15 @@ def test_a_follower_too_far_behind_gets_a_snapshot(*, eager: bool) -> None:
 
 def test_a_follower_within_the_retained_tail_gets_entries() -> None:
     """§7: entries that are still in the log are sent even if a snapshot covers them."""
-    cluster = behind(tail=6)
+    cluster = cluster_with_lagging_follower(tail=6)
     cluster.run(8)
     assert not any(isinstance(m, InstallSnapshot) for m in cluster.network.sent)
     assert cluster["n3"].state == cluster["n1"].state
 
 
-def test_appends_wait_while_a_snapshot_is_under_way() -> None:
+def test_appends_are_paused_during_a_snapshot_transfer() -> None:
     """§7: only heartbeats are sent, which prevent an election."""
-    cluster = behind()
+    cluster = cluster_with_lagging_follower()
     cluster.network.hold(between("n1", "n3", InstallSnapshot))
     cluster.run(6)
     leader = cluster["n1"]
@@ -74,9 +74,9 @@ def test_appends_wait_while_a_snapshot_is_under_way() -> None:
     assert cluster.leaders() == ["n1"]
 
 
-def test_a_failed_transfer_is_tried_again() -> None:
+def test_a_failed_snapshot_transfer_is_retried() -> None:
     """The follower returns to probing, which triggers the next attempt."""
-    cluster = behind()
+    cluster = cluster_with_lagging_follower()
     cluster.network.hold(between("n1", "n3", InstallSnapshot))
     cluster.run(6)
     cluster.network.held.clear()
@@ -87,9 +87,9 @@ def test_a_failed_transfer_is_tried_again() -> None:
     assert cluster["n3"].state == cluster["n1"].state
 
 
-def test_a_lost_answer_to_a_snapshot_is_made_up_for() -> None:
+def test_a_lost_snapshot_response_is_recovered() -> None:
     """§5.5: the next heartbeat shows that the snapshot was installed."""
-    cluster = behind()
+    cluster = cluster_with_lagging_follower()
     cluster.network.hold(between("n3", "n1", InstallSnapshotResponse))
     cluster.run(6)
     assert cluster["n3"].state.index == 7
@@ -101,7 +101,7 @@ def test_a_lost_answer_to_a_snapshot_is_made_up_for() -> None:
 
 def test_a_member_that_crashed_before_its_snapshot_was_durable_gets_it_again() -> None:
     """§7: a completed transfer does not count; only the follower's acknowledgement does."""
-    cluster = behind()
+    cluster = cluster_with_lagging_follower()
     n3 = cluster["n3"]
     n3.auto_persist = False
     cluster.run(6)
@@ -117,7 +117,7 @@ def test_a_member_that_crashed_before_its_snapshot_was_durable_gets_it_again() -
 
 def test_a_member_whose_snapshot_is_not_durable_yet_is_not_sent_it_twice() -> None:
     """§7: its core continues from the snapshot; only the acknowledgement waits for the disk."""
-    cluster = behind()
+    cluster = cluster_with_lagging_follower()
     n3 = cluster["n3"]
     n3.auto_persist = False
     cluster.run(6)
@@ -149,10 +149,10 @@ def test_an_installed_snapshot_replaces_the_whole_log() -> None:
     assert (n1.raft.commit_index, n1.raft.last_applied, n1.state.digest) == (9, 9, 99)
     reply = sent(cluster, InstallSnapshotResponse)[-1]
     assert (reply.success, reply.match_index, reply.epoch, reply.term) == (True, 9, 5, 3)
-    assert appends(n1, append_entries(3, (9, 2), [3])).match_index == 10
+    assert append_response_to(n1, append_entries(3, (9, 2), [3])).match_index == 10
 
 
-def test_the_answer_waits_until_the_snapshot_is_durable() -> None:
+def test_the_response_waits_until_the_snapshot_is_durable() -> None:
     """Figure 2's rule holds for §7 as well: first durable, then acknowledged."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
@@ -164,7 +164,7 @@ def test_the_answer_waits_until_the_snapshot_is_durable() -> None:
     assert len(sent(cluster, InstallSnapshotResponse)) == 1
 
 
-def test_a_snapshot_of_an_older_term_is_refused() -> None:
+def test_a_snapshot_of_an_older_term_is_rejected() -> None:
     """§7, InstallSnapshot 1: reply immediately if term < currentTerm."""
     cluster = Cluster(3, terms={"n1": 8})
     n1 = cluster["n1"]
@@ -174,7 +174,7 @@ def test_a_snapshot_of_an_older_term_is_refused() -> None:
     assert all(m.term == 8 for m in sent(cluster, InstallSnapshotResponse))
 
 
-def test_a_snapshot_the_log_reaches_already_leaves_the_log_alone() -> None:
+def test_a_snapshot_that_matches_the_log_does_not_replace_it() -> None:
     """§7, InstallSnapshot 6: an entry of the same index and term: retain what follows it."""
     cluster = Cluster(3, logs={"n1": (1, 1, 1, 2, 2)})
     n1 = cluster["n1"]
@@ -189,7 +189,7 @@ def test_a_snapshot_below_the_commit_index_is_not_installed() -> None:
     """§7: a late snapshot never rolls back the state; the response has the commit index."""
     cluster = Cluster(3, logs={"n1": (1, 1, 1, 2, 2)})
     n1 = cluster["n1"]
-    appends(n1, append_entries(3, (5, 2), commit=5))
+    append_response_to(n1, append_entries(3, (5, 2), commit=5))
     n1.step(install(3, 1))
     assert n1.disk.durable.snapshot is None
     assert n1.raft.commit_index == 5
@@ -214,7 +214,7 @@ def test_a_snapshot_brings_the_configuration() -> None:
 
 
 @pytest.mark.parametrize("eager", [True, False])
-def test_what_a_snapshot_replaced_is_not_looked_at_any_more(*, eager: bool) -> None:
+def test_entries_superseded_by_a_snapshot_are_not_consulted(*, eager: bool) -> None:
     """§7: the disk still has the old log until the snapshot is durable.
 
     A late append for entries that the snapshot covers must not be taken for a contradiction.
@@ -234,7 +234,7 @@ def test_what_a_snapshot_replaced_is_not_looked_at_any_more(*, eager: bool) -> N
 
 def test_a_restart_begins_at_the_snapshot() -> None:
     """§7: after a restart what the snapshot covers is committed and applied."""
-    cluster = behind()
+    cluster = cluster_with_lagging_follower()
     n2 = cluster["n2"]
     n2.crash()
     n2.start()
@@ -244,9 +244,9 @@ def test_a_restart_begins_at_the_snapshot() -> None:
 
 def test_a_compacted_leader_wins_elections_by_its_snapshots_last_term() -> None:
     """§7 with §5.4.1: an empty log after a snapshot is as up to date as the snapshot says."""
-    cluster = behind()
+    cluster = cluster_with_lagging_follower()
     cluster.crash("n1")
-    cluster.run_until(cluster.leaders, ticks_max=60)
+    cluster.run_until(cluster.leaders, max_ticks=60)
     assert cluster.leaders() == ["n2"]
     cluster.run(8)
     assert cluster["n3"].state.digest == cluster["n2"].state.digest
@@ -254,7 +254,7 @@ def test_a_compacted_leader_wins_elections_by_its_snapshots_last_term() -> None:
 
 def test_a_new_empty_server_is_caught_up_by_snapshot() -> None:
     """§6 with §7: a joiner far behind gets the snapshot, and with it the configuration."""
-    cluster = behind()
+    cluster = cluster_with_lagging_follower()
     cluster.run(8)
     cluster.add("n4")
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n3"], learners=["n4"]))

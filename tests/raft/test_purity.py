@@ -29,14 +29,14 @@ def imported(source: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.stem)
-def test_the_core_imports_nothing_that_touches_the_world(source: Path) -> None:
+def test_the_core_imports_no_io_modules(source: Path) -> None:
     for name in imported(source):
         own = name in {"anchor.raft", "anchor.frozen"} or name.startswith("anchor.raft.")
         assert own or name.split(".")[0] in ALLOWED, f"{source.name} imports {name}"
 
 
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.stem)
-def test_the_core_draws_from_no_global_chance(source: Path) -> None:
+def test_the_core_does_not_use_the_global_random_generator(source: Path) -> None:
     """``random`` is imported only for its type; the generator is an argument."""
     for node in ast.walk(ast.parse(source.read_text())):
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):

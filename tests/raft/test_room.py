@@ -19,7 +19,7 @@ from anchor.raft import (
 from tests.raft.harness import Cluster, configuration
 
 
-def led(voters: int = 3) -> Cluster:
+def stable_cluster(voters: int = 3) -> Cluster:
     """Return a protocol 2 cluster with n1 as the leader and one committed command."""
     cluster = Cluster(voters)
     leader = cluster.elect("n1")
@@ -36,13 +36,13 @@ def entries_sent(cluster: Cluster, recipient: str, ticks: int) -> int:
         while (message := cluster.network.next(lambda _: True)) is not None:
             if isinstance(message, AppendEntries) and message.recipient == recipient:
                 sent += bool(message.entries)
-            cluster.hand_over(message)
+            cluster.deliver_message(message)
     return sent
 
 
-def test_a_follower_without_room_acknowledges_nothing_it_has_not() -> None:
+def test_a_full_follower_does_not_acknowledge_new_commands() -> None:
     """The other members still commit, and it remains their follower."""
-    cluster = led()
+    cluster = stable_cluster()
     full = cluster["n3"]
     last_index = full.raft.last_log_index
     full.raft.set_free_space(FreeSpace.VOTES_ONLY)
@@ -54,8 +54,8 @@ def test_a_follower_without_room_acknowledges_nothing_it_has_not() -> None:
     assert cluster.leaders() == ["n1"]
 
 
-def test_a_leader_does_not_press_a_member_that_has_no_room() -> None:
-    cluster = led()
+def test_the_leader_sends_only_heartbeats_to_a_full_follower() -> None:
+    cluster = stable_cluster()
     cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     for number in range(20):
         cluster.commit(b"%d" % number)
@@ -63,9 +63,9 @@ def test_a_leader_does_not_press_a_member_that_has_no_room() -> None:
     assert entries_sent(cluster, "n3", 100) == 0
 
 
-def test_a_member_that_has_room_again_catches_up_by_itself() -> None:
+def test_a_follower_catches_up_once_it_has_space_again() -> None:
     """Its next heartbeat response reports the free space."""
-    cluster = led()
+    cluster = stable_cluster()
     full = cluster["n3"]
     full.raft.set_free_space(FreeSpace.VOTES_ONLY)
     for number in range(20):
@@ -77,9 +77,9 @@ def test_a_member_that_has_room_again_catches_up_by_itself() -> None:
     assert cluster.leader().raft.progress["n3"].has_space
 
 
-def test_what_a_full_member_holds_already_it_acknowledges() -> None:
+def test_a_full_follower_acknowledges_entries_it_already_has() -> None:
     """A late or repeated append needs no space; the new entries in it are skipped."""
-    cluster = led()
+    cluster = stable_cluster()
     follower = cluster["n3"]
     cluster.isolate("n3")
     leader = cluster.leader()
@@ -95,18 +95,18 @@ def test_what_a_full_member_holds_already_it_acknowledges() -> None:
         sent = tuple(log[first:])
         prev_term = log[first - 1].term if first else 0
         follower.raft.step(AppendEntries(term, "n1", "n3", first, prev_term, sent, 0, 0, 77))
-    answers = [m for m in everything_promised(follower.raft) if m.epoch == 77]
-    assert [(m.success, m.match_index, m.free_space) for m in answers] == [
+    responses = [m for m in append_responses(follower.raft) if m.epoch == 77]
+    assert [(m.success, m.match_index, m.free_space) for m in responses] == [
         (True, held, FreeSpace.VOTES_ONLY)
     ] * 2
     sent = tuple(log[held - 1 : held])
     prev_term = log[held - 2].term
     follower.raft.step(AppendEntries(term, "n1", "n3", held - 1, prev_term, sent, 0, 0, 78))
-    (answer,) = (m for m in everything_promised(follower.raft) if m.epoch == 78)
-    assert (answer.success, answer.match_index) == (True, held)
+    (response,) = (m for m in append_responses(follower.raft) if m.epoch == 78)
+    assert (response.success, response.match_index) == (True, held)
 
 
-def everything_promised(raft: Raft) -> list[AppendEntriesResponse]:
+def append_responses(raft: Raft) -> list[AppendEntriesResponse]:
     """Return the append responses in the next Ready."""
     ready = raft.ready()
     raft.persisted(ready.number)
@@ -114,9 +114,9 @@ def everything_promised(raft: Raft) -> list[AppendEntriesResponse]:
     return [message for message in messages if isinstance(message, AppendEntriesResponse)]
 
 
-def test_a_full_member_gives_its_vote_and_lets_others_campaign_first() -> None:
+def test_a_full_member_votes_but_lets_others_campaign_first() -> None:
     """Terms and votes are small, but a leader needs space for commands."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster["n1"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster["n1"].raft.step_down()
@@ -124,9 +124,9 @@ def test_a_full_member_gives_its_vote_and_lets_others_campaign_first() -> None:
     assert cluster.leaders() == ["n2"]
 
 
-def test_members_that_are_all_full_elect_a_leader_that_answers_reads() -> None:
+def test_a_cluster_of_full_members_elects_a_leader_that_serves_reads() -> None:
     """This also works after a restart, because the no-op is as small as a vote."""
-    cluster = led()
+    cluster = stable_cluster()
     for server in cluster.up():
         server.crash()
         server.start()
@@ -134,16 +134,16 @@ def test_members_that_are_all_full_elect_a_leader_that_answers_reads() -> None:
     cluster.run_until(lambda: bool(cluster.leaders()))
     cluster.run(2 * cluster.options.heartbeat_ticks)
     leader = cluster.leader()
-    cluster.invariants.reads.asked(leader, "question")
+    cluster.invariants.reads.on_request(leader, "question")
     leader.read_index("question")
     cluster.settle()
     assert "question" in [read.context for read in leader.reads]
-    assert cluster.refused(lambda: leader.propose(b"more")) == "NoSpace"
+    assert cluster.rejection_of(lambda: leader.propose(b"more")) == "NoSpace"
 
 
-def test_full_members_get_the_first_entry_of_a_term_however_often_it_is_lost() -> None:
+def test_the_noop_is_resent_to_full_followers() -> None:
     """Otherwise linearizable reads would wait forever. Later entries are not sent."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster.isolate("n3")
     cluster.commit(b"second")
     for server in cluster.up():
@@ -161,48 +161,48 @@ def test_full_members_get_the_first_entry_of_a_term_however_often_it_is_lost() -
     assert entries_sent(cluster, "n3", 100) == 0
 
 
-def test_a_member_without_any_room_does_not_campaign() -> None:
+def test_a_member_without_any_space_does_not_campaign() -> None:
     """It could not even persist the new term."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster["n3"].raft.set_free_space(FreeSpace.NONE)
     cluster["n3"].raft.step(TimeoutNow(cluster.leader().raft.term, "n1", "n3"))
     cluster.run(100)
     assert cluster.leaders() == ["n1"]
 
 
-def test_where_too_many_have_little_room_only_what_takes_no_space_is_taken() -> None:
+def test_a_quorum_low_on_space_accepts_only_commands_that_take_no_space() -> None:
     """Such commands, like deletes, free space. All members append them."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster.leader()
     for member_id in ("n2", "n3"):
         cluster[member_id].raft.set_free_space(FreeSpace.LOW)
     cluster.run(2 * cluster.options.heartbeat_ticks)
-    assert cluster.refused(lambda: leader.propose(b"a value")) == "NoSpace"
+    assert cluster.rejection_of(lambda: leader.propose(b"a value")) == "NoSpace"
     leader.raft.propose([b"a deletion"], takes_space=False)
     cluster.settle()
     assert {server.raft.last_log_index for server in cluster.up()} == {leader.raft.commit_index}
 
 
-def test_a_leader_with_little_room_says_that_it_is_its_own_where_others_have_more() -> None:
+def test_no_space_is_local_only_if_a_quorum_has_space() -> None:
     """In that case leadership should be transferred."""
-    cluster = led()
+    cluster = stable_cluster()
     leader = cluster.leader().raft
     leader.set_free_space(FreeSpace.LOW)
-    for others, own in ((FreeSpace.PLENTY, True), (FreeSpace.LOW, False)):
+    for others, is_local in ((FreeSpace.PLENTY, True), (FreeSpace.LOW, False)):
         for member_id in ("n2", "n3"):
             cluster[member_id].raft.set_free_space(others)
         cluster.run(2 * cluster.options.heartbeat_ticks)
-        with pytest.raises(NoSpace) as refused:
+        with pytest.raises(NoSpace) as raised:
             leader.propose([b"a value"])
-        assert refused.value.is_local is own
+        assert raised.value.is_local is is_local
 
 
-def test_a_full_leader_takes_no_commands_and_serves_reads_until_it_hands_over() -> None:
-    cluster = led()
+def test_a_full_leader_rejects_commands_but_serves_reads_and_can_transfer() -> None:
+    cluster = stable_cluster()
     leader = cluster.leader()
     leader.raft.set_free_space(FreeSpace.VOTES_ONLY)
-    assert cluster.refused(lambda: leader.propose(b"more")) == "NoSpace"
-    cluster.invariants.reads.asked(leader, "question")
+    assert cluster.rejection_of(lambda: leader.propose(b"more")) == "NoSpace"
+    cluster.invariants.reads.on_request(leader, "question")
     leader.read_index("question")
     cluster.deliver()
     assert "question" in [read.context for read in leader.reads]
@@ -212,23 +212,23 @@ def test_a_full_leader_takes_no_commands_and_serves_reads_until_it_hands_over() 
     assert cluster.leader().raft.progress["n1"].match_index < cluster.leader().raft.last_log_index
 
 
-def test_a_leader_appends_nothing_that_too_few_have_room_for() -> None:
+def test_the_leader_rejects_commands_when_a_quorum_is_full() -> None:
     """They would never commit, and their outcome would be unknown."""
-    cluster = led()
+    cluster = stable_cluster()
     for member_id in ("n2", "n3"):
         cluster[member_id].raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster.run(2 * cluster.options.heartbeat_ticks)
     leader = cluster.leader()
-    assert cluster.refused(lambda: leader.propose(b"more")) == "NoSpace"
+    assert cluster.rejection_of(lambda: leader.propose(b"more")) == "NoSpace"
     cluster["n3"].raft.set_free_space(FreeSpace.PLENTY)
     cluster.run(2 * cluster.options.heartbeat_ticks)
     cluster.commit(b"more")
 
 
 @pytest.mark.parametrize("turns", [1, 2])
-def test_a_new_leader_finds_where_a_full_members_log_meets_its_own(turns: int) -> None:
+def test_a_new_leader_finds_the_match_index_of_a_full_follower(turns: int) -> None:
     """It needs no more probes than for any other follower."""
-    cluster = led()
+    cluster = stable_cluster()
     cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     for number in range(30):
         cluster.commit(b"%d" % number)
@@ -240,7 +240,7 @@ def test_a_new_leader_finds_where_a_full_members_log_meets_its_own(turns: int) -
     assert cluster.leader().raft.progress["n3"].match_index == held
 
 
-def test_a_full_member_is_silent_where_the_leader_may_not_understand() -> None:
+def test_a_full_follower_does_not_respond_under_protocol_1() -> None:
     """A protocol 1 leader would keep sending entries after any response."""
     cluster = Cluster(3)
     cluster.elect("n1")
@@ -256,9 +256,9 @@ def test_a_full_member_is_silent_where_the_leader_may_not_understand() -> None:
     assert cluster["n3"].raft.last_log_index == cluster.leader().raft.last_log_index
 
 
-def test_the_protocol_of_a_cluster_rises_and_never_falls() -> None:
+def test_the_cluster_protocol_version_never_decreases() -> None:
     """It is stored in the log and survives membership changes."""
-    cluster = led(5)
+    cluster = stable_cluster(5)
     raft = cluster.leader().raft
     assert all(server.raft.cluster_supports(2) for server in cluster.up())
     smaller = replace(
@@ -272,7 +272,7 @@ def test_the_protocol_of_a_cluster_rises_and_never_falls() -> None:
     assert not raft.cluster_supports(3)
 
 
-def test_a_configuration_of_protocol_1_has_the_bytes_it_always_had() -> None:
+def test_a_protocol_1_configuration_omits_the_version_field() -> None:
     """Older members then read and write the same bytes."""
     first = configuration(["n1"])
     assert b"protocol_version" not in first.encode()
@@ -282,7 +282,7 @@ def test_a_configuration_of_protocol_1_has_the_bytes_it_always_had() -> None:
 
 
 @pytest.mark.parametrize("wrong", [b"0", b'"2"', b"true", b"null", b"2.5"])
-def test_a_protocol_that_is_none_makes_no_configuration(wrong: bytes) -> None:
+def test_an_invalid_protocol_version_is_rejected(wrong: bytes) -> None:
     newer = replace(configuration(["n1"]), protocol_version=2).encode()
     with pytest.raises(ValueError, match="protocol_version"):
         Configuration.decode(newer.replace(b'"protocol_version":2', b'"protocol_version":' + wrong))

@@ -11,9 +11,9 @@ import pytest
 
 from tests.raft.simulation import Simulation
 
-SEEDS_A_TEST = 10
+SEEDS_PER_TEST = 10
 # Seeds that once exposed a bug, with that bug.
-KEPT_SEEDS = {
+REGRESSION_SEEDS = {
     103: "a member whose own removal was not committed did not campaign",
     135: "a joint configuration could not be decoded",
     185: "a rejection from an old term was taken for a current response",
@@ -25,18 +25,18 @@ KEPT_SEEDS = {
 }
 
 
-@pytest.mark.parametrize("first", range(0, 50, SEEDS_A_TEST))
-def test_nothing_is_ever_broken(first: int) -> None:
-    for seed in range(first, first + SEEDS_A_TEST):
+@pytest.mark.parametrize("first", range(0, 50, SEEDS_PER_TEST))
+def test_invariants_hold_and_the_cluster_converges(first: int) -> None:
+    for seed in range(first, first + SEEDS_PER_TEST):
         Simulation(seed).run()
 
 
-@pytest.mark.parametrize("seed", KEPT_SEEDS, ids=str)
-def test_what_was_broken_once_stays_mended(seed: int) -> None:
+@pytest.mark.parametrize("seed", REGRESSION_SEEDS, ids=str)
+def test_regression_seeds(seed: int) -> None:
     Simulation(seed).run()
 
 
-def test_the_simulation_does_what_it_is_for() -> None:
+def test_the_simulation_exercises_faults_and_makes_progress() -> None:
     """A simulation without faults or without commits would prove nothing."""
     seen: Counter[str] = Counter()
     committed = confirmed = terms = 0

@@ -15,21 +15,21 @@ import pytest
 
 from tests.raft.transcript import play
 
-STORIES = sorted((Path(__file__).parent / "transcripts").glob("*.txt"))
+TRANSCRIPTS = sorted((Path(__file__).parent / "transcripts").glob("*.txt"))
 
 
-@pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
-def test_story(path: Path) -> None:
-    told = path.read_text()
-    happened = play(told)
+@pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
+def test_transcript(path: Path) -> None:
+    expected = path.read_text()
+    actual = play(expected)
     if os.environ.get("ANCHOR_REWRITE_TRANSCRIPTS"):
-        path.write_text(happened)
+        path.write_text(actual)
     else:
-        assert happened.splitlines() == told.splitlines()
+        assert actual.splitlines() == expected.splitlines()
 
 
 @pytest.mark.parametrize("hash_seed", ["1", "2"])
-def test_stories_are_the_same_in_every_process(hash_seed: str) -> None:
+def test_transcripts_are_the_same_in_every_process(hash_seed: str) -> None:
     """Set order differs between processes, and no message may depend on it."""
     script = (
         "from tests.raft.test_transcripts import TRANSCRIPTS\n"
@@ -40,6 +40,6 @@ def test_stories_are_the_same_in_every_process(hash_seed: str) -> None:
     subprocess.run([sys.executable, "-c", script], check=True, env=environment)
 
 
-def test_there_are_stories() -> None:
+def test_transcripts_exist() -> None:
     """An empty directory would pass silently."""
-    assert len(STORIES) >= 10
+    assert len(TRANSCRIPTS) >= 10

@@ -23,18 +23,18 @@ from tests.raft.harness import Cluster, configuration
 from tests.raft.messages import (
     acknowledgement,
     append_entries,
-    appends,
-    asks_vote,
+    append_response_to,
     request_vote,
     sent,
     timeout_now,
     vote,
+    vote_response_to,
 )
 from tests.raft.network import between
 from tests.raft.server import OPTIONS, AppliedState
 
 
-def led(voters: int = 3, *, learners: tuple[str, ...] = ()) -> Cluster:
+def stable_cluster(voters: int = 3, *, learners: tuple[str, ...] = ()) -> Cluster:
     """Return an idle, caught-up cluster with n1 as the leader."""
     cluster = Cluster(voters, learners=learners)
     cluster.elect("n1")
@@ -45,13 +45,13 @@ def led(voters: int = 3, *, learners: tuple[str, ...] = ()) -> Cluster:
 # 1. A membership change before the new leader has committed an entry of its own term -------------
 
 
-def test_trap_1_no_change_before_the_first_commit_of_the_term() -> None:
+def test_pitfall_1_no_change_before_the_first_commit_of_the_term() -> None:
     """Ongaro, raft-dev 2015: such a change can undo a committed one, so it raises NotReady."""
     cluster = Cluster(3, learners=["n4"])
     cluster.network.hold(between("n1", kind=AppendEntries))
     leader = cluster.elect("n1")
     target = configuration(["n1", "n2", "n3", "n4"])
-    assert cluster.refused(lambda: leader.propose_configuration(target)) == "NotReady"
+    assert cluster.rejection_of(lambda: leader.propose_configuration(target)) == "NotReady"
     assert leader.raft.configuration == cluster.initial
     cluster.network.release()
     cluster.run(3)
@@ -61,7 +61,7 @@ def test_trap_1_no_change_before_the_first_commit_of_the_term() -> None:
 # 2. Committing an old term's entries by counting: test_paper_figures.py plays Figure 8 -----------
 
 
-def test_trap_2_a_majority_of_old_entries_commits_nothing() -> None:
+def test_pitfall_2_a_majority_of_old_entries_commits_nothing() -> None:
     """§5.4.2: acknowledgements of all members for an old entry leave the commit index alone."""
     cluster = Cluster(3, logs={f"n{i}": (1, 2, 2) for i in (1, 2, 3)})
     cluster.network.hold(lambda m: isinstance(m, AppendEntries) and bool(m.entries))
@@ -77,7 +77,7 @@ def test_trap_2_a_majority_of_old_entries_commits_nothing() -> None:
 
 
 @pytest.mark.parametrize("eager", [True, False])
-def test_trap_3_a_vote_leaves_only_once_it_is_durable(*, eager: bool) -> None:
+def test_pitfall_3_a_vote_is_sent_only_once_it_is_durable(*, eager: bool) -> None:
     """Figure 2: the grant waits for the disk; a crash before leaves the vote free."""
     cluster = Cluster(3, eager=eager)
     n1 = cluster["n1"]
@@ -90,7 +90,7 @@ def test_trap_3_a_vote_leaves_only_once_it_is_durable(*, eager: bool) -> None:
     assert (n1.raft.term, n1.raft.voted_for) == (1, None)
 
 
-def test_trap_3_an_answer_waits_for_an_earlier_write_under_way() -> None:
+def test_pitfall_3_a_response_waits_for_an_earlier_pending_write() -> None:
     """Duty 3: a repeated grant depends on the unfinished write, so it waits too."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
@@ -103,7 +103,7 @@ def test_trap_3_an_answer_waits_for_an_earlier_write_under_way() -> None:
     assert {m.vote_granted for m in sent(cluster, RequestVoteResponse)} == {True}
 
 
-def test_trap_3_a_candidate_speaks_in_a_term_only_once_it_holds_it_durably() -> None:
+def test_pitfall_3_a_candidate_requests_votes_only_once_its_term_is_durable() -> None:
     """Figure 2: otherwise it could crash and lead the same term again with another log."""
     cluster = Cluster(5)
     n1 = cluster["n1"]
@@ -121,7 +121,7 @@ def test_trap_3_a_candidate_speaks_in_a_term_only_once_it_holds_it_durably() -> 
     assert n1.is_leader
 
 
-def test_trap_3_acknowledging_a_new_leader_makes_its_term_durable_first() -> None:
+def test_pitfall_3_a_new_leaders_term_is_durable_before_it_is_acknowledged() -> None:
     """Figure 2: an acknowledgement guarantees that older terms are rejected from then on."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
@@ -137,11 +137,11 @@ def test_trap_3_acknowledging_a_new_leader_makes_its_term_durable_first() -> Non
 
 
 @pytest.mark.parametrize("eager", [True, False])
-def test_trap_4_a_follower_acknowledges_only_what_is_durable(*, eager: bool) -> None:
+def test_pitfall_4_a_follower_acknowledges_only_durable_entries(*, eager: bool) -> None:
     """§5.3: entries written but not synced are not acknowledged."""
     cluster = Cluster(3, eager=eager)
     n1 = cluster["n1"]
-    appends(n1, append_entries(2, (1, 1)))
+    append_response_to(n1, append_entries(2, (1, 1)))
     n1.auto_persist = False
     n1.step(append_entries(2, (1, 1), [2, 2]))
     n1.step(append_entries(2, (3, 2), [2]))
@@ -152,11 +152,11 @@ def test_trap_4_a_follower_acknowledges_only_what_is_durable(*, eager: bool) -> 
     assert [m.match_index for m in sent(cluster, AppendEntriesResponse)] == [4]
 
 
-def test_trap_4_a_heartbeat_acknowledges_nothing_that_is_still_being_written() -> None:
+def test_pitfall_4_a_heartbeat_response_does_not_acknowledge_pending_writes() -> None:
     """§5.3: every success response guarantees that its match_index is durable."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
-    appends(n1, append_entries(2, (1, 1)))
+    append_response_to(n1, append_entries(2, (1, 1)))
     n1.auto_persist = False
     n1.step(append_entries(2, (1, 1), [2, 2]))
     n1.step(append_entries(2, (3, 2), read_round=4))
@@ -164,9 +164,9 @@ def test_trap_4_a_heartbeat_acknowledges_nothing_that_is_still_being_written() -
     assert all(m.match_index <= durable for m in sent(cluster, AppendEntriesResponse))
 
 
-def test_trap_4_the_leader_counts_itself_only_once_its_own_disk_has_it() -> None:
+def test_pitfall_4_the_leader_counts_itself_only_after_its_fsync() -> None:
     """Thesis §10.2.1: it sends before its own write is durable, but does not count itself."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     leader = cluster["n1"]
     leader.auto_persist = False
     cluster.crash("n3")
@@ -178,9 +178,9 @@ def test_trap_4_the_leader_counts_itself_only_once_its_own_disk_has_it() -> None
     assert leader.raft.commit_index == 3
 
 
-def test_trap_4_two_followers_are_a_majority_without_the_leaders_disk() -> None:
+def test_pitfall_4_two_followers_are_a_majority_without_the_leaders_disk() -> None:
     """Thesis §10.2.1: the leader may even commit an entry before its own disk has it."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     leader = cluster["n1"]
     leader.auto_persist = False
     leader.propose(b"x")
@@ -190,7 +190,7 @@ def test_trap_4_two_followers_are_a_majority_without_the_leaders_disk() -> None:
     assert leader.commands == [b"x"]
 
 
-def test_trap_4_a_single_member_commits_nothing_before_its_fsync() -> None:
+def test_pitfall_4_a_single_member_commits_nothing_before_its_fsync() -> None:
     """§5.3."""
     cluster = Cluster(1)
     leader = cluster.elect("n1")
@@ -202,7 +202,7 @@ def test_trap_4_a_single_member_commits_nothing_before_its_fsync() -> None:
     assert leader.raft.last_log_index == 2
 
 
-def test_trap_4_what_a_slow_disk_reports_late_is_not_taken_for_newer_entries() -> None:
+def test_pitfall_4_a_late_fsync_of_truncated_entries_does_not_cover_their_replacements() -> None:
     cluster = Cluster(3)
     n1 = cluster["n1"]
     n1.auto_persist = False
@@ -220,30 +220,30 @@ def test_trap_4_what_a_slow_disk_reports_late_is_not_taken_for_newer_entries() -
 # 5. Truncating on a stale or matching append -----------------------------------------------------
 
 
-def test_trap_5_a_late_shorter_append_does_not_shorten_the_log() -> None:
+def test_pitfall_5_a_late_shorter_append_does_not_shorten_the_log() -> None:
     """§5.3: entries after those of a delayed append may be acknowledged already: they stay."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
-    appends(n1, append_entries(2, (1, 1), [2, 2, 2]))
-    reply = appends(n1, append_entries(2, (1, 1), [2]))
+    append_response_to(n1, append_entries(2, (1, 1), [2, 2, 2]))
+    reply = append_response_to(n1, append_entries(2, (1, 1), [2]))
     assert reply.match_index == 2
     assert n1.log_terms() == [1, 2, 2, 2]
 
 
-def test_trap_5_a_conflict_truncates_only_from_the_conflict_on() -> None:
+def test_pitfall_5_a_conflict_truncates_only_from_the_conflict_on() -> None:
     """§5.3: what matches before the conflict is neither rewritten nor lost."""
     cluster = Cluster(3, logs={"n1": (1, 1, 2, 2)})
     n1 = cluster["n1"]
-    appends(n1, append_entries(3, (1, 1), [1, 2, 3]))
+    append_response_to(n1, append_entries(3, (1, 1), [1, 2, 3]))
     assert n1.log_terms() == [1, 1, 2, 3]
     assert n1.disk.durable.entries[1].payload == b"2@1"
 
 
-def test_trap_5_nothing_committed_is_ever_truncated() -> None:
+def test_pitfall_5_committed_entries_are_never_truncated() -> None:
     """§5.4: a conflict at or below the commit index is an invalid message."""
     cluster = Cluster(3, logs={"n1": (1, 1, 2, 2)})
     n1 = cluster["n1"]
-    appends(n1, append_entries(3, (3, 2), commit=3))
+    append_response_to(n1, append_entries(3, (3, 2), commit=3))
     before = n1.disk.written.copy()
     with pytest.raises(InvalidMessage):
         n1.step(append_entries(3, (1, 1), [3]))
@@ -251,14 +251,14 @@ def test_trap_5_nothing_committed_is_ever_truncated() -> None:
     assert n1.raft.commit_index == 3
 
 
-def test_trap_5_an_append_below_the_commit_index_is_answered_with_what_is_known() -> None:
+def test_pitfall_5_an_append_below_the_commit_index_is_acknowledged() -> None:
     """§5.3: a stale append from before a compaction is acknowledged up to the commit index."""
     cluster = Cluster(3, options=replace(OPTIONS, max_log_cache_bytes=0))
     cluster.elect("n1")
     cluster.commit(b"a", b"b", b"c")
     n2 = cluster["n2"]
     n2.compact()
-    reply = appends(n2, append_entries(2, (1, 1), sender="n1", recipient="n2"))
+    reply = append_response_to(n2, append_entries(2, (1, 1), sender="n1", recipient="n2"))
     assert reply.success
     assert reply.match_index <= n2.disk.durable.last_index
     assert n2.raft.commit_index == 5
@@ -267,9 +267,9 @@ def test_trap_5_an_append_below_the_commit_index_is_answered_with_what_is_known(
 # 6. Pre-vote and check-quorum together -----------------------------------------------------------
 
 
-def test_trap_6_a_rejoining_node_does_not_unseat_the_leader() -> None:
+def test_pitfall_6_a_rejoining_node_does_not_depose_the_leader() -> None:
     """Thesis §9.6: its pre-votes failed, so its term has not grown."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     term = cluster["n1"].raft.term
     cluster.isolate("n3")
     cluster.run(200)
@@ -280,30 +280,30 @@ def test_trap_6_a_rejoining_node_does_not_unseat_the_leader() -> None:
     assert cluster["n1"].raft.term == term
 
 
-def test_trap_6_a_leader_cut_off_steps_down_while_the_others_go_on() -> None:
+def test_pitfall_6_an_isolated_leader_steps_down() -> None:
     """Thesis §6.2: otherwise its clients would wait forever."""
-    cluster = led(5)
+    cluster = stable_cluster(5)
     cluster.isolate("n1")
     cluster.run(40)
     assert len(cluster.leaders()) == 1
     assert cluster.leaders() != ["n1"]
 
 
-def test_trap_6_a_leader_that_is_heard_but_hears_nobody_gives_way() -> None:
+def test_pitfall_6_a_leader_that_can_send_but_not_receive_steps_down() -> None:
     """Its heartbeats suppress elections until check-quorum makes it step down."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     for other in ("n2", "n3"):
         cluster.network.cut(other, "n1")
-    ticks = cluster.run_until(lambda: set(cluster.leaders()) - {"n1"}, ticks_max=100)
+    ticks = cluster.run_until(lambda: set(cluster.leaders()) - {"n1"}, max_ticks=100)
     assert ticks < 8 * cluster.options.election_timeout_ticks
     cluster.heal()
     cluster.run(10)
     assert len(cluster.leaders()) == 1
 
 
-def test_trap_6_a_follower_that_hears_nothing_but_is_heard_does_no_harm() -> None:
+def test_pitfall_6_a_follower_that_can_send_but_not_receive_does_not_disrupt() -> None:
     """n3's pre-votes arrive and fail, so the leader and its term stay."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     term = cluster["n1"].raft.term
     cluster.network.cut("n1", "n3")
     cluster.network.cut("n2", "n3")
@@ -312,9 +312,9 @@ def test_trap_6_a_follower_that_hears_nothing_but_is_heard_does_no_harm() -> Non
     assert cluster["n1"].raft.term == term
 
 
-def test_trap_6_a_member_of_a_higher_term_is_let_back_in() -> None:
+def test_pitfall_6_a_member_with_a_higher_term_can_rejoin() -> None:
     """Its rejections carry the term, which makes the leader step down."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     n3 = cluster["n3"]
     n3.crash()
     for image in (n3.disk.durable, n3.disk.written):
@@ -327,9 +327,9 @@ def test_trap_6_a_member_of_a_higher_term_is_let_back_in() -> None:
     assert n3.commands[-1:] == [b"x"]
 
 
-def test_trap_6_a_partial_partition_that_leaves_a_majority_elects_somebody() -> None:
+def test_pitfall_6_a_partial_partition_has_a_stable_leader() -> None:
     """n1 and n2 cannot reach each other, but both reach n3."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster.network.cut("n1", "n2")
     cluster.network.cut("n2", "n1")
     cluster.run(100)
@@ -344,9 +344,9 @@ def test_trap_6_a_partial_partition_that_leaves_a_majority_elects_somebody() -> 
 # 7. A removed member that keeps campaigning ------------------------------------------------------
 
 
-def test_trap_7_a_removed_member_knows_it_and_campaigns_no_more() -> None:
+def test_pitfall_7_a_removed_member_stops_campaigning() -> None:
     """§6: once it has seen its removal it neither pre-votes nor votes for itself."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.deliver()
     cluster.run(4)
@@ -360,9 +360,9 @@ def test_trap_7_a_removed_member_knows_it_and_campaigns_no_more() -> None:
     assert n3.raft.role is Role.FOLLOWER
 
 
-def test_trap_7_a_removed_member_that_does_not_know_stays_in_its_term() -> None:
+def test_pitfall_7_a_member_unaware_of_its_removal_stays_in_its_term() -> None:
     """§6: its pre-votes fail, because the other members have a leader."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster.isolate("n3")
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(5)
@@ -376,30 +376,30 @@ def test_trap_7_a_removed_member_that_does_not_know_stays_in_its_term() -> None:
 # 8. A voter that still thinks it is a learner refusing to vote -----------------------------------
 
 
-def test_trap_8_a_promoted_learner_that_does_not_know_it_votes() -> None:
+def test_pitfall_8_a_learner_unaware_of_its_promotion_votes() -> None:
     """§6: the candidate's log may be ahead of the voter's idea of who may vote.
 
     n2 and the learner n4 are voters in the leader's newest configuration (n1 n2 n4). n1 dies;
     n2 knows the promotion, n4 does not: only n4's vote can elect n2.
     """
-    cluster = led(2, learners=("n4",))
+    cluster = stable_cluster(2, learners=("n4",))
     cluster.network.cut("n1", "n4")
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n4"]))
     cluster.deliver()
     assert cluster["n4"].raft.is_learner
     assert cluster["n2"].raft.configuration.voters == {"n1", "n2", "n4"}
     cluster.crash("n1")
-    cluster.run_until(lambda: cluster["n2"].is_leader, ticks_max=100)
+    cluster.run_until(lambda: cluster["n2"].is_leader, max_ticks=100)
     cluster.run(5)
     assert not cluster["n4"].raft.is_learner
 
 
-def test_trap_8_a_voter_without_any_configuration_votes() -> None:
+def test_pitfall_8_a_voter_without_any_configuration_votes() -> None:
     """§6: a server may be promoted before it has received its first entry."""
     cluster = Cluster(2)
     newcomer = cluster.add("n3")
     newcomer.tick(cluster.options.election_timeout_ticks)
-    reply = asks_vote(newcomer, request_vote(3, (5, 2), sender="n2", recipient="n3"))
+    reply = vote_response_to(newcomer, request_vote(3, (5, 2), sender="n2", recipient="n3"))
     assert reply.vote_granted
     newcomer.tick(100)
     assert newcomer.raft.role is Role.FOLLOWER  # but it does not campaign itself
@@ -408,9 +408,9 @@ def test_trap_8_a_voter_without_any_configuration_votes() -> None:
 # 9. A configuration rolled back on truncation ----------------------------------------------------
 
 
-def test_trap_9_a_truncated_configuration_is_out_of_force() -> None:
+def test_pitfall_9_a_truncated_configuration_is_rolled_back() -> None:
     """§6: the latest configuration *in the log* counts; one that is truncated is gone."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     n1 = cluster["n1"]
     cluster.isolate("n1")
     n1.propose_configuration(configuration(["n1", "n2"]))
@@ -424,9 +424,9 @@ def test_trap_9_a_truncated_configuration_is_out_of_force() -> None:
     assert n1.raft.configuration_index == 1
 
 
-def test_trap_9_the_roll_back_may_go_back_to_a_snapshots_configuration() -> None:
+def test_pitfall_9_a_rollback_may_restore_the_snapshots_configuration() -> None:
     """§6 with §7: the snapshot's configuration applies if none is left in the log."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     n1 = cluster["n1"]
     cluster.commit(b"a")
     n1.compact()
@@ -440,9 +440,9 @@ def test_trap_9_the_roll_back_may_go_back_to_a_snapshots_configuration() -> None
     assert n1.raft.configuration_index == 1
 
 
-def test_trap_9_a_rolled_back_change_can_be_proposed_again() -> None:
+def test_pitfall_9_a_rolled_back_change_can_be_proposed_again() -> None:
     """§6."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster.isolate("n1")
     target = configuration(["n1", "n2"])
     cluster["n1"].propose_configuration(target)
@@ -458,9 +458,9 @@ def test_trap_9_a_rolled_back_change_can_be_proposed_again() -> None:
 # 10. A snapshot carrying an uncommitted or stale configuration -----------------------------------
 
 
-def test_trap_10_the_committed_configuration_is_not_the_pending_one() -> None:
+def test_pitfall_10_a_snapshot_has_the_committed_configuration() -> None:
     """§7: it must not carry a newer, uncommitted one."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     n1 = cluster["n1"]
     cluster.isolate("n1")
     n1.propose_configuration(configuration(["n1", "n2"]))
@@ -471,9 +471,9 @@ def test_trap_10_the_committed_configuration_is_not_the_pending_one() -> None:
     assert (metadata.configuration, metadata.configuration_index) == (cluster.initial, 1)
 
 
-def test_trap_10_a_tail_behind_the_snapshot_does_not_bring_old_configurations_back() -> None:
+def test_pitfall_10_entries_retained_before_a_snapshot_do_not_restore_old_configurations() -> None:
     """§7: entries kept behind the snapshot for slow followers may hold older configurations."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(5)
     cluster.commit(b"x")
@@ -485,9 +485,9 @@ def test_trap_10_a_tail_behind_the_snapshot_does_not_bring_old_configurations_ba
     assert n2.raft.configuration_index == 3
 
 
-def test_trap_10_a_configuration_after_the_snapshot_wins_over_the_snapshots() -> None:
+def test_pitfall_10_a_configuration_after_the_snapshot_takes_precedence() -> None:
     """§7: the newest one in the log or snapshot applies, also after a restart."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     n2 = cluster["n2"]
     cluster.commit(b"x")
     n2.compact()
@@ -498,9 +498,9 @@ def test_trap_10_a_configuration_after_the_snapshot_wins_over_the_snapshots() ->
     assert n2.raft.configuration.voters == {"n1", "n2"}
 
 
-def test_trap_10_a_snapshot_older_than_the_log_does_not_replace_its_configuration() -> None:
+def test_pitfall_10_a_snapshot_older_than_the_log_does_not_replace_its_configuration() -> None:
     """§7."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(5)
     metadata = SnapshotMetadata(2, 2, cluster.initial, 1)
@@ -511,12 +511,12 @@ def test_trap_10_a_snapshot_older_than_the_log_does_not_replace_its_configuratio
 # 13. A retried proposal applied twice after a leader change --------------------------------------
 
 
-def test_trap_13_the_core_itself_never_repeats_a_proposal() -> None:
+def test_pitfall_13_the_core_never_repeats_a_proposal() -> None:
     """A proposal is one entry: repeated and late appends across a leader change apply it once.
 
     (That a *client's* retry is applied once is the state machine's duty: sessions.)
     """
-    cluster = led(3)
+    cluster = stable_cluster(3)
     cluster["n1"].propose(b"once")
     cluster.network.duplicate()
     late = [m for m in cluster.network.in_flight if isinstance(m, AppendEntries)]
@@ -530,9 +530,9 @@ def test_trap_13_the_core_itself_never_repeats_a_proposal() -> None:
         assert server.commands == [b"once"]
 
 
-def test_trap_13_the_proposer_can_tell_whether_its_entry_survived() -> None:
+def test_pitfall_13_the_proposer_can_tell_whether_its_entry_survived() -> None:
     """If the entry applied at the proposed index has another term, the proposal was lost."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     n1 = cluster["n1"]
     cluster.isolate("n1")
     proposed = n1.propose(b"lost")
@@ -548,9 +548,9 @@ def test_trap_13_the_proposer_can_tell_whether_its_entry_survived() -> None:
 # 15. A stale acknowledgement counted toward the quorum -------------------------------------------
 
 
-def test_trap_15_acknowledgements_of_an_earlier_epoch_are_not_counted() -> None:
+def test_pitfall_15_acknowledgements_of_an_earlier_epoch_are_not_counted() -> None:
     """A disconnect ends the epoch, so later responses from it are stale."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     leader = cluster["n1"]
     leader.propose(b"x")
     old = sent(cluster, AppendEntries, recipient="n2")[-1].epoch
@@ -563,9 +563,9 @@ def test_trap_15_acknowledgements_of_an_earlier_epoch_are_not_counted() -> None:
     )
 
 
-def test_trap_15_acknowledgements_of_an_earlier_term_are_not_counted() -> None:
+def test_pitfall_15_acknowledgements_of_an_earlier_term_are_not_counted() -> None:
     """A re-elected leader may receive responses about other entries from its earlier term."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     leader = cluster["n1"]
     leader.propose(b"first")
     cluster.deliver(between("n1", "n2"))
@@ -585,8 +585,8 @@ def test_trap_15_acknowledgements_of_an_earlier_term_are_not_counted() -> None:
     assert leader.raft.commit_index == before
 
 
-def test_trap_15_an_acknowledgement_beyond_the_leaders_log_is_refused() -> None:
-    cluster = led(3)
+def test_pitfall_15_an_acknowledgement_beyond_the_leaders_log_is_rejected() -> None:
+    cluster = stable_cluster(3)
     leader = cluster["n1"]
     epoch = sent(cluster, AppendEntries, recipient="n2")[-1].epoch
     with pytest.raises(InvalidMessage):
@@ -598,8 +598,8 @@ def test_trap_15_an_acknowledgement_beyond_the_leaders_log_is_refused() -> None:
 # 16. An applied index that is not atomic with the data -------------------------------------------
 
 
-def test_trap_16_a_restart_hands_out_exactly_what_the_state_machine_lacks() -> None:
-    cluster = led(3)
+def test_pitfall_16_a_restart_replays_exactly_the_unapplied_entries() -> None:
+    cluster = stable_cluster(3)
     cluster.commit(b"a", b"b")
     n2 = cluster["n2"]
     n2.flush()
@@ -612,8 +612,8 @@ def test_trap_16_a_restart_hands_out_exactly_what_the_state_machine_lacks() -> N
     assert n2.state == cluster["n1"].state
 
 
-def test_trap_16_what_was_applied_is_committed() -> None:
-    cluster = led(3)
+def test_pitfall_16_a_restarted_core_treats_the_applied_index_as_committed() -> None:
+    cluster = stable_cluster(3)
     cluster.commit(b"a")
     n2 = cluster["n2"]
     n2.flush()
@@ -625,8 +625,8 @@ def test_trap_16_what_was_applied_is_committed() -> None:
     assert n2.log_terms() == [1, 2, 2]
 
 
-def test_trap_16_a_slow_state_machine_is_never_handed_an_entry_twice() -> None:
-    cluster = led(3)
+def test_pitfall_16_a_slow_state_machine_never_receives_an_entry_twice() -> None:
+    cluster = stable_cluster(3)
     leader = cluster["n1"]
     leader.auto_apply = False
     leader.propose(b"a", b"b")
@@ -639,8 +639,8 @@ def test_trap_16_a_slow_state_machine_is_never_handed_an_entry_twice() -> None:
     assert leader.commands == [b"a", b"b", b"c"]
 
 
-def test_a_timeout_now_for_a_removed_member_starts_nothing() -> None:
-    cluster = led(3)
+def test_pitfall_7_a_removed_member_ignores_timeout_now() -> None:
+    cluster = stable_cluster(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(6)
     n3 = cluster["n3"]
@@ -648,7 +648,7 @@ def test_a_timeout_now_for_a_removed_member_starts_nothing() -> None:
     assert n3.raft.role is Role.FOLLOWER
 
 
-def test_trap_4_a_write_under_way_does_not_vouch_for_the_one_that_undoes_it() -> None:
+def test_pitfall_4_a_pending_write_does_not_count_if_a_later_one_truncates_it() -> None:
     """Three writes are queued: entries, their replacement, and the same entries again.
 
     When the first is durable its entries are in the log, but the second is about to drop them:
@@ -668,7 +668,7 @@ def test_trap_4_a_write_under_way_does_not_vouch_for_the_one_that_undoes_it() ->
     assert n1.commands == [b"2@2", b"3@2", b"4@4"]
 
 
-def test_trap_4_writes_under_way_do_not_vouch_for_a_log_a_snapshot_replaced() -> None:
+def test_pitfall_4_pending_writes_do_not_count_after_a_snapshot_replaced_the_log() -> None:
     """Entries 2 to 6 are being written; a snapshot up to 4 replaces them, then new ones follow.
 
     When the first write is durable, n1 must not take the new entries for durable.
@@ -689,9 +689,9 @@ def test_trap_4_writes_under_way_do_not_vouch_for_a_log_a_snapshot_replaced() ->
     assert n1.commands == [b"5@3"]
 
 
-def test_trap_4_a_heartbeat_is_answered_while_the_disk_is_slow() -> None:
+def test_pitfall_4_a_heartbeat_gets_a_response_while_the_disk_is_slow() -> None:
     """A slow disk must not look like a dead member; the response has the durable index."""
-    cluster = led(3)
+    cluster = stable_cluster(3)
     n2 = cluster["n2"]
     n2.auto_persist = False
     cluster["n1"].propose(b"x")
@@ -699,6 +699,6 @@ def test_trap_4_a_heartbeat_is_answered_while_the_disk_is_slow() -> None:
     cluster.network.take_sent()
     cluster.tick(cluster.options.heartbeat_ticks, only=["n1"])
     cluster.deliver()
-    answers = [m for m in sent(cluster, AppendEntriesResponse) if m.sender == "n2"]
-    assert [m.match_index for m in answers] == [2]
+    responses = [m for m in sent(cluster, AppendEntriesResponse) if m.sender == "n2"]
+    assert [m.match_index for m in responses] == [2]
     assert cluster["n1"].raft.progress["n2"].next_index == 4

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.raft import Configuration, Entry, Message, Ready
-    from tests.raft.network import Which
+    from tests.raft.network import MessageFilter
     from tests.raft.server import Server
 
 
@@ -68,13 +68,13 @@ def entry_text(entry: Entry) -> str:
     return f"{entry.index}@{entry.term} {text}"
 
 
-def configuration_text(agreed: Configuration) -> str:
+def configuration_text(config: Configuration) -> str:
     """Format a configuration."""
-    text = " ".join(sorted(agreed.voters)) or "no voters"
-    if agreed.voters_outgoing:
-        text += " + outgoing " + " ".join(sorted(agreed.voters_outgoing))
-    if agreed.learners:
-        text += " + learners " + " ".join(sorted(agreed.learners))
+    text = " ".join(sorted(config.voters)) or "no voters"
+    if config.voters_outgoing:
+        text += " + outgoing " + " ".join(sorted(config.voters_outgoing))
+    if config.learners:
+        text += " + learners " + " ".join(sorted(config.learners))
     return text
 
 
@@ -84,36 +84,36 @@ def message_text(message: Message) -> str:
         case RequestVote():
             kind = "requests a pre-vote" if message.pre_vote else "requests a vote"
             by = ", as a transfer" if message.leadership_transfer else ""
-            said = f"{kind} for term {message.term}, log ends {_last(message)}{by}"
+            text = f"{kind} for term {message.term}, log ends {_last(message)}{by}"
         case RequestVoteResponse():
             kind = "pre-vote" if message.pre_vote else "vote"
             verb = "grants" if message.vote_granted else "rejects"
-            said = f"{verb} the {kind}, term {message.term}"
+            text = f"{verb} the {kind}, term {message.term}"
         case AppendEntries():
             entries = ", ".join(entry_text(e) for e in message.entries) or "nothing"
             after = f"{message.prev_log_index}@{message.prev_log_term}"
-            said = f"appends {entries} after {after}, commit {message.commit_index}"
+            text = f"appends {entries} after {after}, commit {message.commit_index}"
         case AppendEntriesResponse(success=True):
-            said = f"acknowledges up to {message.match_index}"
+            text = f"acknowledges up to {message.match_index}"
         case AppendEntriesResponse():
-            said = f"rejects entries after {message.rejected_index}, term {message.term}"
+            text = f"rejects entries after {message.rejected_index}, term {message.term}"
         case InstallSnapshot():
             at = message.snapshot
-            said = f"sends a snapshot up to {at.last_included_index}@{at.last_included_term}"
+            text = f"sends a snapshot up to {at.last_included_index}@{at.last_included_term}"
         case InstallSnapshotResponse():
-            said = f"has the snapshot, up to {message.match_index}"
+            text = f"has the snapshot, up to {message.match_index}"
         case TimeoutNow():
-            said = "sends TimeoutNow"
+            text = "sends TimeoutNow"
         case _:
-            said = repr(message)
-    return f"{message.sender} -> {message.recipient}: {said}"
+            text = repr(message)
+    return f"{message.sender} -> {message.recipient}: {text}"
 
 
 def _last(message: RequestVote) -> str:
     return f"{message.last_log_index}@{message.last_log_term}"
 
 
-class Chronicle(Checker):
+class EventRecorder(Checker):
     """Records the events of all servers as lines of text."""
 
     def __init__(self) -> None:
@@ -127,7 +127,7 @@ class Chronicle(Checker):
 
     def ready(self, server: Server, ready: Ready) -> None:
         """Record the snapshot, entries and reads of a Ready."""
-        self._note_role(server)
+        self._record_role(server)
         if ready.snapshot is not None:
             at = ready.snapshot.snapshot.last_included_index
             self.lines.append(f"  {server.id} installs the snapshot up to {at}")
@@ -145,9 +145,9 @@ class Chronicle(Checker):
 
     def changed(self, server: Server) -> None:
         """Record a change of role."""
-        self._note_role(server)
+        self._record_role(server)
 
-    def _note_role(self, server: Server) -> None:
+    def _record_role(self, server: Server) -> None:
         raft = server.raft
         role = raft.role.value.replace("_", "-")
         now = (role, raft.term, raft.leader_id)
@@ -157,19 +157,19 @@ class Chronicle(Checker):
         self._known[server.id] = now
 
 
-def _link(ids: Sequence[str]) -> Which:
+def _link(ids: Sequence[str]) -> MessageFilter:
     """Match messages from the first ID, and to the second if given."""
     sender, recipient, *_ = [*ids, None, None]
     return between(sender, recipient)
 
 
-class Story:
+class Interpreter:
     """A cluster driven by the commands of a transcript."""
 
     def __init__(self) -> None:
         self.cluster = Cluster(1)
-        self.chronicle = Chronicle()
-        self.verbs: dict[str, Callable[[list[str]], object]] = {
+        self.recorder = EventRecorder()
+        self.handlers: dict[str, Callable[[list[str]], object]] = {
             "cluster": self._cluster,
             "elect": self._elect,
             "add": lambda ids: self._watch([self.cluster.add(i) for i in ids]),
@@ -198,22 +198,22 @@ class Story:
             "status": lambda _: self._status(),
         }
 
-    def obey(self, command: str) -> list[str]:
+    def execute(self, command: str) -> list[str]:
         """Execute a command and return its output."""
-        verb, *words = command.split()
+        name, *words = command.split()
         try:
-            self.verbs[verb](words)
+            self.handlers[name](words)
         except RaftError as error:
-            self.chronicle.lines.append(f"  rejected: {type(error).__name__}")
-        return self.chronicle.take()
+            self.recorder.lines.append(f"  rejected: {type(error).__name__}")
+        return self.recorder.take()
 
     def _server(self, words: Sequence[str]) -> Server:
         return self.cluster[words[0]]
 
     def _watch(self, servers: Sequence[Server]) -> None:
         for server in servers:
-            server.watchers = [*server.watchers, self.chronicle]
-            self.chronicle.changed(server)
+            server.observers = [*server.observers, self.recorder]
+            self.recorder.changed(server)
 
     def _cluster(self, words: list[str]) -> None:
         options = OPTIONS
@@ -225,7 +225,7 @@ class Story:
     def _elect(self, words: list[str]) -> None:
         self.cluster.elect(words[0])
         self.cluster.run(4)
-        self.chronicle.take()
+        self.recorder.take()
 
     def _tick(self, words: list[str]) -> None:
         if words[0] == "all":
@@ -242,17 +242,17 @@ class Story:
 
     def _deliver(self, ids: list[str]) -> None:
         while (message := self.cluster.network.next(_link(ids))) is not None:
-            self.chronicle.lines.append(message_text(message))
-            self.cluster.hand_over(message)
+            self.recorder.lines.append(message_text(message))
+            self.cluster.deliver_message(message)
 
     def _read(self, words: list[str]) -> None:
         server = self._server(words)
-        self.cluster.invariants.reads.asked(server, words[1])
+        self.cluster.invariants.reads.on_request(server, words[1])
         server.read_index(words[1])
 
     def _lease(self, words: list[str]) -> None:
         valid = self.cluster.invariants.reads.lease(self._server(words))
-        self.chronicle.lines.append(f"  {words[0]} has {'a' if valid else 'no'} lease")
+        self.recorder.lines.append(f"  {words[0]} has {'a' if valid else 'no'} lease")
 
     def _change(self, words: list[str]) -> None:
         leader, *members = words
@@ -263,11 +263,11 @@ class Story:
     def _status(self) -> None:
         for server in self.cluster.servers.values():
             if not server.up:
-                self.chronicle.lines.append(f"  {server.id} is down")
+                self.recorder.lines.append(f"  {server.id} is down")
                 continue
             raft, written = server.raft, server.disk.written
             log = " ".join(str(term) for term in server.log_terms()) or "empty"
-            self.chronicle.lines.append(
+            self.recorder.lines.append(
                 f"  {server.id} {raft.role.value.replace('_', '-')} term {raft.term}"
                 f" log from {written.first_index}: {log}; commit {raft.commit_index};"
                 f" {configuration_text(raft.configuration)}"
@@ -276,12 +276,12 @@ class Story:
 
 def play(text: str) -> str:
     """Run the commands in ``text`` and return the transcript with the actual output."""
-    story = Story()
+    interpreter = Interpreter()
     lines: list[str] = []
     in_log = False
     for line in text.splitlines():
         if line.startswith("> "):
-            lines += [line, *story.obey(line[2:])]
+            lines += [line, *interpreter.execute(line[2:])]
             in_log = True
         elif not line or line.startswith("#"):
             lines.append(line)

@@ -13,8 +13,8 @@ from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
 from tests.cluster.processes import NodeProcess, bootstrap_single_node
 from tests.cluster.secure import make_secure
 from tests.etcd.real import Stubs
-from tests.etcd.requests import Drawing
-from tests.etcd.test_like_etcd import _answer
+from tests.etcd.requests import RequestGenerator
+from tests.etcd.test_like_etcd import _normalized_call
 from tests.ports import free_ports
 from tests.released.history import history_commands, read_history, write_history
 from tests.released.routes import RouteRecorder
@@ -22,7 +22,7 @@ from tests.released.test_turning_back import start
 from tests.released.transcripts import ANY, REVISIONS, Step, differences, normalized
 from tests.released.verbs import run_subcommands
 from tests.released.versions import RELEASED
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -61,7 +61,7 @@ def test_routes_and_subcommands_respond_as_released(
     tmp_path: Path, released: Released, sources: Path
 ) -> None:
     """This version serves the released subcommands, and its own print the same."""
-    certificates = made_in(tmp_path / "certificates", "node1")
+    certificates = create_pki(tmp_path / "certificates", "node1")
 
     def transcript(name: str, server: Path | None, client: Path | None) -> list[Step]:
         protocol = released.protocol if server else NEWEST_PROTOCOL
@@ -83,7 +83,7 @@ def test_stored_history_and_users_survive_a_downgrade_and_an_upgrade(
     tmp_path: Path, released: Released, sources: Path
 ) -> None:
     """Each version reads what the other wrote, as long as the protocol is pinned."""
-    certificates = made_in(tmp_path / "certificates", "node1")
+    certificates = create_pki(tmp_path / "certificates", "node1")
 
     def read(node: NodeProcess, token: str) -> list[Step]:
         routes = RouteRecorder()
@@ -112,7 +112,7 @@ def test_etcd_requests_get_the_released_responses(
 ) -> None:
     """Random requests over gRPC get equal responses and errors, field by field."""
     seed = random.SystemRandom().randrange(10**6)
-    drawing = Drawing(random.Random(seed))
+    drawing = RequestGenerator(random.Random(seed))
     with (
         single_node(tmp_path / "old", sources, released.protocol) as old_node,
         single_node(tmp_path / "new", None, NEWEST_PROTOCOL) as new_node,
@@ -121,6 +121,8 @@ def test_etcd_requests_get_the_released_responses(
     ):
         for number in range(ETCD_REQUESTS):
             request = drawing.draw()
-            expected = _answer(old, request)
-            assert _answer(new, request) == expected, f"seed {seed}, request {number}:\n{request}"
-            drawing.follow(request, expected)
+            expected = _normalized_call(old, request)
+            assert _normalized_call(new, request) == expected, (
+                f"seed {seed}, request {number}:\n{request}"
+            )
+            drawing.observe(request, expected)

@@ -13,7 +13,7 @@ from tests.cluster.load import Writers
 from tests.cluster.membership import missing_anywhere
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
 from tests.released.conftest import only_oldest
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -65,7 +65,7 @@ def test_admin_requests_are_forwarded_between_versions(tmp_path: Path, sources: 
     If only the new node uses TLS, the two communicate in permissive mode. In strict mode both log
     the mismatch.
     """
-    certificates = made_in(tmp_path / "s", "node1")
+    certificates = create_pki(tmp_path / "s", "node1")
     secure = f"--secure={certificates / 'node1'}"
     with running_cluster(tmp_path, 2, sources=sources) as cluster:
         new, old = cluster.nodes

@@ -57,8 +57,8 @@ class DictStore:
                 self.records[key] = record
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        found = sorted(self.records.items())
-        return ((k, v) for k, v in found if k.startswith(prefix) and k >= start)
+        records = sorted(self.records.items())
+        return ((k, v) for k, v in records if k.startswith(prefix) and k >= start)
 
 
 class Load:
@@ -75,13 +75,13 @@ class Load:
         return self.sizes.get(key, 0)
 
 
-class Outside:
+class FakeHost:
     """A replica's host, on a network that the test can partition."""
 
     def __init__(self, world: World, member_id: str) -> None:
         self._world = world
         self._id = member_id
-        self.roles = 0
+        self.role_changes = 0
 
     def catch_up_with_time(self) -> None:
         """Do nothing, because only ``World.tick`` advances time."""
@@ -98,13 +98,13 @@ class Outside:
         self._world.forwarded.append((self._id, leader_id, list(batches)))
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
-        self._world.questions.append((self._id, leader_id, number, lease))
+        self._world.read_requests.append((self._id, leader_id, number, lease))
 
     def configuration_changed(self, configuration: Configuration) -> None:
         """Do nothing."""
 
     def role_changed(self) -> None:
-        self.roles += 1
+        self.role_changes += 1
 
     def install(self, ready: Ready) -> None:
         """Fail; tests that compact the log replace this method."""
@@ -123,14 +123,14 @@ class World:
         first = Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())
         self.wire: deque[Message] = deque()
         self.forwarded: deque[tuple[str, str, list[Batch]]] = deque()
-        self.questions: deque[tuple[str, str, int, bool]] = deque()
+        self.read_requests: deque[tuple[str, str, int, bool]] = deque()
         self.cut: set[str] = set()
         self.slow_disks: set[str] = set()
         self.prompt_disks: set[str] = set()
         self.stores = {i: DictStore() for i in IDS}
         self.logs = {i: MemoryLog() for i in IDS}
         self.loads = {i: Load() for i in IDS}
-        self.outsides = {i: Outside(self, i) for i in IDS}
+        self.hosts = {i: FakeHost(self, i) for i in IDS}
         self.replicas: dict[str, Replica] = {}
         for number, member_id in enumerate(IDS):
             log = self.logs[member_id]
@@ -142,7 +142,7 @@ class World:
                 raft,
                 log,
                 StateMachine(self.stores[member_id]),
-                self.outsides[member_id],
+                self.hosts[member_id],
                 origin=number + 1,
                 tick_ms=TICK_MS,
                 wall_clock=lambda: WALL_CLOCK_SECONDS,
@@ -156,7 +156,7 @@ class World:
             for replica in self.replicas.values():
                 while replica.work():
                     pass
-            busy = self._sync() | self._deliver() | self._forward() | self._question()
+            busy = self._sync() | self._deliver() | self._forward() | self._serve_reads()
 
     def tick(self, ticks: int = 1) -> None:
         """Advance time for all members that are not cut off."""
@@ -229,27 +229,29 @@ class World:
                 )
             except RejectedError as error:
                 is_full = isinstance(error, NoSpace) and not error.is_local
-                why: NodeError | None = DiskFull(str(error)) if is_full else None
+                rejection: NodeError | None = DiskFull(str(error)) if is_full else None
                 if isinstance(error, StaleAuthRevisionError):
-                    why = PermissionsChanged(str(error))
-                self.replicas[sender].writes_rejected(batches, why)
+                    rejection = PermissionsChanged(str(error))
+                self.replicas[sender].writes_rejected(batches, rejection)
         return moved
 
-    def _question(self) -> bool:
-        moved = bool(self.questions)
-        while self.questions:
-            sender, leader_id, number, lease = self.questions.popleft()
+    def _serve_reads(self) -> bool:
+        moved = bool(self.read_requests)
+        while self.read_requests:
+            sender, leader_id, number, lease = self.read_requests.popleft()
             if self.cut & {sender, leader_id}:
                 continue
-            asker = self.replicas[sender]
+            requester = self.replicas[sender]
 
-            def answer(index: int | None, asker: Replica = asker, number: int = number) -> None:
+            def respond(
+                index: int | None, requester: Replica = requester, number: int = number
+            ) -> None:
                 if index is None:
-                    asker.read_aborted(number)
+                    requester.read_aborted(number)
                 else:
-                    asker.read_confirmed(number, index)
+                    requester.read_confirmed(number, index)
 
-            self.replicas[leader_id].read_index_for(sender, answer, lease=lease)
+            self.replicas[leader_id].read_index_for(sender, respond, lease=lease)
         return moved
 
 

@@ -158,7 +158,7 @@ def test_a_leader_resigns_early_only_if_other_disks_are_faster(
     assert is_resigning(leader)
 
 
-def test_small_entries_that_delete_large_values_are_applied_over_several_turns() -> None:
+def test_small_entries_that_delete_large_values_are_applied_over_several_calls() -> None:
     """A follower that catches up receives all of them in one message."""
     world = led_by_n1()
     leader, follower = world.replicas["n1"], world.replicas["n3"]
@@ -241,4 +241,6 @@ def test_a_large_deletion_finishes_without_further_input() -> None:
     world.run()
     assert succeeded(client)
     world.tick(10)
-    assert [each.machine.get_first(b"k") for each in world.replicas.values()] == [None] * len(IDS)
+    assert [replica.machine.get_first(b"k") for replica in world.replicas.values()] == [None] * len(
+        IDS
+    )

@@ -9,7 +9,7 @@ from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.raft import FreeSpace
 from tests.replica.replicas import TICK_MS, World
-from tests.replica.test_leader_clock import agreed, elected
+from tests.replica.test_leader_clock import converged, elected
 from tests.replica.test_writes import Client
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 TTL_MS = 2000
 
 
-def hold(world: World, count: int) -> None:
+def write_expiring(world: World, count: int) -> None:
     """Write so many keys that end together."""
     clients = [Client(1e9) for _ in range(count)]
     for number, client in enumerate(clients):
@@ -27,7 +27,7 @@ def hold(world: World, count: int) -> None:
         world.replicas["n2"].write(encode_command(write), key, client)
     world.run()
     results = [client.outcomes[0] for client in clients]
-    assert all(isinstance(each, Result) and each.status is Status.DONE for each in results)
+    assert all(isinstance(result, Result) and result.status is Status.DONE for result in results)
 
 
 def pass_time(world: World, ms: int) -> None:
@@ -38,28 +38,28 @@ def pass_time(world: World, ms: int) -> None:
     world.run()
 
 
-def test_what_one_entry_leaves_ends_with_the_next_at_once(
+def test_keys_beyond_one_entrys_limit_expire_in_further_entries_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The leader does not wait until somebody writes, nor until it looks again."""
     monkeypatch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", AttachedKeys(3, 1 << 20))
     world, leader = elected()
-    hold(world, 10)
+    write_expiring(world, 10)
     pass_time(world, TTL_MS - 1000)
     assert leader.machine.get(b"0") is not None
     last = leader.raft.last_log_index
     pass_time(world, 3000)
     assert [leader.machine.get(b"%d" % number) for number in range(10)] == [None] * 10
     assert leader.raft.last_log_index == last + 4
-    assert agreed(world)
+    assert converged(world)
 
 
-def test_keys_end_while_the_disk_is_full() -> None:
+def test_keys_expire_without_history_while_the_disk_is_full() -> None:
     """That makes room: so nothing of them is kept for the past."""
     world, leader = elected()
-    hold(world, 10)
+    write_expiring(world, 10)
     leader.raft.set_free_space(FreeSpace.LOW)
     pass_time(world, TTL_MS + 1000)
     assert leader.machine.get(b"0") is None
     assert leader.machine.compacted == leader.machine.revision
-    assert agreed(world)
+    assert converged(world)

@@ -23,7 +23,7 @@ def revisions(world: World) -> set[tuple[int, int]]:
     return {(machine.revision, machine.compacted) for machine in machines}
 
 
-def test_a_leader_begins_to_count_though_nobody_writes() -> None:
+def test_idle_leader_enables_revisions_with_one_entry() -> None:
     """One entry says so, and no other does."""
     world = World()
     leader = world.elect("n1")
@@ -34,7 +34,7 @@ def test_a_leader_begins_to_count_though_nobody_writes() -> None:
     assert revisions(world) == {(1, 1)}
 
 
-def test_nothing_is_counted_until_all_members_know_of_it() -> None:
+def test_revisions_stay_off_until_all_members_support_them() -> None:
     """Older ones could not read it."""
     world = World(protocol_version=HISTORY_PROTOCOL - 1)
     leader = world.elect("n1")
@@ -46,21 +46,21 @@ def test_nothing_is_counted_until_all_members_know_of_it() -> None:
     assert leader.raft.last_log_index == last
 
 
-def test_an_upgraded_cluster_begins_to_count_where_its_leaders_clock_is() -> None:
+def test_upgraded_cluster_starts_its_revisions_from_the_leaders_clock() -> None:
     """It may be of a backup, and others of the same one have counted before."""
     world = World(protocol_version=HISTORY_PROTOCOL - 1)
     leader = world.elect("n1")
     put(leader, b"a")
     world.run()
-    agreed = replace(leader.raft.configuration, protocol_version=HISTORY_PROTOCOL)
-    leader.raft.propose_configuration(agreed)
+    upgraded = replace(leader.raft.configuration, protocol_version=HISTORY_PROTOCOL)
+    leader.raft.propose_configuration(upgraded)
     world.run()
     sweep(world)
-    begin = revision_by_clock(WALL_CLOCK_SECONDS)
-    assert revisions(world) == {(begin, begin)}
+    first = revision_by_clock(WALL_CLOCK_SECONDS)
+    assert revisions(world) == {(first, first)}
 
 
-def test_all_forget_by_the_limits_of_who_leads() -> None:
+def test_all_members_compact_once_by_the_leaders_limits() -> None:
     """Once for each time that something is beyond them."""
     world = World()
     leader = world.elect("n1")
@@ -78,7 +78,7 @@ def test_all_forget_by_the_limits_of_who_leads() -> None:
     assert leader.raft.last_log_index == last + 1
 
 
-def test_nothing_more_is_proposed_while_the_last_is_under_way() -> None:
+def test_nothing_is_proposed_while_the_last_proposal_is_pending() -> None:
     """A leader without a quorum would fill its log."""
     world = World()
     leader = world.elect("n1")

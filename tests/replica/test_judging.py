@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from anchor.replica.replica import Replica
 
 
-def change_rights(replica: Replica, version: int) -> Client:
+def change_permissions(replica: Replica, version: int) -> Client:
     """Somebody's rights change, by way of this member."""
     client = Client(deadline=1e9)
     change = SetAccess(version, ((b"user/u", b"%d" % version),))
@@ -21,13 +21,13 @@ def change_rights(replica: Replica, version: int) -> Client:
     return client
 
 
-def world_with_rights() -> World:
+def world_with_permissions() -> World:
     """Give one whose members know some rights."""
     world = World()
     world.elect("n1")
     put(world.replicas["n1"], b"first")  # changes are counted from here on
     world.run()
-    client = change_rights(world.replicas["n1"], 0)
+    client = change_permissions(world.replicas["n1"], 0)
     world.run()
     world.tick(10)
     assert getattr(client.outcomes[0], "status", None) is Status.DONE
@@ -35,12 +35,12 @@ def world_with_rights() -> World:
     return world
 
 
-def test_a_write_that_a_member_behind_let_in_is_sent_back() -> None:
+def test_write_authorized_by_a_lagging_member_is_rejected() -> None:
     """The leader knows of newer rights; nothing of it gets into the log."""
-    world = world_with_rights()
+    world = world_with_permissions()
     behind = world.replicas["n3"]
     world.cut = {"n3"}
-    change_rights(world.replicas["n1"], 1)
+    change_permissions(world.replicas["n1"], 1)
     world.run()
     client = put(behind, b"k")
     behind.work()  # judged, and on its way, before it hears of anything
@@ -55,11 +55,11 @@ def test_a_write_that_a_member_behind_let_in_is_sent_back() -> None:
     assert not isinstance(again.outcomes[0], Exception)
 
 
-def test_what_gathers_while_rights_change_is_judged_anew() -> None:
+def test_queued_write_is_reauthorized_when_permissions_change() -> None:
     """It waits for its turn, and was judged by what there was before."""
-    world = world_with_rights()
+    world = world_with_permissions()
     leader = world.replicas["n1"]
-    change = change_rights(leader, 1)
+    change = change_permissions(leader, 1)
     leader.work()
     client = put(leader, b"k")
     world.run()
@@ -67,9 +67,9 @@ def test_what_gathers_while_rights_change_is_judged_anew() -> None:
     assert [type(outcome) for outcome in client.outcomes] == [PermissionsChanged]
 
 
-def test_a_new_leader_takes_no_write_before_it_knows_what_is_committed() -> None:
+def test_new_leader_accepts_writes_once_it_has_applied_its_own_term() -> None:
     """A right may have been taken back in the last entries of the one before."""
-    world = world_with_rights()
+    world = world_with_permissions()
     world.cut = {"n1"}
     while "n1" in {world.replicas[i].raft.leader_id for i in ("n2", "n3")}:
         world.tick()
@@ -81,18 +81,18 @@ def test_a_new_leader_takes_no_write_before_it_knows_what_is_committed() -> None
     assert leader.machine.applied_term == leader.raft.term
 
 
-def test_a_write_of_which_nobody_knows_whether_an_old_leader_took_it_is_answered_so() -> None:
+def test_write_in_doubt_with_outdated_permissions_has_an_unknown_outcome() -> None:
     """The new one does not take it again: its rights may be gone. It is not said to be undone."""
-    world = world_with_rights()
-    asker = world.replicas["n3"]
-    client = put(asker, b"k")
-    asker.work()
+    world = world_with_permissions()
+    sender = world.replicas["n3"]
+    client = put(sender, b"k")
+    sender.work()
     ((_, _, batches),) = world.forwarded
     world.forwarded.clear()
-    asker.connection_lost()  # the leader may have it, or not
-    change_rights(world.replicas["n1"], 1)
+    sender.connection_lost()  # the leader may have it, or not
+    change_permissions(world.replicas["n1"], 1)
     world.run()
-    asker.tick(1)
+    sender.tick(1)
     world.run()
     assert batches[0].auth_revision == 1
     assert [type(outcome) for outcome in client.outcomes] == [CommitUnknown]

@@ -26,7 +26,7 @@ ELECTION_TICKS = Options().election_timeout_ticks
 TTL_MS = 5000
 
 
-def ask(world: World, via: str, command: OpenSession | KeepAlive) -> SessionResult:
+def submit(world: World, via: str, command: OpenSession | KeepAlive) -> SessionResult:
     """Have a command about a session applied."""
     client = Client(1e9)
     world.replicas[via].write(encode_command(command), None, client)
@@ -41,7 +41,7 @@ def clocks(world: World) -> set[int]:
     return {replica.machine.clock_ms for replica in world.replicas.values()}
 
 
-def agreed(world: World) -> bool:
+def converged(world: World) -> bool:
     """Whether all state machines are alike."""
     world.tick(10)
     machines = [replica.machine for replica in world.replicas.values()]
@@ -55,7 +55,7 @@ def elected(via: str = "n1") -> tuple[World, Replica]:
 
 
 @pytest.mark.parametrize("via", IDS)
-def test_time_passes_with_the_writes_of_anybody(via: str) -> None:
+def test_leader_timestamps_writes_received_by_any_member(via: str) -> None:
     """Whoever takes a write, the leader puts its time into the entry."""
     world, _ = elected()
     put(world.replicas[via], b"a")
@@ -69,7 +69,7 @@ def test_time_passes_with_the_writes_of_anybody(via: str) -> None:
     assert 100 * TICK_MS <= after - before < 102 * TICK_MS
 
 
-def test_an_idle_cluster_writes_nothing_to_pass_time() -> None:
+def test_idle_cluster_without_ttls_writes_no_clock_entries() -> None:
     """Where nothing can run out, no entry says what time it is."""
     world, leader = elected()
     last = leader.raft.last_log_index
@@ -79,49 +79,49 @@ def test_an_idle_cluster_writes_nothing_to_pass_time() -> None:
     assert leader.raft.last_log_index == last
 
 
-def test_a_session_ends_though_nobody_writes() -> None:
+def test_session_expires_without_client_writes() -> None:
     """The leader proposes a checkpoint each second until then, and afterwards nothing."""
     world, leader = elected()
-    ask(world, "n2", OpenSession(TTL_MS, 1, 10))
+    submit(world, "n2", OpenSession(TTL_MS, 1, 10))
     last = leader.raft.last_log_index
     for _ in range(2 * TTL_MS // (10 * TICK_MS)):
         world.tick(10)
         for replica in world.replicas.values():
             replica.propose_expiry()
         world.run()
-    assert agreed(world)
+    assert converged(world)
     assert leader.machine.session_count == 0
     assert leader.raft.last_log_index == last + TTL_MS // 1000 + 1
 
 
-def test_only_time_that_somebody_leads_counts() -> None:
+def test_time_without_a_leader_does_not_count() -> None:
     """However long the cluster has no leader, no session ends: the next one goes on from there."""
     world, leader = elected()
-    opened = ask(world, "n1", OpenSession(TTL_MS, 1, 10))
+    opened = submit(world, "n1", OpenSession(TTL_MS, 1, 10))
     world.cut = {"n2", "n3"}
     world.tick(4 * ELECTION_TICKS)
     world.cut = set()
     for member_id in ("n2", "n3"):
         world.replicas[member_id].tick(1000 * TTL_MS)  # their clocks jump
     new = world.elect("n2")
-    assert ask(world, "n3", KeepAlive(opened.number, 1)).status is Status.DONE
-    assert agreed(world)
+    assert submit(world, "n3", KeepAlive(opened.number, 1)).status is Status.DONE
+    assert converged(world)
     assert new.machine.session_count == leader.machine.session_count == 1
 
 
-def test_a_leader_that_was_paused_counts_no_more_than_an_election_takes() -> None:
+def test_leader_pause_counts_for_at_most_one_election_timeout() -> None:
     """Its clients could not reach it, and nobody else led."""
     world, leader = elected()
-    opened = ask(world, "n1", OpenSession(TTL_MS, 1, 10))
+    opened = submit(world, "n1", OpenSession(TTL_MS, 1, 10))
     before = leader.clock.now_ms()
     leader.clock.tick(100 * ELECTION_TICKS)
     after = leader.clock.now_ms()
     assert before is not None
     assert after == before + ELECTION_TICKS * TICK_MS
-    assert ask(world, "n1", KeepAlive(opened.number, 1)).status is Status.DONE
+    assert submit(world, "n1", KeepAlive(opened.number, 1)).status is Status.DONE
 
 
-def test_a_new_leader_goes_on_from_where_time_stood() -> None:
+def test_new_leader_continues_from_the_replicated_time() -> None:
     """Not from its own beginning, or time would stand still until it had caught up."""
     world, leader = elected()
     world.tick(500)
@@ -146,9 +146,9 @@ class Leader(SimpleNamespace):
         return LeaderClock(self, self, TICK_MS)  # type: ignore[arg-type]  # see above
 
 
-def leader_with(**others: object) -> Leader:
+def leader_with(**overrides: object) -> Leader:
     """A leader of term 3 whose state machine is at 500 ms."""
-    facts = {
+    defaults = {
         "role": Role.LEADER,
         "term": 3,
         "options": Options(),
@@ -163,10 +163,10 @@ def leader_with(**others: object) -> Leader:
         "limits_grace": True,
         "leader_id": "n1",
     }
-    return Leader(**{**facts, **others})
+    return Leader(**{**defaults, **overrides})
 
 
-def test_a_leader_that_has_applied_nothing_of_its_own_does_not_say_what_time_it_is() -> None:
+def test_leader_has_no_time_before_applying_an_entry_of_its_term() -> None:
     """Entries of an earlier leader, further on, may be on their way to its state machine."""
     leader = leader_with(applied_term=2)
     clock = leader.clock()
@@ -175,7 +175,7 @@ def test_a_leader_that_has_applied_nothing_of_its_own_does_not_say_what_time_it_
     assert clock.now_ms() == 900
 
 
-def test_what_is_due_is_asked_for_once_a_second() -> None:
+def test_expiry_is_due_once_per_second() -> None:
     """Until the clock has got to the next second, an entry more would end nothing more."""
     leader = leader_with()
     clock = leader.clock()
@@ -190,7 +190,7 @@ def test_what_is_due_is_asked_for_once_a_second() -> None:
     assert clock.is_due()
 
 
-def test_before_all_members_know_of_it_no_entry_has_a_time() -> None:
+def test_entries_have_no_time_until_all_members_support_it() -> None:
     """A member of an older version could not read it, and would stop."""
     world = World(protocol_version=2)
     world.elect("n1")
@@ -201,7 +201,7 @@ def test_before_all_members_know_of_it_no_entry_has_a_time() -> None:
     assert clocks(world) == {0}
 
 
-def test_a_follower_knows_about_what_time_it_is() -> None:
+def test_follower_estimates_the_time_from_the_last_entry() -> None:
     """By what entries say, and how long ago the last one did: to tell people when a key ends."""
     follower = leader_with(role=Role.FOLLOWER)
     clock = follower.clock()

@@ -11,7 +11,7 @@ from anchor.fsm.apply.lease_grace import GRACE_MS
 from anchor.raft import EntryKind, Role
 from anchor.replica.back_pressure import FULL_BACKLOG
 from tests.replica.replicas import IDS, TICK_MS, World
-from tests.replica.test_leader_clock import ELECTION_TICKS, ask
+from tests.replica.test_leader_clock import ELECTION_TICKS, submit
 from tests.replica.test_writes import Client
 
 TTL_MS = 8000
@@ -51,7 +51,7 @@ def test_an_abandoned_lease_expires_while_leaders_change(period_ms: int) -> None
     world = World()
     world.elect("n1")
     pass_time(world, 3000)  # followers must not count this time against the new lease
-    number = ask(world, "n2", OpenSession(TTL_MS, 1, 10)).number
+    number = submit(world, "n2", OpenSession(TTL_MS, 1, 10)).number
     for elapsed_ms in count(STEP_MS, STEP_MS):
         reported = remaining_ms(world, number)
         if not reported:
@@ -69,19 +69,19 @@ def test_a_renewed_lease_survives_while_leaders_change() -> None:
     """Each election comes just before the deadline."""
     world = World()
     world.elect("n1")
-    number = ask(world, "n2", OpenSession(TTL_MS, 1, 10)).number
+    number = submit(world, "n2", OpenSession(TTL_MS, 1, 10)).number
     for _ in range(3):
         pass_time(world, TTL_MS - 500)
         change_leader(world)
         pass_time(world, GRACE_MS - 1000)  # the client needs this long to find the new leader
-        assert ask(world, "n3", KeepAlive(number, 1)).status is Status.DONE
+        assert submit(world, "n3", KeepAlive(number, 1)).status is Status.DONE
 
 
 def test_protocol_4_gets_nothing_new_in_its_log_and_restarts_every_ttl() -> None:
     """Members of the previous release must compute the same state."""
     world = World(protocol_version=4)
     world.elect("n1")
-    number = ask(world, "n2", OpenSession(TTL_MS, 1, 10)).number
+    number = submit(world, "n2", OpenSession(TTL_MS, 1, 10)).number
     for _ in range(3):
         pass_time(world, 5000)
         change_leader(world)
@@ -89,12 +89,12 @@ def test_protocol_4_gets_nothing_new_in_its_log_and_restarts_every_ttl() -> None
     assert remaining_ms(world, number) == pytest.approx([TTL_MS - 1000] * 3, abs=3 * STEP_MS)
     log = world.logs["n1"]
     entries = log.entries(1, log.last_index(), 1 << 20)
-    batches = [decode_batch(each.payload) for each in entries if each.kind is EntryKind.COMMAND]
+    batches = [decode_batch(item.payload) for item in entries if item.kind is EntryKind.COMMAND]
     assert batches
     assert not any(batch.limits_grace for batch in batches)
 
 
-def test_a_leader_whose_disk_hangs_hands_over_without_an_election_timeout() -> None:
+def test_a_leader_whose_disk_hangs_transfers_leadership_without_an_election_timeout() -> None:
     """Renewals wait for the next leader, so every second counts against short leases."""
     world = World()
     leader = world.elect("n1")
@@ -113,7 +113,7 @@ def test_time_in_which_the_leader_cannot_renew_does_not_count(cause: str) -> Non
     """The outage is longer than the TTL. Afterwards an abandoned lease expires as usual."""
     world = World()
     leader = world.elect("n1")
-    number = ask(world, "n1", OpenSession(5000, 1, 10)).number
+    number = submit(world, "n1", OpenSession(5000, 1, 10)).number
     world.loads["n1"].level = FULL_BACKLOG if cause == "back-pressure" else 0
     leader.raft.rejects_proposals = cause == "restore"
     world.slow_disks = {"n2", "n3"} if cause == "hung followers" else set()
@@ -125,6 +125,6 @@ def test_time_in_which_the_leader_cannot_renew_does_not_count(cause: str) -> Non
     assert leader.raft.role is Role.LEADER
     world.loads["n1"].level, leader.raft.rejects_proposals, world.slow_disks = 0, False, set()
     pass_time(world, 500)
-    assert [each.outcomes for each in renewals] == [[SessionResult(number, 5000)]] * len(renewals)
+    assert [item.outcomes for item in renewals] == [[SessionResult(number, 5000)]] * len(renewals)
     pass_time(world, 7000)
     assert leader.machine.session(number) is None

@@ -7,44 +7,44 @@ from anchor.replica.reads import ReadQueue
 from tests.replica.test_writes import Client
 
 
-def test_one_question_is_asked_for_all_reads_that_wait() -> None:
+def test_one_request_covers_all_waiting_reads() -> None:
     """And one answer releases them all."""
     queue = ReadQueue()
     clients = [Client(), Client()]
     for client in clients:
         queue.add(client)
-    (question,) = queue.take_due("leader")
-    queue.confirmed(question.number, index=5, applied_index=5)
+    (request,) = queue.take_due("leader")
+    queue.confirmed(request.number, index=5, applied_index=5)
     assert [client.outcomes for client in clients] == [[None], [None]]
 
 
-def test_a_read_waits_until_its_index_is_applied() -> None:
+def test_read_waits_until_its_index_is_applied() -> None:
     """Confirmed is not enough: this member must have applied as much."""
     queue = ReadQueue()
     client = Client()
     queue.add(client)
-    (question,) = queue.take_due("leader")
-    queue.confirmed(question.number, index=5, applied_index=4)
+    (request,) = queue.take_due("leader")
+    queue.confirmed(request.number, index=5, applied_index=4)
     queue.applied(4)
     assert client.outcomes == []
     queue.applied(6)
     assert client.outcomes == [None]
 
 
-def test_a_read_never_joins_a_question_already_asked() -> None:
+def test_read_never_joins_a_request_in_flight() -> None:
     """Its answer may be older than the read."""
     queue = ReadQueue()
     queue.add(Client())
-    (question,) = queue.take_due("leader")
+    (request,) = queue.take_due("leader")
     late = Client()
     queue.add(late)
     assert queue.take_due("leader") == []
-    queue.confirmed(question.number, index=1, applied_index=1)
+    queue.confirmed(request.number, index=1, applied_index=1)
     assert late.outcomes == []
     assert len(queue.take_due("leader")) == 1
 
 
-def test_several_questions_are_open_where_that_is_allowed() -> None:
+def test_several_requests_may_be_in_flight_and_complete_in_any_order() -> None:
     """Each answer is for those who asked before, in whatever order they come."""
     queue = ReadQueue()
     queue.max_rounds = 3
@@ -52,26 +52,26 @@ def test_several_questions_are_open_where_that_is_allowed() -> None:
     numbers = []
     for client in clients:
         queue.add(client)
-        numbers += [question.number for question in queue.take_due("leader")]
+        numbers += [request.number for request in queue.take_due("leader")]
     assert len(numbers) == 3
     queue.confirmed(numbers[1], index=1, applied_index=1)
     assert [len(client.outcomes) for client in clients] == [0, 1, 0, 0]
     queue.connection_lost()  # who has waited longest is the first again
     queue.expire(1.0, lambda: True)
     assert [len(client.outcomes) for client in clients] == [1, 1, 0, 0]
-    (question,) = queue.take_due("next")
-    assert question.waiters == clients[2:]
+    (request,) = queue.take_due("next")
+    assert request.waiters == clients[2:]
 
 
-def test_lease_reads_ask_their_own_question() -> None:
+def test_lease_reads_use_a_separate_request() -> None:
     """A linearizable read must not be answered from a lease."""
     queue = ReadQueue()
     queue.add(Client())
     queue.add(Client(), lease=True)
-    assert sorted(question.lease for question in queue.take_due("leader")) == [False, True]
+    assert sorted(request.lease for request in queue.take_due("leader")) == [False, True]
 
 
-def test_an_aborted_question_is_asked_again() -> None:
+def test_aborted_request_is_resent_and_its_late_response_ignored() -> None:
     """Its reads go first in the next one, and a late answer to the old one counts for nothing."""
     queue = ReadQueue()
     client = Client()
@@ -85,7 +85,7 @@ def test_an_aborted_question_is_asked_again() -> None:
     assert client.outcomes == [None]
 
 
-def test_a_new_leader_is_asked_again() -> None:
+def test_request_is_resent_to_a_new_leader() -> None:
     """What the old one would have answered does not matter."""
     queue = ReadQueue()
     client = Client()
@@ -97,7 +97,7 @@ def test_a_new_leader_is_asked_again() -> None:
     assert client.outcomes == []
 
 
-def test_lost_touch_asks_everything_again() -> None:
+def test_request_is_resent_after_a_lost_connection() -> None:
     """A broken stream may have lost question or answer."""
     queue = ReadQueue()
     queue.add(Client())
@@ -106,24 +106,24 @@ def test_lost_touch_asks_everything_again() -> None:
     assert len(queue.take_due("leader")) == 1
 
 
-def test_late_reads_are_answered_wherever_they_wait() -> None:
+def test_reads_time_out_whether_queued_in_flight_or_confirmed() -> None:
     """Gathering, asked, or confirmed and not applied."""
     queue = ReadQueue()
-    confirmed, asked, gathering = Client(1.0), Client(1.0), Client(1.0)
+    confirmed, in_flight, queued = Client(1.0), Client(1.0), Client(1.0)
     queue.add(confirmed)
-    (question,) = queue.take_due("leader")
-    queue.confirmed(question.number, index=9, applied_index=1)
-    queue.add(asked)
+    (request,) = queue.take_due("leader")
+    queue.confirmed(request.number, index=9, applied_index=1)
+    queue.add(in_flight)
     queue.take_due("leader")
-    queue.add(gathering)
+    queue.add(queued)
     queue.expire(0.5, lambda: True)
-    assert confirmed.outcomes == asked.outcomes == gathering.outcomes == []
+    assert confirmed.outcomes == in_flight.outcomes == queued.outcomes == []
     queue.expire(1.0, lambda: True)
-    for client in (confirmed, asked, gathering):
+    for client in (confirmed, in_flight, queued):
         assert isinstance(client.error, RequestTimeout)
 
 
-def test_a_question_that_is_never_answered_blocks_nobody() -> None:
+def test_unanswered_request_does_not_block_later_reads_after_its_timeout() -> None:
     """Once its reads are late, the next ones are asked."""
     queue = ReadQueue()
     queue.add(Client(1.0))
@@ -134,7 +134,7 @@ def test_a_question_that_is_never_answered_blocks_nobody() -> None:
     assert len(queue.take_due("leader")) == 1
 
 
-def test_without_a_leader_a_late_read_says_so() -> None:
+def test_read_without_a_leader_times_out_with_no_leader() -> None:
     """no_leader is what an operator has to look at."""
     queue = ReadQueue()
     client = Client(1.0)
@@ -143,7 +143,7 @@ def test_without_a_leader_a_late_read_says_so() -> None:
     assert isinstance(client.error, NoLeader)
 
 
-def test_a_stopping_node_answers_everybody() -> None:
+def test_fail_all_fails_every_waiting_read() -> None:
     """No read is left asleep."""
     queue = ReadQueue()
     clients = [Client(), Client(), Client()]

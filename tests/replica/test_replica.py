@@ -28,7 +28,7 @@ def version(client: Client) -> int:
 
 
 @pytest.mark.parametrize("via", IDS)
-def test_a_write_through_any_member_is_applied_by_all(via: str) -> None:
+def test_write_through_any_member_is_applied_by_all(via: str) -> None:
     """Leader or not, the member that took it answers, and all have it."""
     world = World()
     world.elect("n1")
@@ -37,13 +37,13 @@ def test_a_write_through_any_member_is_applied_by_all(via: str) -> None:
     assert version(client) == 1
     world.tick(10)
     for replica in world.replicas.values():
-        found = replica.machine.get(b"k")
-        assert found is not None
-        assert found.value == b"v"
+        record = replica.machine.get(b"k")
+        assert record is not None
+        assert record.value == b"v"
     assert len({replica.machine.digest for replica in world.replicas.values()}) == 1
 
 
-def test_a_follower_need_not_wait_for_a_heartbeat() -> None:
+def test_forwarded_write_completes_without_waiting_for_a_heartbeat() -> None:
     """Its forwarded write is answered as soon as it is committed: no tick passes."""
     world = World()
     world.elect("n1")
@@ -52,7 +52,7 @@ def test_a_follower_need_not_wait_for_a_heartbeat() -> None:
     assert client.outcomes
 
 
-def test_nothing_is_acknowledged_before_a_majority_has_it_on_disk() -> None:
+def test_write_is_acknowledged_only_when_durable_on_a_majority_and_locally() -> None:
     """Two slow disks of three, the leader's among them, hold a write back."""
     world = World()
     world.elect("n1")
@@ -68,7 +68,7 @@ def test_nothing_is_acknowledged_before_a_majority_has_it_on_disk() -> None:
     assert version(client) == 1
 
 
-def test_a_slow_disk_of_a_minority_holds_nobody_up() -> None:
+def test_slow_disk_in_a_minority_delays_no_write_and_causes_no_election() -> None:
     """Two of three are enough, and the slow member still answers heartbeats."""
     world = World()
     world.elect("n1")
@@ -82,7 +82,7 @@ def test_a_slow_disk_of_a_minority_holds_nobody_up() -> None:
     assert world.replicas["n1"].raft.progress["n3"].recently_active
 
 
-def test_a_write_rides_through_a_change_of_leader() -> None:
+def test_write_is_resent_to_a_new_leader_and_applied_once() -> None:
     """Handed to a leader that vanishes, it is handed to the next, and applied once."""
     world = World()
     world.elect("n1")
@@ -95,7 +95,7 @@ def test_a_write_rides_through_a_change_of_leader() -> None:
     assert version(client) == 1
 
 
-def test_a_write_sent_twice_is_applied_once() -> None:
+def test_write_that_is_in_the_log_twice_is_applied_once() -> None:
     """The log holds both copies; the state machine counts one."""
     world = World()
     world.elect("n1")
@@ -111,7 +111,7 @@ def test_a_write_sent_twice_is_applied_once() -> None:
     assert version(second) == 2
 
 
-def test_a_leader_cut_off_leaves_its_clients_writes_to_its_successor() -> None:
+def test_partitioned_leader_completes_its_writes_through_its_successor() -> None:
     """Appended by a leader nobody heard, written through the next one after all."""
     world = World()
     old = world.elect("n1")
@@ -126,7 +126,7 @@ def test_a_leader_cut_off_leaves_its_clients_writes_to_its_successor() -> None:
     assert version(client) == 1
 
 
-def test_a_read_on_a_follower_sees_every_write_answered_before() -> None:
+def test_follower_read_sees_all_acknowledged_writes() -> None:
     """It waits until it has applied what the leader had committed when it was asked."""
     world = World()
     world.elect("n1")
@@ -140,7 +140,7 @@ def test_a_read_on_a_follower_sees_every_write_answered_before() -> None:
     assert follower.machine.get(b"k") is not None
 
 
-def test_a_read_of_a_cut_off_leader_waits() -> None:
+def test_partitioned_leader_serves_a_read_only_through_its_successor() -> None:
     """It may not answer from what it has, and answers once it has asked its successor."""
     world = World()
     old = world.elect("n1")
@@ -159,7 +159,7 @@ def test_a_read_of_a_cut_off_leader_waits() -> None:
     assert old.machine.get(b"k") is not None
 
 
-def test_a_lease_read_needs_no_messages() -> None:
+def test_lease_read_needs_no_messages_until_the_lease_expires() -> None:
     """The leader answers from its lease while it lasts, and asks when it does not."""
     world = World()
     leader = world.elect("n2")
@@ -176,7 +176,7 @@ def test_a_lease_read_needs_no_messages() -> None:
     assert late.outcomes == [None]
 
 
-def test_a_lease_is_not_trusted_where_others_wait_for_less_long() -> None:
+def test_untrusted_lease_falls_back_to_read_index() -> None:
     """They could have elected another leader before it ends: the read takes a round of messages."""
     world = World()
     leader = world.elect("n2")
@@ -185,15 +185,15 @@ def test_a_lease_is_not_trusted_where_others_wait_for_less_long() -> None:
     leader.trusts_leases = False
     assert not leader.lease_covers_now()
     reader = Client(1e9)
-    answers: list[int | None] = []
+    indexes: list[int | None] = []
     leader.read(reader, lease=True)
-    leader.read_index_for("n1", answers.append, lease=True)
-    assert (reader.outcomes, answers) == ([], [])
+    leader.read_index_for("n1", indexes.append, lease=True)
+    assert (reader.outcomes, indexes) == ([], [])
     world.run()
-    assert (reader.outcomes, answers) == ([None], [leader.raft.commit_index])
+    assert (reader.outcomes, indexes) == ([None], [leader.raft.commit_index])
 
 
-def test_a_lease_read_on_a_follower_asks_the_leader_once() -> None:
+def test_lease_read_on_a_follower_uses_the_leaders_lease() -> None:
     """Which answers from its lease."""
     world = World()
     world.elect("n2")
@@ -204,7 +204,7 @@ def test_a_lease_read_on_a_follower_asks_the_leader_once() -> None:
     assert reader.outcomes == [None]
 
 
-def test_refused_writes_are_tried_again_at_the_next_tick() -> None:
+def test_writes_rejected_during_a_transfer_are_retried() -> None:
     """While leadership is handed over nothing is proposed, and nothing is lost."""
     world = World()
     leader = world.elect("n1")
@@ -218,7 +218,7 @@ def test_refused_writes_are_tried_again_at_the_next_tick() -> None:
     assert version(client) == 1
 
 
-def test_what_too_many_full_disks_refuse_is_answered_at_once() -> None:
+def test_write_fails_at_once_if_a_majority_of_disks_is_full() -> None:
     """Nothing was done, and another try would not help: no need to wait for the time to be up."""
     world = World()
     leader = world.elect("n1")
@@ -242,7 +242,7 @@ def test_what_too_many_full_disks_refuse_is_answered_at_once() -> None:
 
 
 @pytest.mark.parametrize("via", IDS)
-def test_where_too_many_disks_are_full_what_makes_room_goes_through(via: str) -> None:
+def test_deletion_succeeds_on_full_disks_even_if_batched_with_rejected_puts(via: str) -> None:
     """Also what was gathered together with values, which are refused."""
     world = World()
     leader = world.elect("n1")
@@ -258,10 +258,10 @@ def test_where_too_many_disks_are_full_what_makes_room_goes_through(via: str) ->
     assert isinstance(value.error, DiskFull)
     assert isinstance(whole.error, DiskFull)
     assert [type(outcome) for outcome in deletion.outcomes] == [Result]
-    assert {each.machine.get(b"k") for each in world.replicas.values()} == {None}
+    assert {item.machine.get(b"k") for item in world.replicas.values()} == {None}
 
 
-def test_a_leader_whose_disk_is_full_answers_what_it_has_not_proposed() -> None:
+def test_leader_with_a_full_disk_rejects_queued_writes() -> None:
     """What gathers while the last round is on its way is in nobody's hands yet."""
     world = World()
     leader = world.elect("n1")
@@ -284,7 +284,7 @@ def busy_follower(world: World) -> Replica:
     return follower
 
 
-def test_a_follower_acknowledges_before_it_applies() -> None:
+def test_follower_acknowledges_before_it_applies() -> None:
     """The leader waits for its disk, and nobody for its state."""
     world = World()
     follower = busy_follower(world)
@@ -300,7 +300,7 @@ def test_a_follower_acknowledges_before_it_applies() -> None:
 
 
 @pytest.mark.parametrize("lease", [False, True])
-def test_a_follower_whose_disk_stalls_applies_what_a_client_waits_for(*, lease: bool) -> None:
+def test_follower_with_a_stalled_disk_applies_entries_that_a_read_waits_for(*, lease: bool) -> None:
     """It has that on disk already."""
     world = World()
     follower = busy_follower(world)
@@ -311,15 +311,15 @@ def test_a_follower_whose_disk_stalls_applies_what_a_client_waits_for(*, lease: 
     assert follower.machine.get(b"first") is not None
 
 
-def test_a_leader_prepares_what_it_proposed_while_others_write_it() -> None:
+def test_only_the_leader_prepares_entries_and_only_after_sending_them() -> None:
     """Once it has told them; a follower has other things to do."""
     world = World()
     world.elect("n1")
     prepared: list[tuple[str, int, int]] = []
     for member_id, replica in world.replicas.items():
 
-        def prepare(entries: Sequence[Entry], who: str = member_id) -> None:
-            prepared.extend((who, each.index, len(world.wire)) for each in entries)
+        def prepare(entries: Sequence[Entry], member: str = member_id) -> None:
+            prepared.extend((member, item.index, len(world.wire)) for item in entries)
 
         replica.machine.prepare = prepare  # type: ignore[method-assign,assignment]
     client = put(world.replicas["n1"], b"k")
@@ -331,7 +331,7 @@ def test_a_leader_prepares_what_it_proposed_while_others_write_it() -> None:
     assert len(prepared) == 1
 
 
-def test_a_leader_prepares_no_more_than_is_committed_together() -> None:
+def test_leader_prepares_no_more_than_commits_together() -> None:
     """If less is, it has to begin anew."""
     world = World()
     world.elect("n1")
@@ -344,7 +344,7 @@ def test_a_leader_prepares_no_more_than_is_committed_together() -> None:
     assert [entry.index for entry in prepared] == [first_index]
 
 
-def test_a_follower_with_clients_applies_at_once() -> None:
+def test_follower_with_pending_writes_applies_at_once() -> None:
     """Their writes are answered by it, once it has applied them."""
     world = World()
     world.elect("n1")
@@ -359,7 +359,7 @@ def test_a_follower_with_clients_applies_at_once() -> None:
     assert version(client) == 1
 
 
-def test_a_follower_applies_later_but_not_much() -> None:
+def test_follower_postpones_applying_by_at_most_one_tick() -> None:
     """However long its disk takes, stale reads are not of long ago."""
     world = World()
     follower = busy_follower(world)
@@ -367,7 +367,7 @@ def test_a_follower_applies_later_but_not_much() -> None:
     assert follower.machine.get(b"first") is not None
 
 
-def test_who_leads_next_has_applied_all_it_put_off() -> None:
+def test_new_leader_applies_its_postponed_entries_before_reading() -> None:
     """Its own reads see what its predecessor answered."""
     world = World()
     follower = busy_follower(world)

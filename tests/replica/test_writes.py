@@ -55,7 +55,7 @@ def replayed(batch: Batch) -> BatchOutcome:
     return BatchOutcome(7, batch.number, [], replayed=True)
 
 
-def test_writes_gather_into_one_batch() -> None:
+def test_queued_writes_form_one_batch() -> None:
     """What has gathered is handed out together, as one log entry."""
     queue = WriteQueue(7)
     clients = [put(queue, b"a"), put(queue, b"b")]
@@ -65,7 +65,7 @@ def test_writes_gather_into_one_batch() -> None:
     assert [client.outcomes for client in clients] == [[RESULT], [RESULT]]
 
 
-def test_a_key_is_never_written_twice_in_one_batch() -> None:
+def test_key_is_never_written_twice_in_one_batch() -> None:
     """Two writes of one key get two entries, so that mod_index tells them apart."""
     queue = WriteQueue(7)
     for key in (b"a", b"b", b"a", b"a"):
@@ -75,7 +75,7 @@ def test_a_key_is_never_written_twice_in_one_batch() -> None:
     assert [batch.number for batch in batches] == [1, 2, 3]
 
 
-def test_a_whole_batch_is_one_entry_and_has_one_answer() -> None:
+def test_single_waiter_batch_is_one_entry_that_no_other_write_joins() -> None:
     """No other write joins it, before or behind, not even of another key."""
     queue, loader = WriteQueue(7), Client()
     first = put(queue, b"a")
@@ -90,7 +90,7 @@ def test_a_whole_batch_is_one_entry_and_has_one_answer() -> None:
     assert (first.outcomes, loader.outcomes, last.outcomes) == ([RESULT], [whole], [RESULT] * 2)
 
 
-def test_a_whole_batch_that_was_overtaken_is_gathered_anew() -> None:
+def test_overtaken_single_waiter_batch_is_requeued_intact() -> None:
     """As a whole again."""
     queue, loader = WriteQueue(7), Client()
     queue.add_batch([encode_put(b"b", b"v"), encode_put(b"c", b"v")], loader)
@@ -104,7 +104,7 @@ def test_a_whole_batch_that_was_overtaken_is_gathered_anew() -> None:
     assert loader.outcomes == [outcome]
 
 
-def test_a_whole_batch_runs_out_of_time_as_a_whole() -> None:
+def test_single_waiter_batch_times_out_as_a_whole_and_frees_its_space() -> None:
     """And makes room for others; one that finds no room is refused at once."""
     queue, loader = WriteQueue(7, max_waiting_bytes=100), Client(deadline=1.0)
     queue.add_batch([encode_put(b"b", 40 * b"v"), encode_put(b"c", b"v")], loader)
@@ -116,7 +116,7 @@ def test_a_whole_batch_runs_out_of_time_as_a_whole() -> None:
     queue.add_batch([encode_put(b"b", 80 * b"v")], Client())
 
 
-def test_a_round_has_one_transaction_on_a_range_of_keys() -> None:
+def test_round_has_at_most_one_range_transaction() -> None:
     """Each may delete 10,000 keys: many in a row would cost the leader its office.
 
     They go in order, and hold up no other write.
@@ -135,7 +135,7 @@ def test_a_round_has_one_transaction_on_a_range_of_keys() -> None:
     assert [client.outcomes for client in (*clients, writer)] == [[RESULT]] * 4
 
 
-def test_a_round_stays_within_its_size() -> None:
+def test_round_size_is_limited() -> None:
     """What is more waits for the next one, in order."""
     queue = WriteQueue(7, max_batch_bytes=1, max_rounds=1)
     for key in (b"a", b"b", b"c"):
@@ -146,7 +146,7 @@ def test_a_round_stays_within_its_size() -> None:
     assert [batch.number for batch in queue.take_due("leader")] == [2]
 
 
-def test_a_batch_that_was_applied_keeps_no_values() -> None:
+def test_applied_batch_releases_its_values() -> None:
     """Forwarding remembers the last 256, in case they are refused."""
     queue = WriteQueue(7)
     put(queue, b"a")
@@ -157,7 +157,7 @@ def test_a_batch_that_was_applied_keeps_no_values() -> None:
     assert queue.take_due("leader") == []
 
 
-def test_a_batch_stays_within_its_size() -> None:
+def test_batch_size_is_limited() -> None:
     """A batch that would grow too large is closed, and a new one begun."""
     queue = WriteQueue(7, max_batch_bytes=20)
     for key in (b"a" * 8, b"b" * 8):
@@ -165,7 +165,7 @@ def test_a_batch_stays_within_its_size() -> None:
     assert len(queue.take_due("leader")) == 2
 
 
-def test_only_so_many_rounds_are_on_their_way() -> None:
+def test_next_round_waits_until_the_whole_previous_round_is_applied() -> None:
     """While the window is full, writes gather; a whole round must land to open it."""
     queue = WriteQueue(7, max_rounds=1)
     put(queue, b"a")
@@ -180,7 +180,7 @@ def test_only_so_many_rounds_are_on_their_way() -> None:
     assert second.number == 3
 
 
-def test_all_rounds_together_stay_within_the_size_of_one() -> None:
+def test_size_limit_applies_to_all_rounds_in_flight_together() -> None:
     """However many may be on their way: more would hold up heartbeats."""
     queue = WriteQueue(7, max_batch_bytes=1, max_rounds=10)
     rounds = []
@@ -194,7 +194,7 @@ def test_all_rounds_together_stay_within_the_size_of_one() -> None:
     assert [batch.number for batch in queue.take_due("next")] == [2, 3, 4]
 
 
-def test_all_rounds_together_have_one_transaction_on_a_range_of_keys() -> None:
+def test_only_one_range_transaction_is_in_flight_across_rounds() -> None:
     """They may be committed together, and are applied at once then."""
     queue = WriteQueue(7, max_rounds=10)
     queue.add_transaction(b"first", None, Client())
@@ -207,7 +207,7 @@ def test_all_rounds_together_have_one_transaction_on_a_range_of_keys() -> None:
     assert [batch.commands for batch in queue.take_due("leader")] == [[b"second"]]
 
 
-def test_more_than_may_wait_is_refused() -> None:
+def test_write_beyond_the_queue_limit_is_rejected() -> None:
     """Memory is bounded: what does not fit is refused and has no effect."""
     queue = WriteQueue(7, max_waiting_bytes=10)
     put(queue, b"a")
@@ -217,7 +217,7 @@ def test_more_than_may_wait_is_refused() -> None:
     assert len(batch.commands) == 1
 
 
-def test_a_new_leader_gets_everything_undecided_again() -> None:
+def test_new_leader_receives_all_batches_in_flight_in_order() -> None:
     """In the order of their numbers, old ones before new ones."""
     queue = WriteQueue(7)
     put(queue, b"a")
@@ -229,20 +229,20 @@ def test_a_new_leader_gets_everything_undecided_again() -> None:
     assert queue.take_due(("term 2", "n2")) == []
 
 
-def test_refused_batches_are_gathered_again() -> None:
+def test_rejected_batches_are_requeued_in_order_under_new_numbers() -> None:
     """In their order, to the same leader too; a spent number is not used again."""
     queue = WriteQueue(7)
     put(queue, b"a")
     put(queue, b"a")
-    refused = queue.take_due("leader")
+    rejected = queue.take_due("leader")
     put(queue, b"b")
-    queue.rejected(refused)
+    queue.rejected(rejected)
     again = queue.take_due("leader")
-    assert [batch.commands for batch in again[:2]] == [batch.commands for batch in refused]
+    assert [batch.commands for batch in again[:2]] == [batch.commands for batch in rejected]
     assert [batch.number for batch in again] == [3, 4, 5]
 
 
-def test_a_refused_batch_in_doubt_keeps_its_number() -> None:
+def test_rejected_batch_in_doubt_keeps_its_number() -> None:
     """Another leader may have it in its log: only the same number cannot be applied twice."""
     queue = WriteQueue(7)
     put(queue, b"a")
@@ -252,19 +252,19 @@ def test_a_refused_batch_in_doubt_keeps_its_number() -> None:
     assert queue.take_due("another leader") == batches
 
 
-def test_what_was_answered_no_leader_is_never_written() -> None:
+def test_write_that_failed_with_no_leader_is_never_sent() -> None:
     """Refused, and late for one of its clients: the others' writes go on without it."""
     queue = WriteQueue(7)
-    hurried = put(queue, b"a", deadline=1.0)
+    short_timeout = put(queue, b"a", deadline=1.0)
     put(queue, b"b", deadline=5.0)
     queue.rejected(queue.take_due("leader"))
     queue.expire(1.0, lambda: False)
-    assert isinstance(hurried.error, NoLeader)
+    assert isinstance(short_timeout.error, NoLeader)
     (batch,) = queue.take_due("leader")
     assert batch.commands == [encode_put(b"b", b"v")]
 
 
-def test_lost_touch_hands_out_again() -> None:
+def test_batch_is_resent_after_a_lost_connection() -> None:
     """A broken stream may have lost what was on it."""
     queue = WriteQueue(7)
     put(queue, b"a")
@@ -273,7 +273,7 @@ def test_lost_touch_hands_out_again() -> None:
     assert queue.take_due("leader") == [batch]
 
 
-def test_a_batch_seen_twice_answers_once() -> None:
+def test_batch_that_is_in_the_log_twice_resolves_once() -> None:
     """The second copy in the log finds nobody waiting."""
     queue = WriteQueue(7)
     client = put(queue, b"a")
@@ -284,7 +284,7 @@ def test_a_batch_seen_twice_answers_once() -> None:
     assert len(queue) == 0
 
 
-def test_an_overtaken_batch_is_numbered_anew() -> None:
+def test_overtaken_batch_is_resent_under_a_new_number() -> None:
     """Replayed while its clients still wait: it never happened, and is proposed again."""
     queue = WriteQueue(7)
     client = put(queue, b"a")
@@ -298,7 +298,7 @@ def test_an_overtaken_batch_is_numbered_anew() -> None:
     assert client.outcomes == [RESULT]
 
 
-def test_without_a_leader_a_late_write_promises_that_nothing_happened() -> None:
+def test_unsent_write_times_out_with_no_leader() -> None:
     """Never handed out: no_leader, not commit_unknown."""
     queue = WriteQueue(7)
     client = put(queue, b"a", deadline=1.0)
@@ -309,7 +309,7 @@ def test_without_a_leader_a_late_write_promises_that_nothing_happened() -> None:
     assert queue.take_due("leader") == []
 
 
-def test_a_leader_that_only_refused_makes_it_overloaded() -> None:
+def test_write_that_was_only_rejected_times_out_as_overloaded() -> None:
     """Refused every time: nothing happened either."""
     queue = WriteQueue(7)
     client = put(queue, b"a", deadline=1.0)
@@ -318,7 +318,7 @@ def test_a_leader_that_only_refused_makes_it_overloaded() -> None:
     assert isinstance(client.error, Overloaded)
 
 
-def test_once_handed_out_the_fate_of_a_late_write_is_unknown() -> None:
+def test_sent_write_times_out_with_commit_unknown_even_if_rejected_later() -> None:
     """Also when it was refused later on: the first copy may still be committed."""
     queue = WriteQueue(7)
     client = put(queue, b"a", deadline=1.0)
@@ -329,19 +329,19 @@ def test_once_handed_out_the_fate_of_a_late_write_is_unknown() -> None:
     assert len(queue) == 0
 
 
-def test_who_was_told_that_it_is_late_is_told_nothing_more() -> None:
+def test_timed_out_waiter_is_not_resolved_again() -> None:
     """While others of its batch have time, and when all of it is done."""
     queue = WriteQueue(7)
-    hasty, patient = put(queue, b"a", deadline=1.0), put(queue, b"b", deadline=10.0)
+    short_timeout, long_timeout = put(queue, b"a", deadline=1.0), put(queue, b"b", deadline=10.0)
     (batch,) = queue.take_due("leader")
     for now in (1.0, 2.0):
         queue.expire(now, lambda: True)
     queue.applied(done(batch))
-    assert isinstance(hasty.error, CommitUnknown)
-    assert patient.outcomes == [RESULT]
+    assert isinstance(short_timeout.error, CommitUnknown)
+    assert long_timeout.outcomes == [RESULT]
 
 
-def test_an_expired_batch_makes_room_in_the_window() -> None:
+def test_expired_batch_frees_its_round() -> None:
     """What nobody waits for does not block what is waited for."""
     queue = WriteQueue(7, max_rounds=1)
     put(queue, b"a", deadline=1.0)
@@ -351,20 +351,20 @@ def test_an_expired_batch_makes_room_in_the_window() -> None:
     assert len(queue.take_due("leader")) == 1
 
 
-def test_a_batch_with_patient_clients_stays() -> None:
+def test_batch_stays_in_flight_while_any_waiter_remains() -> None:
     """Those in a hurry are answered, the others go on waiting."""
     queue = WriteQueue(7)
-    hurried = put(queue, b"a", deadline=1.0)
-    patient = put(queue, b"b", deadline=5.0)
+    short_timeout = put(queue, b"a", deadline=1.0)
+    long_timeout = put(queue, b"b", deadline=5.0)
     (batch,) = queue.take_due("leader")
     queue.expire(1.0, lambda: True)
-    assert isinstance(hurried.error, CommitUnknown)
-    assert patient.outcomes == []
+    assert isinstance(short_timeout.error, CommitUnknown)
+    assert long_timeout.outcomes == []
     queue.applied(done(batch))
-    assert patient.outcomes == [RESULT]
+    assert long_timeout.outcomes == [RESULT]
 
 
-def test_late_commands_leave_a_gathering_batch() -> None:
+def test_expired_command_is_removed_from_a_queued_batch() -> None:
     """Not handed out yet, a write answered no_leader must not be written afterwards."""
     queue = WriteQueue(7)
     put(queue, b"a", deadline=1.0)
@@ -374,36 +374,36 @@ def test_late_commands_leave_a_gathering_batch() -> None:
     assert len(batch.commands) == 1
 
 
-def test_a_stopping_node_answers_everybody() -> None:
+def test_fail_all_reports_commit_unknown_only_for_sent_writes() -> None:
     """Those whose writes were handed out cannot be told that nothing happened."""
     queue = WriteQueue(7, max_rounds=1)
-    handed_out = put(queue, b"a")
+    sent = put(queue, b"a")
     queue.take_due("leader")
-    gathering = put(queue, b"b")
+    queued = put(queue, b"b")
     queue.fail_all(Stopping, "bye")
-    assert isinstance(handed_out.error, CommitUnknown)
-    assert isinstance(gathering.error, Stopping)
+    assert isinstance(sent.error, CommitUnknown)
+    assert isinstance(queued.error, Stopping)
     assert len(queue) == 0
 
 
-def test_a_snapshot_leaves_the_fate_of_what_it_may_include_unknown() -> None:
+def test_batch_that_a_snapshot_may_include_fails_with_commit_unknown() -> None:
     """It is answered so and never handed out again; what still gathers is done as ever."""
     queue = WriteQueue(7, max_rounds=1)
-    handed_out = put(queue, b"a")
+    sent = put(queue, b"a")
     (batch,) = queue.take_due("leader")
-    gathering = put(queue, b"b")
+    queued = put(queue, b"b")
     queue.snapshot_installed(batch.number)
-    assert isinstance(handed_out.error, CommitUnknown)
+    assert isinstance(sent.error, CommitUnknown)
     queue.rejected([batch])  # this answer comes too late to be of use
     queue.applied(replayed(batch))
     (next_batch,) = queue.take_due("other leader")
     assert len(next_batch.commands) == 1
     queue.applied(done(next_batch))
-    assert gathering.outcomes == [RESULT]
+    assert queued.outcomes == [RESULT]
     assert len(queue) == 0
 
 
-def test_what_a_snapshot_cannot_include_goes_on() -> None:
+def test_batch_newer_than_the_snapshot_is_resent_unchanged() -> None:
     """A batch with a number above its origin's last one is handed out again, as it was."""
     queue = WriteQueue(7, max_rounds=1)
     waiter = put(queue, b"a")

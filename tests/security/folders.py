@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def made_in(directory: Path, *node_ids: str, users: tuple[str, ...] = ()) -> Path:
+def create_pki(directory: Path, *node_ids: str, users: tuple[str, ...] = ()) -> Path:
     """Create a directory as ``secure new`` does, for these nodes and users."""
     pki_directory.create(directory, dict.fromkeys(node_ids, ()))
     if users:
@@ -33,11 +33,16 @@ def files_in(path: Path) -> CredentialFiles:
     return CredentialFiles(path / certificate, path / key, path / CA_FILE, path / ADMIN_HASH_FILE)
 
 
-def below_a_root() -> tuple[CertificateAuthority, bytes]:
+def intermediate_ca() -> tuple[CertificateAuthority, bytes]:
     """Return an intermediate CA and the PEM certificate of its root."""
     root, issuing = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
-    above, below = _certificate("root", root, root), _certificate("for us", issuing, root)
-    return CertificateAuthority(below, issuing), above.public_bytes(serialization.Encoding.PEM)
+    root_certificate, issuing_certificate = (
+        _certificate("root", root, root),
+        _certificate("for us", issuing, root),
+    )
+    return CertificateAuthority(issuing_certificate, issuing), root_certificate.public_bytes(
+        serialization.Encoding.PEM
+    )
 
 
 def _certificate(
@@ -48,7 +53,7 @@ def _certificate(
         x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, each)]) for each in ("root", name)
     )
     now = datetime.now(UTC)
-    usage = x509.KeyUsage(*(at == 5 for at in range(9)))  # only key_cert_sign
+    usage = x509.KeyUsage(*(index == 5 for index in range(9)))  # only key_cert_sign
     public = key.public_key()
     return (
         x509.CertificateBuilder(issuer, subject, public, 1, now, now + timedelta(days=1))

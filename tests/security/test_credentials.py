@@ -20,7 +20,7 @@ from anchor.security.certificates import CertificateAuthority, KeyPair
 from anchor.security.credentials import BadCredentials, Credentials, load
 from anchor.security.names import CA_FILE, CA_KEY_FILE, NODE_FILES
 from anchor.settings import CredentialFiles
-from tests.security.folders import below_a_root, files_in, made_in
+from tests.security.folders import create_pki, files_in, intermediate_ca
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -29,21 +29,21 @@ if TYPE_CHECKING:
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
     """Create certificates for two nodes, any node and a user."""
-    return made_in(tmp_path / "s", "node1", "node2", "*", users=("bob",))
+    return create_pki(tmp_path / "s", "node1", "node2", "*", users=("bob",))
 
 
-def written(directory: Path, authority: CertificateAuthority, pair: KeyPair) -> CredentialFiles:
+def write_files(directory: Path, ca: CertificateAuthority, pair: KeyPair) -> CredentialFiles:
     """Write a node's files for this CA and key pair."""
     directory.mkdir()
     files = files_in(directory)
-    files.ca.write_bytes(authority.pair.certificate)
+    files.ca.write_bytes(ca.pair.certificate)
     files.certificate.write_bytes(pair.certificate)
     files.key.write_bytes(pair.key)
     files.key.chmod(0o600)
     return files
 
 
-def complaint_about(files: CredentialFiles, node_id: str = "node1") -> str:
+def load_error(files: CredentialFiles, node_id: str = "node1") -> str:
     """Load invalid files and return the one-line error."""
     with pytest.raises(BadCredentials) as caught:
         load(files, node_id)
@@ -52,30 +52,30 @@ def complaint_about(files: CredentialFiles, node_id: str = "node1") -> str:
     return text
 
 
-def test_a_folder_of_secure_new_is_fit(directory: Path) -> None:
+def test_the_output_of_secure_new_loads(directory: Path) -> None:
     assert 800 < Credentials(files_in(directory / "node1"), "node1").days_left < 825
     load(files_in(directory / "any-node"), "node9")
 
 
-def test_an_authority_of_others_is_named_as_it_names_itself() -> None:
+def test_a_foreign_ca_keeps_its_own_key_identifier() -> None:
     """OpenSSL finds the issuer by that identifier."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "others")])
     now = datetime.now(UTC)
-    itself = (
+    ca_certificate = (
         x509.CertificateBuilder(name, name, key.public_key(), 1, now, now + timedelta(days=9))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(x509.SubjectKeyIdentifier(b"of their own"), critical=False)
         .sign(key, hashes.SHA256())
     )
-    made = x509.load_pem_x509_certificate(
-        CertificateAuthority(itself, key).for_node("node1").certificate
+    issued = x509.load_pem_x509_certificate(
+        CertificateAuthority(ca_certificate, key).for_node("node1").certificate
     )
-    found = made.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)
-    assert found.value.key_identifier == b"of their own"
+    extension = issued.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)
+    assert extension.value.key_identifier == b"of their own"
 
 
-def test_a_python_that_knows_older_curves_only_will_do(
+def test_a_python_without_x25519_falls_back_to_p256(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Debian 12's Python is one. X25519 clients then need one more round trip."""
@@ -91,85 +91,85 @@ def test_a_python_that_knows_older_curves_only_will_do(
     assert loaded.for_client(b"\x00\x1d\x00\x20") is loaded.for_clients
 
 
-def test_a_certificate_tells_the_names_of_its_node(tmp_path: Path) -> None:
+def test_the_host_names_of_the_certificate_are_exposed(tmp_path: Path) -> None:
     """The origin policy accepts them."""
     pki_directory.create(tmp_path / "s", {"node1": ["10.0.0.1", "Node1.lan", "*.svc.local"]})
     hosts = load(files_in(tmp_path / "s/node1"), "node1").hosts
     assert hosts == {"localhost", "node1.lan", "*.svc.local"}
 
 
-def test_an_expired_certificate_is_named_with_its_day(tmp_path: Path) -> None:
-    authority = CertificateAuthority.new()
+def test_an_expired_certificate_is_reported_with_its_date_and_a_hint(tmp_path: Path) -> None:
+    ca = CertificateAuthority.new()
     long_ago = datetime.now(UTC) - timedelta(days=1000)
-    files = written(tmp_path / "old", authority, authority.for_node("node1", now=long_ago))
-    text = complaint_about(files)
+    files = write_files(tmp_path / "old", ca, ca.for_node("node1", now=long_ago))
+    text = load_error(files)
     assert text.startswith(f"{files.certificate}: expired on 20")
     assert "secure renew" in text
 
 
-def test_an_expired_authority_is_named(tmp_path: Path) -> None:
-    authority = CertificateAuthority.new(datetime.now(UTC) - timedelta(days=4000))
-    files = written(tmp_path / "old", authority, authority.for_node("node1"))
-    assert complaint_about(files).startswith(f"{files.ca}: has expired; ")
+def test_an_expired_ca_is_reported(tmp_path: Path) -> None:
+    ca = CertificateAuthority.new(datetime.now(UTC) - timedelta(days=4000))
+    files = write_files(tmp_path / "old", ca, ca.for_node("node1"))
+    assert load_error(files).startswith(f"{files.ca}: has expired; ")
 
 
-def test_a_certificate_that_does_not_hold_yet_points_at_the_clock(tmp_path: Path) -> None:
-    authority = CertificateAuthority.new()
+def test_a_certificate_that_is_not_yet_valid_points_at_the_clock(tmp_path: Path) -> None:
+    ca = CertificateAuthority.new()
     soon = datetime.now(UTC) + timedelta(days=10)
-    files = written(tmp_path / "new", authority, authority.for_node("node1", now=soon))
-    assert "clock" in complaint_about(files)
+    files = write_files(tmp_path / "new", ca, ca.for_node("node1", now=soon))
+    assert "clock" in load_error(files)
 
 
-def test_a_certificate_of_another_authority_is_refused(directory: Path, tmp_path: Path) -> None:
+def test_a_certificate_of_another_ca_is_rejected(directory: Path, tmp_path: Path) -> None:
     files = files_in(directory / "node1")
-    other = made_in(tmp_path / "other", "node1") / "ca.crt"
+    other = create_pki(tmp_path / "other", "node1") / "ca.crt"
     shutil.copy(other, files.ca)
-    text = complaint_about(files)
+    text = load_error(files)
     assert text.startswith(f"{files.certificate}: was not issued by the CA in {files.ca}")
 
 
-def test_a_key_that_does_not_fit_is_named(directory: Path) -> None:
+def test_a_mismatched_key_is_reported_with_its_certificate(directory: Path) -> None:
     files = files_in(directory / "node1")
     shutil.copy(files_in(directory / "node2").key, files.key)
-    assert complaint_about(files).startswith(f"{files.key}: is not the key of {files.certificate}")
+    assert load_error(files).startswith(f"{files.key}: is not the key of {files.certificate}")
 
 
-def test_a_key_that_everybody_can_read_is_refused(directory: Path) -> None:
+def test_a_world_readable_key_is_rejected(directory: Path) -> None:
     """Group access is allowed, because Kubernetes uses it for non-root containers."""
     files = files_in(directory / "node1")
     files.key.chmod(0o640)
     load(files, "node1")
     files.key.chmod(0o644)
-    assert complaint_about(files).endswith(f"chmod 600 {files.key}")
+    assert load_error(files).endswith(f"chmod 600 {files.key}")
 
 
-def test_files_that_are_missing_or_something_else_are_named(directory: Path) -> None:
+def test_missing_and_malformed_files_are_named(directory: Path) -> None:
     for name in ("certificate", "key", "authority"):
         files = files_in(directory / "node1")
         path: Path = getattr(files, name)
         content = path.read_bytes()
         path.write_text("hello")
-        assert complaint_about(files).startswith(f"{path}: is not a PEM ")
+        assert load_error(files).startswith(f"{path}: is not a PEM ")
         path.unlink()
-        assert complaint_about(files) == f"{path}: cannot be read: no such file or directory"
+        assert load_error(files) == f"{path}: cannot be read: no such file or directory"
         path.write_bytes(content)
         path.chmod(0o600)
 
 
-def test_a_certificate_of_another_node_is_refused(directory: Path) -> None:
-    text = complaint_about(files_in(directory / "node2"))
+def test_a_certificate_of_another_node_is_rejected(directory: Path) -> None:
+    text = load_error(files_in(directory / "node2"))
     assert "is for node2, and this is node1" in text
 
 
-def test_who_names_the_folder_of_all_nodes_is_told_which_it_is(directory: Path) -> None:
-    assert complaint_about(files_in(directory)).endswith(f"this node's is {directory}/node1")
+def test_the_parent_directory_gets_a_hint_to_the_node_directory(directory: Path) -> None:
+    assert load_error(files_in(directory)).endswith(f"this node's is {directory}/node1")
 
 
-def test_a_users_certificate_is_never_a_nodes(directory: Path) -> None:
-    assert "user-bob/client.crt: " in complaint_about(files_in(directory / "user-bob"), "bob")
+def test_a_user_certificate_is_rejected_for_a_node_of_the_same_name(directory: Path) -> None:
+    assert "user-bob/client.crt: " in load_error(files_in(directory / "user-bob"), "bob")
 
 
-def test_new_files_are_taken_once_they_are_whole(
+def test_changed_files_are_loaded_once_they_are_stable(
     directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """No warning is logged while they are being copied."""
@@ -193,7 +193,7 @@ def test_new_files_are_taken_once_they_are_whole(
     assert [record.levelname for record in caplog.records] == ["INFO"]
 
 
-def test_a_bad_new_file_is_refused_once_and_the_old_one_stays(
+def test_an_invalid_new_file_warns_once_and_keeps_the_old_one(
     directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     files = files_in(directory / "node1")
@@ -207,7 +207,7 @@ def test_a_bad_new_file_is_refused_once_and_the_old_one_stays(
     assert "the old one stays" in record.getMessage()
 
 
-def test_a_secret_of_kubernetes_is_used_and_followed(directory: Path, tmp_path: Path) -> None:
+def test_a_kubernetes_secret_is_loaded_and_reloaded(directory: Path, tmp_path: Path) -> None:
     """Its files are symlinks that all change at once."""
     mount = tmp_path / "mount"
     mount.mkdir()
@@ -227,25 +227,27 @@ def test_a_secret_of_kubernetes_is_used_and_followed(directory: Path, tmp_path: 
     credentials.reload_if_changed()
     assert credentials.current is not first
     (mount / "..2/tls.key").chmod(0o644)
-    assert complaint_about(files).endswith("give its volume defaultMode: 0440")
+    assert load_error(files).endswith("give its volume defaultMode: 0440")
 
 
-def test_an_authority_that_another_one_vouches_for_is_enough(tmp_path: Path) -> None:
-    authority, _ = below_a_root()
-    load(written(tmp_path / "of-company", authority, authority.for_node("node1")), "node1")
+def test_an_intermediate_ca_is_trusted_without_its_root(tmp_path: Path) -> None:
+    ca, _ = intermediate_ca()
+    load(write_files(tmp_path / "of-company", ca, ca.for_node("node1")), "node1")
 
 
-def test_what_stands_beside_a_certificate_may_be_in_any_language(directory: Path) -> None:
+def test_non_ascii_comments_in_pem_files_are_ignored(directory: Path) -> None:
     files = files_in(directory / "node1")
     for path in (files.ca, files.certificate):
         path.write_bytes("# Főtanúsítvány\n".encode() + path.read_bytes())
     load(files, "node1")
 
 
-def test_what_cannot_be_renewed_is_named(directory: Path) -> None:
+def test_renewal_errors_name_the_damaged_certificate_or_the_encrypted_ca_key(
+    directory: Path,
+) -> None:
     certificate = directory / "node1" / NODE_FILES[0]
-    whole = certificate.read_bytes()
-    for damaged in (b"", whole[:200], (directory / CA_FILE).read_bytes()):
+    intact = certificate.read_bytes()
+    for damaged in (b"", intact[:200], (directory / CA_FILE).read_bytes()):
         certificate.write_bytes(damaged)
         with pytest.raises(pki_directory.PkiError, match=f"{certificate} cannot be renewed"):
             pki_directory.renew(directory)

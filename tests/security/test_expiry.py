@@ -16,7 +16,7 @@ from anchor.security import pki_directory
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.credentials import BadCredentials, Credentials
 from anchor.security.names import CA_FILE, CA_KEY_FILE
-from tests.security.folders import files_in, made_in
+from tests.security.folders import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -120,7 +120,7 @@ def replace_ca(directory: Path, days: int) -> None:
 
 def test_an_expired_ca_signs_nothing_and_an_expiring_one_warns(tmp_path: Path) -> None:
     """No file changes when ``secure renew`` or ``secure add`` fails."""
-    directory = made_in(tmp_path / "secure", "n1")
+    directory = create_pki(tmp_path / "secure", "n1")
     assert not pki_directory.ca_expiry_warning(directory)
     replace_ca(directory, 2)
     assert pki_directory.ca_expiry_warning(directory).startswith("The CA expires on ")

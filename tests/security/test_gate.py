@@ -22,14 +22,14 @@ class Records:
     """A stand-in for the state machine's access records."""
 
     access_version: int = 0
-    kept: dict[bytes, bytes] = field(default_factory=dict)
+    records: dict[bytes, bytes] = field(default_factory=dict)
 
     def access(self) -> dict[bytes, bytes]:
-        return dict(self.kept)
+        return dict(self.records)
 
     def put(self, name: bytes, record: bytes) -> None:
         """Write one record."""
-        self.kept[name] = record
+        self.records[name] = record
         self.access_version += 1
 
 
@@ -42,43 +42,43 @@ def records_with(*tokens: bytes) -> Records:
     return records
 
 
-def test_a_token_is_known_by_all_of_it() -> None:
-    gate = AccessPolicy(records_with(b"anchor_right"), Policy())
-    assert gate.caller(b"anchor_right").name == "u"
+def test_only_the_exact_token_authenticates() -> None:
+    access = AccessPolicy(records_with(b"anchor_right"), Policy())
+    assert access.caller(b"anchor_right").name == "u"
     near = [b"anchor_righ", b"anchor_right ", b"ANCHOR_right", b""]
     wrong = [*near, *(b"anchor_%d" % number for number in range(2000))]
-    assert {gate.caller(token).permissions for token in wrong} == {None}
+    assert {access.caller(token).permissions for token in wrong} == {None}
 
 
-def test_a_certificate_names_a_user_and_a_token_counts_more() -> None:
+def test_a_token_takes_precedence_over_a_certificate() -> None:
     """Even an invalid token does."""
-    gate = AccessPolicy(records_with(b"t"), Policy())
-    assert gate.caller(None, "u").name == "u"
-    assert gate.caller(None, "v").permissions is None
-    assert gate.caller(b"wrong", "u").permissions is None
-    assert gate.caller(b"t", "v").name == "u"
+    access = AccessPolicy(records_with(b"t"), Policy())
+    assert access.caller(None, "u").name == "u"
+    assert access.caller(None, "v").permissions is None
+    assert access.caller(b"wrong", "u").permissions is None
+    assert access.caller(b"t", "v").name == "u"
 
 
-def test_rights_are_those_of_the_newest_records() -> None:
+def test_cached_callers_get_the_latest_permissions() -> None:
     records = records_with(b"t")
-    gate = AccessPolicy(records, Policy())
-    caller = gate.caller(b"t")
+    access = AccessPolicy(records, Policy())
+    caller = access.caller(b"t")
     records.put(USER + b"u", User(NO_PERMISSIONS).encode())
-    assert gate.caller(b"t").permissions == NO_PERMISSIONS
-    gate.refresh(caller)
+    assert access.caller(b"t").permissions == NO_PERMISSIONS
+    access.refresh(caller)
     assert (caller.permissions, caller.reads) == (NO_PERMISSIONS, ())
     records.put(USER + b"u", b"")
-    assert gate.caller(b"t").permissions is None
+    assert access.caller(b"t").permissions is None
 
 
-def test_nobody_stays_nobody() -> None:
-    gate = AccessPolicy(records_with(), Policy(is_permissive=True))
-    assert gate.caller(None).permissions == ALL_PERMISSIONS
-    gate.refresh(NO_CALLER)
+def test_an_unset_caller_has_no_permissions_even_in_permissive_mode() -> None:
+    access = AccessPolicy(records_with(), Policy(is_permissive=True))
+    assert access.caller(None).permissions == ALL_PERMISSIONS
+    access.refresh(NO_CALLER)
     assert NO_CALLER.permissions is None
 
 
-def test_accounts_are_for_who_has_a_name() -> None:
+def test_managing_users_requires_a_user_name() -> None:
     """An anonymous client in permissive mode must not create users for later."""
     assert meets_requirement(ALL_PERMISSIONS, Requirement.ACCOUNTS, "admin")
     assert not meets_requirement(ALL_PERMISSIONS, Requirement.ACCOUNTS, "")
@@ -86,6 +86,6 @@ def test_accounts_are_for_who_has_a_name() -> None:
     assert not meets_requirement(None, Requirement.AUTHENTICATED, "")
 
 
-def test_each_of_etcds_calls_says_what_it_needs() -> None:
+def test_every_etcd_call_has_a_requirement() -> None:
     calls = {**METHODS, **AUTH_METHODS}.values()
     assert {call.name for call in calls} == CALL_REQUIREMENTS.keys()

@@ -15,13 +15,13 @@ def hello_of(curve: str, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> by
     context.maximum_version = version
     if curve != "X25519":  # OpenSSL's default, which not every Python can select by name
         context.set_ecdh_curve(curve)
-    said = ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
     with suppress(ssl.SSLWantReadError):
-        context.wrap_bio(ssl.MemoryBIO(), said, server_hostname="localhost").do_handshake()
-    return said.read()
+        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="localhost").do_handshake()
+    return outgoing.read()
 
 
-def test_a_client_is_answered_with_the_curve_that_it_has_begun_with() -> None:
+def test_the_curve_of_the_key_share_is_chosen() -> None:
     """Another curve would force a retry. TLS 1.2 has no key share."""
     assert prefers_x25519(hello_of("X25519"))
     assert not prefers_x25519(hello_of("prime256v1"))
@@ -29,16 +29,16 @@ def test_a_client_is_answered_with_the_curve_that_it_has_begun_with() -> None:
     assert not prefers_x25519(hello_of("X25519", ssl.TLSVersion.TLSv1_2))
 
 
-def test_who_has_to_begin_again_does_so_with_the_cheaper_curve() -> None:
+def test_a_client_that_must_retry_gets_x25519_if_it_supports_it() -> None:
     p384 = hello_of("secp384r1")
     groups = b"\x00\x0a\x00\x04\x00\x02\x00\x18"
     assert p384.count(groups) == 1
     for known, is_preferred in ((b"\x00\x17\x00\x1d", True), (b"\x00\x17\x1d\x00", False)):
-        more = b"\x00\x0a\x00\x08\x00\x06\x00\x18" + known
-        assert prefers_x25519(p384.replace(groups, more)) is is_preferred
+        extended = b"\x00\x0a\x00\x08\x00\x06\x00\x18" + known
+        assert prefers_x25519(p384.replace(groups, extended)) is is_preferred
 
 
-def test_nonsense_is_left_to_openssl() -> None:
+def test_malformed_input_never_raises() -> None:
     hello, rng = hello_of("X25519"), random.Random(3)
     for end in range(len(hello)):
         prefers_x25519(hello[:end])

@@ -15,7 +15,7 @@ from gevent import socket as green
 from anchor.security.credentials import load
 from anchor.security.handshakes import run_handshake
 from anchor.security.tls import RECORD_BYTES, TlsStream
-from tests.security.folders import files_in, made_in
+from tests.security.folders import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,7 +36,7 @@ def native_socket(sock: green.socket) -> socket.socket:
 def credentials_of_node1(tmp_path_factory: pytest.TempPathFactory) -> TlsContexts:
     """Create the credentials once per module."""
     directory: Path = tmp_path_factory.mktemp("secure") / "s"
-    return load(files_in(made_in(directory, "node1") / "node1"), "node1")
+    return load(files_in(create_pki(directory, "node1") / "node1"), "node1")
 
 
 @pytest.fixture(params=["TLSv1.2", "TLSv1.3"])
@@ -47,8 +47,8 @@ def pair(loaded: TlsContexts, request: pytest.FixtureRequest) -> Iterator[Pair]:
     context.maximum_version = getattr(ssl.TLSVersion, request.param.replace(".", "_"))
 
     def serve() -> TlsStream:
-        secured = run_handshake(ours, loaded.for_nodes, ours.recv(RECORD_BYTES))
-        return secured.into_stream(native_socket(ours))[0]
+        handshake = run_handshake(ours, loaded.for_nodes, ours.recv(RECORD_BYTES))
+        return handshake.into_stream(native_socket(ours))[0]
 
     serving = gevent.spawn(serve)
     native = socket.socket(fileno=theirs.detach())
@@ -61,49 +61,49 @@ def pair(loaded: TlsContexts, request: pytest.FixtureRequest) -> Iterator[Pair]:
     client.close()
 
 
-def test_all_that_was_sent_arrives_whatever_the_system_takes_at_a_time(pair: Pair) -> None:
+def test_partial_sends_deliver_all_data(pair: Pair) -> None:
     stream, client = pair
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 8 << 10)
     rng = random.Random(7)
     payload = rng.randbytes(3 << 20)
-    heard = bytearray()
+    received = bytearray()
 
-    def hear() -> None:
-        while len(heard) < len(payload):
-            heard.extend(client.recv(rng.randrange(1, 60_000)))
+    def receive() -> None:
+        while len(received) < len(payload):
+            received.extend(client.recv(rng.randrange(1, 60_000)))
 
-    hearing = gevent.get_hub().threadpool.spawn(hear)
+    receiver = gevent.get_hub().threadpool.spawn(receive)
     sent = stopped = 0
     while sent < len(payload):
-        piece = payload[sent : sent + rng.choice([1, 2, 100, 70_000, 400_000])]
+        chunk = payload[sent : sent + rng.choice([1, 2, 100, 70_000, 400_000])]
         try:
-            taken = stream.send(piece)
+            accepted = stream.send(chunk)
         except BlockingIOError:
-            taken = 0
-        stopped += taken < len(piece)
-        sent += taken
-        if taken < len(piece):
+            accepted = 0
+        stopped += accepted < len(chunk)
+        sent += accepted
+        if accepted < len(chunk):
             gevent.socket.wait_write(stream.fileno())
-    hearing.get()
-    assert heard == payload
+    receiver.get()
+    assert received == payload
     assert stopped > 10
 
 
-def test_nothing_is_left_that_the_system_would_not_wake_anybody_for(pair: Pair) -> None:
+def test_recv_leaves_no_buffered_data_that_poll_would_miss(pair: Pair) -> None:
     stream, client = pair
     for number in range(100):
         client.sendall(b"%03d" % number)
-    heard = b""
-    while len(heard) < 300:
+    received = b""
+    while len(received) < 300:
         gevent.socket.wait_read(stream.fileno(), timeout=5)
         try:
-            heard += stream.recv(50)
+            received += stream.recv(50)
         except BlockingIOError:
             continue
-    assert heard == b"".join(b"%03d" % number for number in range(100))
+    assert received == b"".join(b"%03d" % number for number in range(100))
 
 
-def test_half_a_record_is_nothing_yet(pair: Pair) -> None:
+def test_a_partial_record_would_block(pair: Pair) -> None:
     stream, client = pair
     client.sendall(b"x" * 10_000)
     with pytest.raises(BlockingIOError):
@@ -111,7 +111,7 @@ def test_half_a_record_is_nothing_yet(pair: Pair) -> None:
     assert stream.recv(1 << 16) == b"x" * 10_000
 
 
-def test_an_end_in_order_is_told_apart_from_a_reset(pair: Pair) -> None:
+def test_a_clean_close_sends_close_notify(pair: Pair) -> None:
     stream, client = pair
     client.suppress_ragged_eofs = False  # type: ignore[attr-defined]
     stream.send(b"all")
@@ -120,7 +120,7 @@ def test_an_end_in_order_is_told_apart_from_a_reset(pair: Pair) -> None:
     assert client.recv(100) == b""
 
 
-def test_a_socket_that_resets_says_no_goodbye(pair: Pair) -> None:
+def test_a_reset_sends_no_close_notify(pair: Pair) -> None:
     """Otherwise a truncated response would look complete."""
     stream, client = pair
     client.suppress_ragged_eofs = False  # type: ignore[attr-defined]
@@ -132,7 +132,7 @@ def test_a_socket_that_resets_says_no_goodbye(pair: Pair) -> None:
         client.recv(100)
 
 
-def test_what_follows_a_goodbye_is_nobodys(pair: Pair) -> None:
+def test_data_after_close_notify_is_discarded(pair: Pair) -> None:
     """An attacker on the path could have added it."""
     stream, client = pair
     client.sendall(b"last")
@@ -147,7 +147,7 @@ def test_what_follows_a_goodbye_is_nobodys(pair: Pair) -> None:
     raw.close()
 
 
-def test_a_record_that_was_changed_on_the_way_breaks_the_connection(pair: Pair) -> None:
+def test_a_modified_record_breaks_the_connection_with_an_alert(pair: Pair) -> None:
     stream, client = pair
     raw = socket.socket(fileno=client.detach())
     raw.sendall(b"\x17\x03\x03\x00\x20" + b"?" * 32)

@@ -18,22 +18,22 @@ from anchor.security.users import (
     token_record_name,
 )
 
-SPANS = st.lists(st.binary(max_size=3).map(prefix_range) | st.binary().map(single_key_range)).map(
-    tuple
-)
-RIGHTS = st.builds(Permissions, SPANS, SPANS, st.booleans(), st.booleans())
+KEY_RANGES = st.lists(
+    st.binary(max_size=3).map(prefix_range) | st.binary().map(single_key_range)
+).map(tuple)
+PERMISSIONS = st.builds(Permissions, KEY_RANGES, KEY_RANGES, st.booleans(), st.booleans())
 
 
-@given(RIGHTS, RIGHTS, st.lists(st.sampled_from(["r", "s"])).map(tuple))
-def test_what_is_recorded_is_read_as_it_was(
+@given(PERMISSIONS, PERMISSIONS, st.lists(st.sampled_from(["r", "s"])).map(tuple))
+def test_records_round_trip_with_any_key_bytes(
     grants: Permissions, role: Permissions, roles: tuple[str, ...]
 ) -> None:
-    user, hashed = User(grants, roles, "scrypt"), hash_token(b"t")
+    user, token_hash = User(grants, roles, "scrypt"), hash_token(b"t")
     records = {
         b"user/u": user.encode(),
         b"role/r": encode_role(role),
-        token_record_name(hashed): Token("u", 5).encode(),
-        b"entered/" + hashed.hex().encode(): b"{}",
+        token_record_name(token_hash): Token("u", 5).encode(),
+        b"entered/" + token_hash.hex().encode(): b"{}",
         b"~open/node1": b"{}",
     }
     accounts = Accounts.load(3, records)
@@ -41,15 +41,15 @@ def test_what_is_recorded_is_read_as_it_was(
         3,
         {"u": user},
         {"r": role},
-        {hashed: Token("u", 5)},
-        frozenset({hashed}),
+        {token_hash: Token("u", 5)},
+        frozenset({token_hash}),
         frozenset({"node1"}),
     )
-    assert accounts.tokens_of("u") == {hashed: Token("u", 5)}
+    assert accounts.tokens_of("u") == {token_hash: Token("u", 5)}
     assert accounts.tokens_of("v") == {}
 
 
-def test_a_user_may_do_what_its_roles_may() -> None:
+def test_a_user_gets_the_permissions_of_its_existing_roles() -> None:
     reads = Permissions((prefix_range(b"a"),))
     writes = Permissions((), (prefix_range(b"b"),), sees_state=True)
     users = {"u": User(reads, ("r", "gone")), "root": User(roles=("all",))}
@@ -59,7 +59,7 @@ def test_a_user_may_do_what_its_roles_may() -> None:
     assert accounts.permissions_of("v") is None
 
 
-def test_a_record_that_cannot_be_read_gives_no_rights() -> None:
+def test_an_unreadable_record_grants_nothing() -> None:
     """A field from a later version may restrict access."""
     good = User(Permissions(administers=True)).encode()
     records = {
@@ -72,13 +72,13 @@ def test_a_record_that_cannot_be_read_gives_no_rights() -> None:
     assert Accounts.load(1, records) == Accounts(1)
 
 
-def test_a_token_is_known_by_all_of_its_hash() -> None:
-    hashed = hash_token(b"anchor_x")
-    assert token_id(hashed) == hashed.hex()[:12]
-    assert hash_token(b"anchor_") != hashed
+def test_a_token_id_is_a_prefix_of_its_hash() -> None:
+    token_hash = hash_token(b"anchor_x")
+    assert token_id(token_hash) == token_hash.hex()[:12]
+    assert hash_token(b"anchor_") != token_hash
 
 
-def test_names_can_stand_in_a_path_and_a_certificate() -> None:
+def test_names_are_safe_in_paths_and_certificates() -> None:
     assert is_valid_name("billing-2.eu@corp")
     assert not any(map(is_valid_name, ["", "a/b", "-x", "ä", "a b", "x" * 65]))
 
@@ -97,7 +97,7 @@ def test_names_can_stand_in_a_path_and_a_certificate() -> None:
         b'{"but_not_on_sundays":true}',
     ],
 )
-def test_a_record_that_makes_no_sense_here_gives_no_right_and_takes_none(record: bytes) -> None:
+def test_an_unreadable_record_does_not_affect_other_users(record: bytes) -> None:
     reads = Permissions((prefix_range(b"a"),))
     records = {b"user/u": User(reads, ("r",)).encode(), b"role/r": record, b"user/v": record}
     records |= {b"token/00": record, b"~logins": record}

@@ -14,7 +14,7 @@ from anchor.fsm import Compact, Result, Status, Transaction, Write
 from anchor.fsm.commands import write_from_fields
 from anchor.fsm.encoding.commands import decode_batch
 from tests.fsm.model import Model
-from tests.linearizability.revisions import Point
+from tests.linearizability.revisions import State
 from tests.raft.invariants import require
 from tests.simulation.ending import ExpiryModel, without_queue_position
 
@@ -34,10 +34,10 @@ _TOOK_EFFECT = (Status.DONE, Status.ABORTED)  # IMPOSSIBLE has at least read the
 class Reference:
     """The expected history of one run. An entry is recorded when the first node applies it."""
 
-    def __init__(self, chance: random.Random) -> None:
+    def __init__(self, rng: random.Random) -> None:
         self.model = Model()
         self.expiry = ExpiryModel(self.model)
-        self._chance = chance
+        self._rng = rng
         self._revisions = [0]  # the revision after each entry
         self._compacted: list[tuple[int, int]] = []  # (index, compacted revision), sorted by index
 
@@ -56,10 +56,10 @@ class Reference:
     def _apply_batch(self, entry: AppliedEntry, outcome: BatchOutcome) -> None:
         batch = decode_batch(entry.payload)
         if batch.revisions_by_clock:
-            self.model.begin(batch.revisions_by_clock)
+            self.model.enable_revisions(batch.revisions_by_clock)
         self.expiry.limits_grace |= batch.limits_grace
         self.expiry.advance_clock(batch.clock_ms)
-        self.model.is_written |= bool(batch.origin)
+        self.model.has_writes |= bool(batch.origin)
         if outcome.replayed:
             return
         commands = [*map(write_from_fields, batch.writes), *batch.others]
@@ -72,9 +72,9 @@ class Reference:
             if not self.model.revision:
                 require(isinstance(command, Write), "command needs revisions", command)
                 if result.status is Status.DONE:
-                    self.model.write_uncounted([command])
+                    self.model.write_without_revisions([command])
             elif isinstance(command, Write | Transaction) and result.status in _TOOK_EFFECT:
-                expected = self.model.do(command)
+                expected = self.model.execute(command)
                 require(
                     result == expected,
                     "result differs from the model",
@@ -83,14 +83,14 @@ class Reference:
                     expected,
                 )
             elif isinstance(command, Compact):
-                self.model.do(command)
+                self.model.execute(command)
 
-    def initial_state(self) -> Point:
+    def initial_state(self) -> State:
         """Return the state at the first revision."""
         first = min(self.model.states, default=1)
         keys = self.model.states.get(first, {})
         values = {key.decode(): (each.value.decode(), each.mod_index) for key, each in keys.items()}
-        return Point(first, values, frozenset())
+        return State(first, values, frozenset())
 
     def values_at(self, revision: int) -> dict[str, str]:
         """Return the values of all keys at a revision."""
@@ -109,13 +109,13 @@ class Reference:
             is_ordered = [at for at, _ in neighbors] == sorted({at for at, _ in neighbors})
             is_ordered &= neighbors == sorted(neighbors, key=lambda each: each[1])
             require(is_ordered, "compacted revision differs or regresses", node_id, *neighbors)
-        if revision and self._chance.random() < HISTORICAL_READ_PROBABILITY:
+        if revision and self._rng.random() < HISTORICAL_READ_PROBABILITY:
             self._check_historical_read(node_id, machine)
 
     def _check_historical_read(self, node_id: str, machine: StateMachine) -> None:
         """Check a read of a random key at a random uncompacted revision."""
-        revision = self._chance.randint(machine.compacted, machine.revision)
-        key = self._chance.choice([*self.model.keys, b"k0"])
+        revision = self._rng.randint(machine.compacted, machine.revision)
+        key = self._rng.choice([*self.model.keys, b"k0"])
         actual, expected = machine.get_as_of(key, revision), self.model.states[revision].get(key)
         is_same = without_queue_position(actual) == without_queue_position(expected)
         require(is_same, "wrong historical read", node_id, revision, key, actual, expected)

@@ -67,7 +67,7 @@ class Client:
         self,
         name: str,
         cluster: Cluster,
-        chance: random.Random,
+        rng: random.Random,
         plan: Plan,
         deduplication: Deduplication,
     ) -> None:
@@ -77,19 +77,19 @@ class Client:
         self.history: list[Operation] = []
         self.request: PendingRequest | None = None
         self._cluster = cluster
-        self._chance = chance
+        self._rng = rng
         self._plan = plan
         self._session_requested_ms = self._session_used_ms = 0.0
         self._known_indexes: dict[
             str, int
         ] = {}  # last seen mod_index by key; 0 if the key was absent
-        self._node = chance.choice(sorted(cluster.nodes))
+        self._node = rng.choice(sorted(cluster.nodes))
         self._sequence = 0  # sequence number of the last write, for the session or idempotency key
         self._value_count = 0
         self._rename_count = 0
         self._attempt: Attempt | None = None
         self._stopping = False
-        self._after(chance.random() * plan.think_ms, self._next_request)
+        self._after(rng.random() * plan.think_ms, self._next_request)
 
     def stop(self) -> None:
         """Send no new requests, but finish the one in flight."""
@@ -119,46 +119,44 @@ class Client:
         return self._draw_native_request()
 
     def _draw_native_request(self) -> KeyRequest | TransactionRequest:
-        chance, plan = self._chance, self._plan
-        key = chance.choice(plan.key_names)
+        rng, plan = self._rng, self._plan
+        key = rng.choice(plan.key_names)
         now_ms = self._cluster.agenda.now_ms
-        if chance.random() < plan.transaction_ratio:
+        if rng.random() < plan.transaction_ratio:
             return self._draw_transaction(now_ms)
-        if chance.random() < plan.read_ratio:
-            return KeyRequest(Kind.GET, key, now_ms, lease=chance.random() < plan.lease_read_ratio)
+        if rng.random() < plan.read_ratio:
+            return KeyRequest(Kind.GET, key, now_ms, lease=rng.random() < plan.lease_read_ratio)
         self._sequence += 1
         kind, _, value, expected = self._draw_write(key)
         return KeyRequest(kind, key, now_ms, value, expected, number=self._sequence)
 
     def _draw_write(self, key: str) -> Part:
-        chance = self._chance
+        rng = self._rng
         expected = (
-            self._known_indexes.get(key, 0)
-            if chance.random() < self._plan.conditional_ratio
-            else None
+            self._known_indexes.get(key, 0) if rng.random() < self._plan.conditional_ratio else None
         )
-        if chance.random() < 0.15:
+        if rng.random() < 0.15:
             return Part(Kind.DELETE, key, None, expected)
         self._value_count += 1
         return Part(Kind.PUT, key, f"{self.name}.{self._value_count}", expected)
 
     def _draw_transaction(self, now_ms: float) -> TransactionRequest:
         """Draw a transaction that reads and writes some keys, or deletes all keys."""
-        chance, keys = self._chance, self._plan.key_names
+        rng, keys = self._rng, self._plan.key_names
         self._sequence += 1
-        if chance.random() < 0.1:
+        if rng.random() < 0.1:
             parts = [Part(Kind.DELETE, key) for key in keys]
         else:
             parts = [
                 Part(Kind.GET, key)
-                if chance.random() < self._plan.read_ratio
+                if rng.random() < self._plan.read_ratio
                 else self._draw_write(key)
-                for key in chance.sample(keys, chance.randint(1, len(keys)))
+                for key in rng.sample(keys, rng.randint(1, len(keys)))
             ]
-        return build_transaction(now_ms, self._sequence, parts, keys, chance)
+        return build_transaction(now_ms, self._sequence, parts, keys, rng)
 
     def _open_session(self) -> None:
-        token = self._chance.getrandbits(64)
+        token = self._rng.getrandbits(64)
         self._session_requested_ms = self._cluster.agenda.now_ms
         command = OpenSession(self._plan.session_ttl_ms, token, self._plan.max_sessions)
         self._send_attempt(
@@ -181,8 +179,8 @@ class Client:
             else:
                 attempt.resolve(ConnectionRefusedError())
 
-        self._after(LOCAL_LATENCY_MS * (0.5 + self._chance.random()), arrive)
-        self._after(self._chance.choice(self.timeouts_ms), lambda: self._on_timeout(attempt))
+        self._after(LOCAL_LATENCY_MS * (0.5 + self._rng.random()), arrive)
+        self._after(self._rng.choice(self.timeouts_ms), lambda: self._on_timeout(attempt))
 
     def _on_timeout(self, attempt: Attempt) -> None:
         if self._attempt is attempt:
@@ -195,7 +193,7 @@ class Client:
         if isinstance(attempt.request, PendingRequest):
             outcome = attempt.request.build_response(attempt.node, attempt.committed_index, outcome)
         self._after(
-            LOCAL_LATENCY_MS * (0.5 + self._chance.random()),
+            LOCAL_LATENCY_MS * (0.5 + self._rng.random()),
             lambda: self._on_response(attempt, outcome),
         )
 
@@ -261,12 +259,12 @@ class Client:
         elif self.deduplication is Deduplication.NONE:
             self._record_unknown(request)
         else:
-            self._after(RETRY_DELAY_MS * self._chance.random(), self._send)
+            self._after(RETRY_DELAY_MS * self._rng.random(), self._send)
 
     def _switch_node(self) -> None:
         """Switch nodes. After healing, go round-robin: a removed node may never respond."""
         nodes = sorted(self._cluster.nodes)
-        chosen = self._chance.choice(nodes)
+        chosen = self._rng.choice(nodes)
         self._node = nodes[nodes.index(self._node) - 1] if self._stopping else chosen
 
     # ----------------------------------------------------------------- history
@@ -283,7 +281,7 @@ class Client:
             recorded = operation._replace(ended=now_ms if is_known else inf)
             self.history.append(recorded)
             self._cluster.trace.operation_ended(self._node, recorded)
-            if is_known and (operation.together is None or operation.outcome is Outcome.DONE):
+            if is_known and (operation.transaction is None or operation.outcome is Outcome.DONE):
                 self._known_indexes[operation.key] = operation.etag or 0
         outcome = operations[0].outcome if operations else Outcome.UNKNOWN
         self._cluster.trace.count(f"{request.name} {outcome.value}")
@@ -293,11 +291,11 @@ class Client:
         """Set the client name on the operations."""
         return [
             each._replace(
-                client=self.name, together=each.together and f"{self.name} {each.together}"
+                client=self.name, transaction=each.transaction and f"{self.name} {each.transaction}"
             )
             for each in operations
         ]
 
     def _think(self) -> None:
         self.request = None
-        self._after(2 * self._plan.think_ms * self._chance.random(), self._next_request)
+        self._after(2 * self._plan.think_ms * self._rng.random(), self._next_request)

@@ -10,12 +10,12 @@ from anchor.settings import NEWEST_PROTOCOL
 from tests.raft.invariants import (
     CommittedEntries,
     ConfigurationSafety,
+    DurableBeforeSend,
     ElectionSafety,
     LeaderAppendOnly,
     LogMatching,
-    MatchesAreReal,
-    NeverBack,
-    PromisesAreDurable,
+    MatchIndexIsDurable,
+    MonotonicState,
     require,
 )
 from tests.simulation.agenda import Scheduler
@@ -66,8 +66,8 @@ class Cluster:
         servers: dict[str, Node] = self.nodes
         committed = CommittedEntries(servers)  # type: ignore[arg-type]
         self.committed = committed
-        self._monotonicity = NeverBack()
-        self._matches = MatchesAreReal(servers)  # type: ignore[arg-type]
+        self._monotonicity = MonotonicState()
+        self._matches = MatchIndexIsDurable(servers)  # type: ignore[arg-type]
         self._checked: dict[str, tuple[object, ...]] = {}  # each node's state at its last check
         self.checkers: list[Checker] = [
             ElectionSafety(),
@@ -78,7 +78,7 @@ class Cluster:
             ConfigurationSafety(),
             PromotionSafety(self.nodes),
         ]
-        self._durability = PromisesAreDurable()
+        self._durability = DurableBeforeSend()
         self._log_matching = LogMatching()
         ids = [f"n{number + 1}" for number in range(voters + spares)]
         for node_id in ids:
@@ -175,7 +175,7 @@ class Cluster:
     def reset_node(self, node: Node) -> None:
         """Reset what is tracked for a node whose disk was lost or replaced."""
         self.network.drop_in_flight(node.id)
-        self._monotonicity.forget(node.id)
+        self._monotonicity.reset(node.id)
 
     def process_ended(self, node: Node) -> None:
         """Break a dead node's connections. Its peers notice after a short delay."""

@@ -17,7 +17,7 @@ from itertools import groupby
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.linearizability.wording import asked, told
+from tests.linearizability.wording import describe_request, describe_result
 from tests.simulation.scene import NodeState
 from tests.simulation.wording import shorten
 
@@ -85,12 +85,14 @@ def other_lines(timeline: Timeline) -> Iterator[DiagramLine]:
     for annotation in timeline.notes:
         yield DiagramLine(annotation.at_ms, f"{annotation.node_id} {annotation.text}".strip())
     for operation in timeline.operations:
-        what = f"{operation.client}: {operation.key} {asked(operation)}"
+        description = f"{operation.client}: {operation.key} {describe_request(operation)}"
         if operation.ended <= timeline.ended_ms:
             since = f"(sent at {operation.began:.1f})"
-            yield DiagramLine(operation.ended, f"{what} → {told(operation)} {since}")
+            yield DiagramLine(
+                operation.ended, f"{description} → {describe_result(operation)} {since}"
+            )
         else:
-            yield DiagramLine(max(operation.began, timeline.began_ms), f"{what} …")
+            yield DiagramLine(max(operation.began, timeline.began_ms), f"{description} …")
 
 
 def render_line(line: DiagramLine, nodes: Sequence[str], timeline: Timeline) -> str:

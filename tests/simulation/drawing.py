@@ -20,7 +20,7 @@ from anchor.raft import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from tests.linearizability.wording import asked, told
+from tests.linearizability.wording import describe_request, describe_result
 from tests.simulation.layout import CHARACTER_WIDTH, ROW, TOP, Labels, Rows, end_of, instants_of
 from tests.simulation.scene import NodeState
 from tests.simulation.trace import EventKind
@@ -206,7 +206,7 @@ def draw_message_label(drawing: Drawing, arrow: Arrow, labels: Labels) -> str:
     )
     text = f"{arrow.text}, {arrow.times} times" if arrow.times > 1 else arrow.text
     positions = ((x1 + fraction * (x2 - x1), y1 + fraction * (y2 - y1)) for fraction in fractions)
-    return draw_label(text, *labels.place(text, positions))
+    return draw_label(text, *labels.choose_position(text, positions))
 
 
 def draw_label(text: str, x: float, y: float, css_class: str = "") -> str:
@@ -244,10 +244,10 @@ def draw_clients(drawing: Drawing) -> Iterator[str]:
     for operation in timeline.operations:
         x, top = drawing.clients[operation.client], rows.y_at(operation.began)
         y = rows.y_of(end_of(operation, timeline), id(operation))
-        wrong = "wrong" if operation in timeline.contradicting else ""
-        response = told(operation) if operation.ended <= timeline.ended_ms else "…"
-        text = f"{operation.client}: {operation.key} {asked(operation)} → {response}"
+        highlight = "wrong" if operation in timeline.contradicting else ""
+        response = describe_result(operation) if operation.ended <= timeline.ended_ms else "…"
+        text = f"{operation.client}: {operation.key} {describe_request(operation)} → {response}"
         yield (
-            f'<line class="client {wrong}" x1="{x}" x2="{x}" y1="{top:.1f}" y2="{y:.1f}"/>'
-            f"{draw_side_text(drawing, y, text, wrong)}"
+            f'<line class="client {highlight}" x1="{x}" x2="{x}" y1="{top:.1f}" y2="{y:.1f}"/>'
+            f"{draw_side_text(drawing, y, text, highlight)}"
         )

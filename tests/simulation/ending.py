@@ -130,7 +130,7 @@ class ExpiryModel:
             self._expire(attached)
 
     def _expire(self, keys: list[bytes]) -> None:
-        self._model.end(keys)
+        self._model.expire(keys)
         for key in keys:
             if key in self.holders:
                 self.holders[key].on_expired()
@@ -166,18 +166,18 @@ class TtlHolder:
     half of its sessions it chooses the ID and uses no token, as etcd clients do.
     """
 
-    def __init__(self, number: int, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
+    def __init__(self, number: int, cluster: Cluster, rng: random.Random, plan: Plan) -> None:
         self._key = b"t%d" % number  # no other client writes it
         self._has_session = number % 2 == 1
         self._session: tuple[int, int] | None = None
         self._cluster = cluster
-        self._chance = chance
+        self._rng = rng
         self._ttl_ms = plan.key_ttl_ms
         self._min_lifetime_ms = plan.min_lifetime_ms(plan.key_ttl_ms)
         self._renewed_ms: float | None = None  # send time of the last successful renewal
         self._is_stopping = False
         cluster.reference.expiry.holders[self._key] = self
-        cluster.agenda.after(self._ttl_ms * chance.random(), self._step)
+        cluster.agenda.after(self._ttl_ms * rng.random(), self._step)
 
     def stop(self) -> None:
         """Stop renewing."""
@@ -196,11 +196,11 @@ class TtlHolder:
     def _step(self) -> None:
         if self._is_stopping:
             return
-        node = self._chance.choice(list(self._cluster.nodes.values()))
+        node = self._rng.choice(list(self._cluster.nodes.values()))
         # The API rejects TTLs until all members support them.
         if node.up and node.replica.machine.revision:
             self._renew(node)
-        skips = self._chance.random() < 0.1
+        skips = self._rng.random() < 0.1
         self._cluster.agenda.after(self._ttl_ms * (3.0 if skips else 0.3), self._step)
 
     def _renew(self, node: Node) -> None:
@@ -208,7 +208,7 @@ class TtlHolder:
         if not self._has_session:
             self._write(node, Lifetime(self._ttl_ms), lambda: self._renewed(began_ms))
         elif self._session is None:
-            token = self._chance.getrandbits(64)
+            token = self._rng.getrandbits(64)
             chosen = token if token % 2 else 0
             command = OpenSession(self._ttl_ms, token, 100, chosen)
 

@@ -9,7 +9,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import SILENCE_SECONDS, Answer, Broken, ExchangeError, NotSent
+from anchor.client.connections import (
+    SILENCE_SECONDS,
+    ConnectionBroken,
+    ExchangeError,
+    NotSent,
+    Response,
+)
 from tests.simulation.network import LOCAL_LATENCY_MS
 from tests.simulation.process import Signal
 from tests.simulation.serving import RequestHandler
@@ -31,10 +37,10 @@ MAX_DELAY_MS = 1500.0
 class SimulatedConnections:
     """The connections of one client process."""
 
-    def __init__(self, process: Process, cluster: Cluster, chance: random.Random) -> None:
+    def __init__(self, process: Process, cluster: Cluster, rng: random.Random) -> None:
         self._process = process
         self._cluster = cluster
-        self._chance = chance
+        self._rng = rng
         self._used: set[str] = set()  # sessions
         self._closed: set[str] = set()
 
@@ -56,12 +62,12 @@ class SimulatedConnections:
         timeout: float,  # noqa: ASYNC109 - matches the product's signature
         _connect_timeout: float,
         when_silent: Callable[[], Awaitable[None]] | None = None,
-    ) -> Answer:
+    ) -> Response:
         """Send a request and wait for the response, like ``Connections.exchange``."""
         self._process.check_alive()
         self._track_session(request)
         deadline = clock() + timeout
-        response_signal = Signal[Answer | ExchangeError](self._process)
+        response_signal = Signal[Response | ExchangeError](self._process)
         self._deliver(self._arrive, self._cluster.nodes[endpoint], request, response_signal)
         response = None
         if when_silent is not None:
@@ -70,7 +76,7 @@ class SimulatedConnections:
                 await when_silent()
         response = response or await response_signal.wait(deadline - clock())
         if response is None:
-            raise Broken(f"{endpoint} did not respond in time")
+            raise ConnectionBroken(f"{endpoint} did not respond in time")
         if isinstance(response, ExchangeError):
             raise response
         if 400 <= response.status < 500:
@@ -79,22 +85,22 @@ class SimulatedConnections:
 
     def _deliver(self, action: Callable[..., None], *arguments: object) -> None:
         """Deliver a request or response after a delay, unless it is lost."""
-        delay_ms, draw = LOCAL_LATENCY_MS * (0.5 + self._chance.random()), self._chance.random()
+        delay_ms, draw = LOCAL_LATENCY_MS * (0.5 + self._rng.random()), self._rng.random()
         if not self._cluster.healed:
             if draw < LOSS_PROBABILITY:
                 return
             if draw < LOSS_PROBABILITY + DELAY_PROBABILITY:
-                delay_ms += MAX_DELAY_MS * self._chance.random()
+                delay_ms += MAX_DELAY_MS * self._rng.random()
         self._cluster.agenda.after(delay_ms, action, *arguments)
 
     def _arrive(
-        self, node: Node, request: Request, response_signal: Signal[Answer | ExchangeError]
+        self, node: Node, request: Request, response_signal: Signal[Response | ExchangeError]
     ) -> None:
         if node.up:
             handler = RequestHandler(
                 node,
                 request,
-                self._chance,
+                self._rng,
                 lambda response: self._deliver(response_signal.send, response),
             )
             handler.handle()

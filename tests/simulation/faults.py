@@ -49,7 +49,7 @@ class Fault:
     name: ClassVar[str] = "nothing"
     is_cluster_wide: ClassVar[bool] = False  # if True, ``target`` is ignored
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         """Inject the fault and schedule its end."""
         raise NotImplementedError
 
@@ -67,7 +67,7 @@ class Fault:
             [text, *(f", {each.name} {getattr(self, each.name)}" for each in own_fields)]
         )
 
-    def find_target(self, cluster: Cluster, chance: random.Random) -> Node:
+    def find_target(self, cluster: Cluster, rng: random.Random) -> Node:
         """Return the node that the fault applies to."""
         if self.target in cluster.nodes:
             return cluster.nodes[self.target]
@@ -75,7 +75,7 @@ class Fault:
         if self.target == LEADER and leader is not None:
             return leader
         others = [node for node in cluster.members() if self.target == ANY or node is not leader]
-        return chance.choice(others or list(cluster.nodes.values()))
+        return rng.choice(others or list(cluster.nodes.values()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,12 +84,12 @@ class Crash(Fault):
 
     name: ClassVar[str] = "crash"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         """Crash the node, sometimes right after a flush of its state."""
-        node = self.find_target(cluster, chance)
-        if node.up and chance.random() < 0.3:
+        node = self.find_target(cluster, rng)
+        if node.up and rng.random() < 0.3:
             node.disk.flush()
-        node.crash(keep=chance.choice((0, 0, 1, 2, 5)))
+        node.crash(keep=rng.choice((0, 0, 1, 2, 5)))
         cluster.later(self.duration_ms, node.start)
 
 
@@ -100,10 +100,10 @@ class CrashAll(Fault):
     name: ClassVar[str] = "crash of all"
     is_cluster_wide: ClassVar[bool] = True
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         for node in cluster.nodes.values():
-            node.crash(keep=chance.choice((0, 1, 3)))
-            cluster.later(self.duration_ms * (0.5 + chance.random()), node.start)
+            node.crash(keep=rng.choice((0, 1, 3)))
+            cluster.later(self.duration_ms * (0.5 + rng.random()), node.start)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,8 +112,8 @@ class Pause(Fault):
 
     name: ClassVar[str] = "pause"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        node = self.find_target(cluster, chance)
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        node = self.find_target(cluster, rng)
         node.pause()
         cluster.later(self.duration_ms, node.resume)
 
@@ -122,15 +122,15 @@ class Pause(Fault):
 class LinkFault(Fault):
     """Base class for faults that drop all traffic on some links."""
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         """Cut the links and schedule their restoration."""
-        description, links = self.choose_links(cluster, chance)
+        description, links = self.choose_links(cluster, rng)
         cluster.trace.fault("", description)
         for link in links:
             cluster.network.cut(*link)
         cluster.later(self.duration_ms, self._restore, cluster, description, links)
 
-    def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
+    def choose_links(self, cluster: Cluster, rng: random.Random) -> tuple[str, Links]:
         """Return a description and the (sender, recipient) pairs to cut."""
         raise NotImplementedError
 
@@ -148,11 +148,11 @@ class Partition(LinkFault):
     companions: int = 0
     name: ClassVar[str] = "partition"
 
-    def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
+    def choose_links(self, cluster: Cluster, rng: random.Random) -> tuple[str, Links]:
         """Choose all links between the two sides."""
-        node = self.find_target(cluster, chance)
+        node = self.find_target(cluster, rng)
         others = [i for i in cluster.nodes if i != node.id]
-        side = {node.id, *chance.sample(others, min(self.companions, len(others)))}
+        side = {node.id, *rng.sample(others, min(self.companions, len(others)))}
         return links_between(side, cluster.nodes.keys() - side)
 
 
@@ -163,9 +163,9 @@ class OneWayPartition(LinkFault):
     inbound: bool = False
     name: ClassVar[str] = "one-way cut"
 
-    def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
+    def choose_links(self, cluster: Cluster, rng: random.Random) -> tuple[str, Links]:
         """Choose all of the node's links in one direction."""
-        node = self.find_target(cluster, chance)
+        node = self.find_target(cluster, rng)
         others = [i for i in cluster.nodes if i != node.id]
         if self.inbound:
             return f"traffic to {node.id} is dropped", [(i, node.id) for i in others]
@@ -178,11 +178,11 @@ class BridgePartition(LinkFault):
 
     name: ClassVar[str] = "bridge"
 
-    def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
+    def choose_links(self, cluster: Cluster, rng: random.Random) -> tuple[str, Links]:
         """Choose all links between the two sides, except those of the bridge node."""
-        bridge = self.find_target(cluster, chance).id
+        bridge = self.find_target(cluster, rng).id
         others = [i for i in cluster.nodes if i != bridge]
-        chance.shuffle(others)
+        rng.shuffle(others)
         left = set(others[: len(others) // 2])
         return links_between(left, set(others) - left)
 
@@ -194,11 +194,11 @@ class Flapping(Fault):
     interval_ms: float = 150.0
     name: ClassVar[str] = "flapping"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        node = self.find_target(cluster, chance)
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        node = self.find_target(cluster, rng)
         for number in range(int(self.duration_ms / self.interval_ms / 2)):
             cut = Partition(0, node.id, self.interval_ms)
-            cluster.later(2 * number * self.interval_ms, cut.inject, cluster, chance)
+            cluster.later(2 * number * self.interval_ms, cut.inject, cluster, rng)
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,8 +208,8 @@ class SlowDisk(Fault):
     sync_ms: float = 300.0
     name: ClassVar[str] = "slow disk"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        node = self.find_target(cluster, chance)
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        node = self.find_target(cluster, rng)
         cluster.trace.fault(node.id, f"syncs take {self.sync_ms:.0f} ms")
         cluster.later(self.duration_ms, node.sync_ms.override(self.sync_ms))
 
@@ -220,9 +220,9 @@ class FullDisk(Fault):
 
     name: ClassVar[str] = "full disk"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        node = self.find_target(cluster, chance)
-        space = chance.choice((FreeSpace.LOW, FreeSpace.VOTES_ONLY))
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        node = self.find_target(cluster, rng)
+        space = rng.choice((FreeSpace.LOW, FreeSpace.VOTES_ONLY))
         cluster.trace.fault(node.id, f"free disk space: {space.name.lower()}")
         node.do(lambda: node.raft.set_free_space(space))
         cluster.later(self.duration_ms, node.do, lambda: node.raft.set_free_space(FreeSpace.PLENTY))
@@ -236,8 +236,8 @@ class ClockSkew(Fault):
     jump_ms: float = 0.0
     name: ClassVar[str] = "clock skew"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        node = self.find_target(cluster, chance)
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        node = self.find_target(cluster, rng)
         cluster.trace.fault(
             node.id,
             f"its clock jumps by {self.jump_ms:.0f} ms and runs at {self.rate:.2f}",
@@ -254,7 +254,7 @@ class DegradedNetwork(Fault):
     name: ClassVar[str] = "degraded network"
     is_cluster_wide: ClassVar[bool] = True
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - uses no randomness
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:  # noqa: ARG002 - uses no randomness
         if self.conditions is not None:
             cluster.trace.fault("", f"degraded network: {self.conditions}")
             cluster.later(self.duration_ms, cluster.network.conditions.override(self.conditions))

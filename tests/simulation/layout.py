@@ -86,7 +86,9 @@ class Labels:
     def __init__(self) -> None:
         self._taken: list[tuple[float, float, float]] = []  # (center x, center y, half width)
 
-    def place(self, text: str, positions: Iterable[tuple[float, float]]) -> tuple[float, float]:
+    def choose_position(
+        self, text: str, positions: Iterable[tuple[float, float]]
+    ) -> tuple[float, float]:
         """Return the first free position, or the last one if none is free."""
         half = CHARACTER_WIDTH * len(text) / 2 + 2
         x = y = 0.0

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 class LeaseHolder(TtlHolder):
     """A client that chooses its lease IDs and sends keep-alives to random nodes."""
 
-    def __init__(self, number: int, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
-        super().__init__(number, cluster, chance, plan)
+    def __init__(self, number: int, cluster: Cluster, rng: random.Random, plan: Plan) -> None:
+        super().__init__(number, cluster, rng, plan)
         self._plan = plan
         self._lease = 0
         self._kept_alive_ms = 0.0  # send time of the last successful grant or keep-alive
@@ -46,7 +46,7 @@ class LeaseHolder(TtlHolder):
             self._keep_alive(node, lease, now_ms)
 
     def _grant(self, node: Node, now_ms: float) -> None:
-        lease = 1 + self._chance.getrandbits(62)
+        lease = 1 + self._rng.getrandbits(62)
         request = pb.LeaseGrantRequest(ID=lease, TTL=self._ttl_ms // SECOND_MS)
 
         def on_granted(response: pb.LeaseGrantResponse) -> None:

@@ -13,8 +13,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, cast
 
 from anchor.client.clock import clock
-from anchor.client.core.lock_protocol import GRACE_SHARE, SAFE_SHARE, Holding, Lines
-from anchor.client.core.retry import Calls
+from anchor.client.core.lock_protocol import GRACE_FRACTION, SAFE_FRACTION, LockProtocol, LockQueue
+from anchor.client.core.retry import RetryingCaller
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import ClientError, Locked
 from tests.raft.invariants import require
@@ -25,7 +25,7 @@ from tests.simulation.process import Process, Signal
 if TYPE_CHECKING:
     import random
 
-    from anchor.client.connections import Connections
+    from anchor.client.connections import ConnectionPool
     from tests.simulation.chronicle import Reference
     from tests.simulation.cluster import Cluster
     from tests.simulation.plan import Plan
@@ -45,7 +45,7 @@ class FencedResource:
         self._reference = reference
         self._is_exclusive = plan.min_lifetime_ms(
             plan.lock_ttl_ms
-        ) > SAFE_SHARE * plan.lock_ttl_ms / (1 - DRIFT)
+        ) > SAFE_FRACTION * plan.lock_ttl_ms / (1 - DRIFT)
         self._last_token = 0  # the last token granted to any client
         self._highest_token = 0  # the highest token seen in a write
 
@@ -110,27 +110,27 @@ class LockClient(Process):
         self,
         number: int,
         cluster: Cluster,
-        chance: random.Random,
+        rng: random.Random,
         plan: Plan,
         resource: FencedResource,
     ) -> None:
         super().__init__(f"locker {number}", cluster.agenda, cluster.trace)
         self.known_token = 0
         self.is_done = False
-        self.rate.default = 1 + chance.uniform(-DRIFT, DRIFT)
-        grace_ms = GRACE_SHARE * plan.lock_ttl_ms / self.rate.default
+        self.rate.default = 1 + rng.uniform(-DRIFT, DRIFT)
+        grace_ms = GRACE_FRACTION * plan.lock_ttl_ms / self.rate.default
         self._has_grace = (
             plan.min_lifetime_ms(plan.lock_ttl_ms) > grace_ms
         )  # False if its clock is too slow
         self._cluster = cluster
-        self._chance = chance
+        self._rng = rng
         self._ttl_seconds = plan.lock_ttl_ms / 1000
         self._resource = resource
         self._is_stopping = False
-        self._holding: Holding | None = None
+        self._holding: LockProtocol | None = None
         resource.clients.append(self)
-        cluster.agenda.after(plan.lock_ttl_ms * chance.random(), self._start)
-        cluster.later(plan.lock_ttl_ms * (1 + 2 * chance.random()), self._inject_fault)
+        cluster.agenda.after(plan.lock_ttl_ms * rng.random(), self._start)
+        cluster.later(plan.lock_ttl_ms * (1 + 2 * rng.random()), self._inject_fault)
 
     @property
     def token(self) -> int:
@@ -164,20 +164,20 @@ class LockClient(Process):
 
     def _start(self) -> None:
         if not self.up:
-            self.turn_on()
+            self.power_on()
             self.do(lambda: self.spawn(self._run()))
 
     def _inject_fault(self) -> None:
         """Pause or kill the process for a while."""
-        chance, ttl_ms = self._chance, 1000 * self._ttl_seconds
-        duration_ms = ttl_ms * chance.choice((0.3, 1.0, 2.5)) * chance.random()
-        if chance.random() < 0.7:
+        rng, ttl_ms = self._rng, 1000 * self._ttl_seconds
+        duration_ms = ttl_ms * rng.choice((0.3, 1.0, 2.5)) * rng.random()
+        if rng.random() < 0.7:
             self.pause()
             self._cluster.later(duration_ms, self.resume)
         elif self.up:
-            self.turn_off()
+            self.power_off()
             self._cluster.later(duration_ms, self._start)
-        self._cluster.later(duration_ms + 3 * ttl_ms * chance.random(), self._inject_fault)
+        self._cluster.later(duration_ms + 3 * ttl_ms * rng.random(), self._inject_fault)
 
     def stop(self) -> None:
         """After healing, acquire the lock one last time and finish."""
@@ -188,16 +188,16 @@ class LockClient(Process):
     # ----------------------------------------------------------------- main loop
 
     async def _run(self) -> None:
-        transport = SimulatedConnections(self, self._cluster, self._chance)
-        connections = cast("Connections", transport)
+        transport = SimulatedConnections(self, self._cluster, self._rng)
+        connections = cast("ConnectionPool", transport)
         endpoints = Endpoints(tuple(self._cluster.nodes))
-        calls = Calls(endpoints, connections, self._chance, self.sleep_for, looks_around=False)
-        lines = Lines(calls, LOCK_NAME, (CALL_TIMEOUT_SECONDS, CALL_TIMEOUT_SECONDS))
-        holding = self._holding = Holding(calls, lines, self.id, self._ttl_seconds)
+        calls = RetryingCaller(
+            endpoints, connections, self._rng, self.sleep_for, discovers_members=False
+        )
+        lines = LockQueue(calls, LOCK_NAME, (CALL_TIMEOUT_SECONDS, CALL_TIMEOUT_SECONDS))
+        holding = self._holding = LockProtocol(calls, lines, self.id, self._ttl_seconds)
         while not self.is_done:
-            if await self._acquire(
-                holding, blocking=self._is_stopping or self._chance.random() < 0.7
-            ):
+            if await self._acquire(holding, blocking=self._is_stopping or self._rng.random() < 0.7):
                 is_last = self._is_stopping
                 await self._hold(holding)
                 self.is_done = is_last
@@ -207,14 +207,14 @@ class LockClient(Process):
                 self.id,
                 *transport.open_sessions,
             )
-            if self._chance.random() < 0.5:  # otherwise reacquire immediately
-                await self.sleep_for(0.2 * self._ttl_seconds * self._chance.random())
+            if self._rng.random() < 0.5:  # otherwise reacquire immediately
+                await self.sleep_for(0.2 * self._ttl_seconds * self._rng.random())
 
-    async def _acquire(self, holding: Holding, *, blocking: bool) -> bool:
+    async def _acquire(self, holding: LockProtocol, *, blocking: bool) -> bool:
         """Try to acquire the lock, with a random timeout unless ``blocking``."""
         count = self._cluster.trace.count
         try:
-            await holding.acquire(None if blocking else self._ttl_seconds * self._chance.random())
+            await holding.acquire(None if blocking else self._ttl_seconds * self._rng.random())
         except Locked:
             count("lock: timed out")
         except ClientError as error:
@@ -224,7 +224,7 @@ class LockClient(Process):
             return True
         return False
 
-    async def _hold(self, holding: Holding) -> None:
+    async def _hold(self, holding: LockProtocol) -> None:
         """Keep the lock alive like :class:`anchor.client.lock.Lock`, and write to the resource."""
         released, lost = Signal[bool](self), Signal[bool](self)
 
@@ -232,17 +232,17 @@ class LockClient(Process):
             return bool(await released.wait(seconds))
 
         async def keep() -> None:
-            if not await holding.keep(is_released):
+            if not await holding.keep_alive(is_released):
                 self._cluster.trace.count("lock: lost")
                 lost.send(True)
 
         self.spawn(keep())
-        ttl_multiple = 0.0 if self._is_stopping else self._chance.choice((0.0, 0.3, 2.0))
-        release_at = clock() + ttl_multiple * self._ttl_seconds * self._chance.random()
+        ttl_multiple = 0.0 if self._is_stopping else self._rng.choice((0.0, 0.3, 2.0))
+        release_at = clock() + ttl_multiple * self._ttl_seconds * self._rng.random()
         while True:
             if await self._wait_if_lost(holding, lost):
                 break
-            delay_ms = 1000 * self._ttl_seconds * self._chance.random() ** 4
+            delay_ms = 1000 * self._ttl_seconds * self._rng.random() ** 4
             self._agenda.after(delay_ms, self._resource.write, self, holding.token)
             if clock() >= release_at or self._is_stopping:
                 break
@@ -250,7 +250,7 @@ class LockClient(Process):
         released.send(True)
         await holding.release()
 
-    async def _wait_if_lost(self, holding: Holding, lost: Signal[bool]) -> bool:
+    async def _wait_if_lost(self, holding: LockProtocol, lost: Signal[bool]) -> bool:
         """Return True once the loss of the lock is reported, or False if it is still held."""
         while not holding.seconds_left:
             session = holding._session

@@ -29,9 +29,9 @@ class LostDisk(Fault):
 
     name: ClassVar[str] = "lost disk"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         """Crash the node, and check later whether the cluster can do without its disk."""
-        node = self.find_target(cluster, chance)
+        node = self.find_target(cluster, rng)
         if cluster.node_awaiting_disk is None and node.up:
             cluster.node_awaiting_disk = node
             node.crash()

@@ -38,14 +38,14 @@ class Machine:
 
     # ----------------------------------------------------------------- power
 
-    def turn_on(self) -> None:
+    def power_on(self) -> None:
         """Start a process, with its clock at zero."""
         self.up = True
         self.start_count += 1
         self._clock_ms, self._clock_read_ms = 0.0, self._agenda.now_ms
         self._trace.process_event(self.id, ProcessEvent.STARTED)
 
-    def turn_off(self) -> None:
+    def power_off(self) -> None:
         """Kill the process and drop the actions that were waiting for it."""
         self.up = False
         self._pause_count = 0

@@ -27,9 +27,9 @@ class Trigger(Enum):
     INSTALLING = "a member has installed a snapshot that is not durable yet"
 
 
-def predicate_for(moment: Trigger) -> Callable[[Node], bool]:
+def predicate_for(trigger: Trigger) -> Callable[[Node], bool]:
     """Return the predicate that tells whether a node is in the trigger state."""
-    return _PREDICATES[moment]
+    return _PREDICATES[trigger]
 
 
 def _is_changing(node: Node) -> bool:

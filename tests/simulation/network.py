@@ -51,12 +51,12 @@ class Network:
     """Delivers messages between nodes, subject to the current conditions and cut links."""
 
     def __init__(
-        self, agenda: Scheduler, chance: random.Random, nodes: Mapping[str, Node], trace: Trace
+        self, agenda: Scheduler, rng: random.Random, nodes: Mapping[str, Node], trace: Trace
     ) -> None:
         self.conditions = Overridable(RELIABLE)
         self.distance_ms = 0.0  # base one-way latency between any two nodes
         self._agenda = agenda
-        self._chance = chance
+        self._rng = rng
         self._nodes = nodes
         self._trace = trace
         self.checks_incarnations = (
@@ -96,7 +96,7 @@ class Network:
 
     def delay_ms(self) -> float:
         """Draw the latency of the next message."""
-        conditions, draw = self.conditions.current, self._chance.random
+        conditions, draw = self.conditions.current, self._rng.random
         fraction = draw()
         delay_ms = self.distance_ms + conditions.delay_ms * (0.5 + 2.5 * fraction * fraction)
         if conditions.late and draw() < conditions.late:
@@ -108,14 +108,14 @@ class Network:
         conditions = self.conditions.current
         number = self._trace.sent(message)
         if self._cuts.get((message.sender, message.recipient), 0) > 0 or (
-            conditions.loss and self._chance.random() < conditions.loss
+            conditions.loss and self._rng.random() < conditions.loss
         ):
             self._trace.lost(number, message)
             return
         sender = self._nodes[message.sender].identity
         envelope = sender.envelope(message) if self.checks_incarnations else None
         self._agenda.after(self.delay_ms(), self._arrive, number, message, envelope)
-        if conditions.duplication and self._chance.random() < conditions.duplication:
+        if conditions.duplication and self._rng.random() < conditions.duplication:
             self._agenda.after(self.delay_ms(), self._arrive, number, message, envelope)
 
     def _arrive(self, number: int, message: Message, envelope: Envelope | None) -> None:

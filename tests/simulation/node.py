@@ -116,7 +116,7 @@ class Node(Machine):
     watches: WatchHub
 
     def __init__(
-        self, node_id: str, cluster: Cluster, chance: random.Random, lease_rng: random.Random
+        self, node_id: str, cluster: Cluster, rng: random.Random, lease_rng: random.Random
     ) -> None:
         super().__init__(node_id, cluster.agenda, cluster.trace)
         self.disk = Disk()
@@ -125,7 +125,7 @@ class Node(Machine):
         self.snapshot_entries = 1000
         self.history = KEEP_ALL_HISTORY
         self._cluster = cluster
-        self._chance = chance
+        self._rng = rng
         self.random_bytes = lease_rng.randbytes
         self._has_peers = True
         self._received: dict[int, dict[bytes, bytes]] = {}  # received snapshot contents, by index
@@ -138,7 +138,7 @@ class Node(Machine):
         """Start or restart the process from its disk."""
         if self.up:
             return
-        self.turn_on()
+        self.power_on()
         self._ticks_done = self._sweep_at = self._rollback_check_at = 0
         self.has_changed = True
         self._committed, self._role = 0, (Role.FOLLOWER, 0)  # as last traced
@@ -157,7 +157,7 @@ class Node(Machine):
             self.id,
             self.disk,
             self._cluster.options,
-            random.Random(self._chance.getrandbits(64)),
+            random.Random(self._rng.getrandbits(64)),
             applied_index=machine.applied_index,
             incarnation=self.identity.incarnation,
         )
@@ -167,7 +167,7 @@ class Node(Machine):
         self._watch_liveness = LeaderLossGuard(
             self.watches, self.raft, election_timeout_ms / 1000, lambda: self.clock_ms() / 1000
         )
-        origin = 1 + self._chance.getrandbits(63)
+        origin = 1 + self._rng.getrandbits(63)
         writes, reads, lease_reads = (
             IntervalPolicy(ImmediatePolicy(), self._schedule_wakeup, lambda: self.clock_ms() / 1000)
             for _ in range(3)
@@ -205,7 +205,7 @@ class Node(Machine):
         """Lose power. The oldest ``keep`` unsynced writes survive."""
         if not self.up:
             return
-        self.turn_off()
+        self.power_off()
         self.disk.crash(keep)
         self._cluster.process_ended(self)
         clients, self._pending = self._pending, {}
@@ -411,7 +411,7 @@ class Node(Machine):
             if self.up and self.start_count == start_count:
                 self.do(lambda: self.raft.snapshot_sent(recipient.id, success=arrived))
 
-        self._agenda.after(TRANSFER_MS * (0.5 + self._chance.random()), arrive)
+        self._agenda.after(TRANSFER_MS * (0.5 + self._rng.random()), arrive)
 
     # ----------------------------------------------------------------- clients
 
@@ -484,7 +484,7 @@ class Node(Machine):
         """Start a log sync unless one is in progress."""
         self.has_changed = True
         if self.replica.begin_sync():
-            delay_ms = self.sync_ms.current * (0.5 + self._chance.random())
+            delay_ms = self.sync_ms.current * (0.5 + self._rng.random())
             covered = len(self.disk.queue)
             self._agenda.after(delay_ms, self._synced, self.start_count, covered)
 

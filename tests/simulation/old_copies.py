@@ -28,9 +28,9 @@ class DiskRollback(Fault):
 
     name: ClassVar[str] = "disk rollback"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         """Copy a disk and schedule the rollback."""
-        node = self.find_target(cluster, chance)
+        node = self.find_target(cluster, rng)
         if node.up:
             cluster.later(self.duration_ms, self._stop, cluster, node, node.disk.copy(), node.disk)
 

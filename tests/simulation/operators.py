@@ -29,12 +29,12 @@ class LeadershipTransfer(Fault):
 
     name: ClassVar[str] = "transfer"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        leader, target = cluster.leader(), self.find_target(cluster, chance).id
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        leader, target = cluster.leader(), self.find_target(cluster, rng).id
         if leader is None:
             return
         if target == leader.id:
-            target = chance.choice([i for i in cluster.nodes if i != leader.id])
+            target = rng.choice([i for i in cluster.nodes if i != leader.id])
 
         def transfer() -> None:
             try:
@@ -54,8 +54,8 @@ class Snapshot(Fault):
     tail: int = 0
     name: ClassVar[str] = "snapshot"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        node = self.find_target(cluster, chance)
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        node = self.find_target(cluster, rng)
         node.do(lambda: node.compact(self.tail))
 
 
@@ -65,11 +65,11 @@ class Compaction(Fault):
 
     name: ClassVar[str] = "compaction"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
-        node = self.find_target(cluster, chance)
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        node = self.find_target(cluster, rng)
         if node.up and node.replica.machine.revision:
             newest = node.replica.machine.revision
-            revision = chance.choice((newest, chance.randint(0, newest)))
+            revision = rng.choice((newest, rng.randint(0, newest)))
             cluster.trace.fault(node.id, f"compacts up to revision {revision}")
             node.write(encode_command(Compact(revision)), None, IgnoredOutcome())
 
@@ -81,7 +81,7 @@ class Upgrade(Fault):
     name: ClassVar[str] = "upgrade"
     is_cluster_wide: ClassVar[bool] = True
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - uses no randomness
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:  # noqa: ARG002 - uses no randomness
         upgrade(cluster)
 
 
@@ -122,13 +122,13 @@ class ChangeMembers(Fault):
     name: ClassVar[str] = "membership change"
     is_cluster_wide: ClassVar[bool] = True
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         """Retry the change on the current leader until it is committed or the time is up."""
         voters, learners = set(self.voters), set(self.learners)
         if not voters:
             ids = sorted(cluster.nodes)
-            voters = set(chance.sample(ids, chance.randint(max(1, len(ids) // 2), len(ids))))
-            learners = {i for i in ids if i not in voters and chance.random() < 0.4}
+            voters = set(rng.sample(ids, rng.randint(max(1, len(ids) // 2), len(ids))))
+            learners = {i for i in ids if i not in voters and rng.random() < 0.4}
         description = f"change to voters {' '.join(sorted(voters))}"
         if learners:
             description += f", learners {' '.join(sorted(learners))}"
@@ -180,7 +180,7 @@ class Join(Fault):
 
     name: ClassVar[str] = "join"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         """Retry the join on the current leader until it is committed or the time is up."""
         leader = cluster.leader()
         known = leader.raft.configuration.members if leader else cluster.nodes.keys()
@@ -188,7 +188,7 @@ class Join(Fault):
         if self.target in cluster.nodes:
             non_members = [self.target]
         if non_members:
-            joiner = chance.choice(non_members)
+            joiner = rng.choice(non_members)
             cluster.trace.fault(joiner, "wants to join")
             self._attempt(cluster, cluster.nodes[joiner], cluster.agenda.now_ms)
 

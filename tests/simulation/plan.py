@@ -104,78 +104,76 @@ class Plan:
 
 def generate_plan(seed: int) -> Plan:
     """Generate the plan for a seed."""
-    chance = random.Random(seed)
-    kinds = [
-        kind for kind in sorted(_KINDS) if chance.random() < _KIND_PROBABILITIES.get(kind, 0.3)
-    ]
+    rng = random.Random(seed)
+    kinds = [kind for kind in sorted(_KINDS) if rng.random() < _KIND_PROBABILITIES.get(kind, 0.3)]
     kinds = kinds or ["crash"]
     if "join" in kinds:
         kinds += ["members", "members"]  # several, so that changes overlap
-    bad_clocks = chance.random() < 0.1
-    upgrades = (operators.Upgrade(FAULT_PHASE_MS * chance.random()),) * (chance.random() < 0.2)
+    bad_clocks = rng.random() < 0.1
+    upgrades = (operators.Upgrade(FAULT_PHASE_MS * rng.random()),) * (rng.random() < 0.2)
     plan = Plan(
         seed,
-        voters=chance.choice((3, 3, 3, 4, 5)),
-        spares=chance.choice((0, 1, 2, 2)) if "members" in kinds else 0,
-        clients=chance.choice((2, 4, 6)),
-        keys=chance.choice((1, 3, 4)),
-        deduplication=tuple(chance.choice(list(Deduplication)) for _ in range(3)),
-        session_ttl_ms=chance.choice((LONG_TTL_MS, LONG_TTL_MS, 1000, 300)),
-        max_sessions=chance.choice((MANY_SESSIONS, MANY_SESSIONS, MANY_SESSIONS, 2)),
-        lease_read_ratio=0.0 if bad_clocks else chance.choice((0.0, 0.5)),
-        think_ms=chance.choice((30.0, 80.0, 200.0)),
-        network=_draw_network(chance) if chance.random() < 0.5 else RELIABLE,
-        sync_ms=chance.choice((0.5, 2.0, 15.0)),
+        voters=rng.choice((3, 3, 3, 4, 5)),
+        spares=rng.choice((0, 1, 2, 2)) if "members" in kinds else 0,
+        clients=rng.choice((2, 4, 6)),
+        keys=rng.choice((1, 3, 4)),
+        deduplication=tuple(rng.choice(list(Deduplication)) for _ in range(3)),
+        session_ttl_ms=rng.choice((LONG_TTL_MS, LONG_TTL_MS, 1000, 300)),
+        max_sessions=rng.choice((MANY_SESSIONS, MANY_SESSIONS, MANY_SESSIONS, 2)),
+        lease_read_ratio=0.0 if bad_clocks else rng.choice((0.0, 0.5)),
+        think_ms=rng.choice((30.0, 80.0, 200.0)),
+        network=_draw_network(rng) if rng.random() < 0.5 else RELIABLE,
+        sync_ms=rng.choice((0.5, 2.0, 15.0)),
         drift=0.5 if bad_clocks else DRIFT,
-        election_ticks=chance.choice((10, 20)),
-        snapshot_entries=chance.choice((15, 40, 1000)),
-        faults=_draw_faults(chance, kinds) + upgrades,
-        transaction_ratio=chance.choice((0.0, 0.2, 0.5)),
-        watchers=chance.choice((0, 1, 3)),
-        history=chance.choice(_RETENTION_LIMITS),
+        election_ticks=rng.choice((10, 20)),
+        snapshot_entries=rng.choice((15, 40, 1000)),
+        faults=_draw_faults(rng, kinds) + upgrades,
+        transaction_ratio=rng.choice((0.0, 0.2, 0.5)),
+        watchers=rng.choice((0, 1, 3)),
+        history=rng.choice(_RETENTION_LIMITS),
         protocol_version=HISTORY_PROTOCOL - 1 if upgrades else NEWEST_PROTOCOL,
-        ttl_holders=chance.choice((0, 0, 2, 3)),
-        key_ttl_ms=chance.choice((1000, 1000, 3000)),
-        lock_clients=chance.choice((0, 0, 0, 0, 0, 0, 2, 3)),
-        lock_ttl_ms=chance.choice((1000, 2000)),
-        etcd_clients=chance.choice((0, 0, 1, 2)),
-        distance_ms=chance.choice((0.0, 0.0, 0.0, 20.0, 100.0)),
-        is_on_one_machine=chance.random() < 0.5,
+        ttl_holders=rng.choice((0, 0, 2, 3)),
+        key_ttl_ms=rng.choice((1000, 1000, 3000)),
+        lock_clients=rng.choice((0, 0, 0, 0, 0, 0, 2, 3)),
+        lock_ttl_ms=rng.choice((1000, 2000)),
+        etcd_clients=rng.choice((0, 0, 1, 2)),
+        distance_ms=rng.choice((0.0, 0.0, 0.0, 20.0, 100.0)),
+        is_on_one_machine=rng.random() < 0.5,
     )
     return replace(
         plan, lock_ttl_ms=max(plan.lock_ttl_ms, int(MIN_LOCK_TTL_HOPS * plan.distance_ms))
     )
 
 
-def _draw_faults(chance: random.Random, kinds: list[str]) -> tuple[Fault, ...]:
+def _draw_faults(rng: random.Random, kinds: list[str]) -> tuple[Fault, ...]:
     triggers = [Trigger.CANDIDATE, Trigger.ELECTED, Trigger.INSTALLING, *[Trigger.UNCOMMITTED] * 3]
     if "members" in kinds:
         triggers += [Trigger.CHANGING, Trigger.CHANGING, Trigger.JOINT, Trigger.JOINT]
     if "transfer" in kinds:
         triggers += [Trigger.TRANSFERRING]
-    pause_ms = chance.choice((300.0, 700.0, 1500.0))
+    pause_ms = rng.choice((300.0, 700.0, 1500.0))
     drawn: list[Fault] = []
-    at_ms = 1000.0 * chance.random()
+    at_ms = 1000.0 * rng.random()
     while at_ms < FAULT_PHASE_MS:
-        target = chance.choice((LEADER, LEADER, FOLLOWER, ANY))
-        fault = _KINDS[chance.choice(kinds)](chance, at_ms, target)
-        if chance.random() < 0.5:
-            trigger = chance.choice(triggers)
+        target = rng.choice((LEADER, LEADER, FOLLOWER, ANY))
+        fault = _KINDS[rng.choice(kinds)](rng, at_ms, target)
+        if rng.random() < 0.5:
+            trigger = rng.choice(triggers)
             fault = replace(
-                fault, trigger=trigger, target=chance.choice((target, TRIGGERING, TRIGGERING))
+                fault, trigger=trigger, target=rng.choice((target, TRIGGERING, TRIGGERING))
             )
         drawn.append(fault)
-        at_ms += 2 * pause_ms * chance.random()
+        at_ms += 2 * pause_ms * rng.random()
     return tuple(drawn)
 
 
-def _draw_network(chance: random.Random) -> NetworkConditions:
+def _draw_network(rng: random.Random) -> NetworkConditions:
     def draw_probability(maximum: float) -> float:
-        return maximum * chance.random() if chance.random() < 0.6 else 0.0
+        return maximum * rng.random() if rng.random() < 0.6 else 0.0
 
-    late_ms = chance.choice((400.0, 3000.0))  # some messages outlive their term
+    late_ms = rng.choice((400.0, 3000.0))  # some messages outlive their term
     return NetworkConditions(
-        chance.choice((0.5, 2.0, 20.0)),
+        rng.choice((0.5, 2.0, 20.0)),
         draw_probability(0.2),
         draw_probability(0.2),
         draw_probability(0.1),
@@ -184,8 +182,8 @@ def _draw_network(chance: random.Random) -> NetworkConditions:
 
 
 def _with_duration(kind: type[Fault], shortest_ms: float, longest_ms: float) -> FaultFactory:
-    def draw_one(chance: random.Random, at_ms: float, target: str) -> Fault:
-        return kind(at_ms, target, chance.uniform(shortest_ms, longest_ms))
+    def draw_one(rng: random.Random, at_ms: float, target: str) -> Fault:
+        return kind(at_ms, target, rng.uniform(shortest_ms, longest_ms))
 
     return draw_one
 
@@ -200,31 +198,31 @@ _KINDS: dict[str, FaultFactory] = {
     "crash": _with_duration(faults.Crash, 0, 2500),
     "crash all": _with_duration(faults.CrashAll, 0, 1000),
     "pause": _with_duration(faults.Pause, 50, 3000),
-    "partition": lambda chance, at_ms, target: faults.Partition(
-        at_ms, target, chance.choice((300, 2000, 3500)), chance.choice((0, 0, 0, 1, 2))
+    "partition": lambda rng, at_ms, target: faults.Partition(
+        at_ms, target, rng.choice((300, 2000, 3500)), rng.choice((0, 0, 0, 1, 2))
     ),
-    "one-way": lambda chance, at_ms, target: faults.OneWayPartition(
-        at_ms, target, chance.uniform(100, 3000), chance.random() < 0.5
+    "one-way": lambda rng, at_ms, target: faults.OneWayPartition(
+        at_ms, target, rng.uniform(100, 3000), rng.random() < 0.5
     ),
     "bridge": _with_duration(faults.BridgePartition, 500, 4000),
-    "flapping": lambda chance, at_ms, target: faults.Flapping(
-        at_ms, target, 2000, chance.choice((60.0, 250.0, 600.0))
+    "flapping": lambda rng, at_ms, target: faults.Flapping(
+        at_ms, target, 2000, rng.choice((60.0, 250.0, 600.0))
     ),
-    "slow disk": lambda chance, at_ms, target: faults.SlowDisk(
-        at_ms, target, chance.uniform(500, 3000), chance.choice((100.0, 600.0, 2500.0))
+    "slow disk": lambda rng, at_ms, target: faults.SlowDisk(
+        at_ms, target, rng.uniform(500, 3000), rng.choice((100.0, 600.0, 2500.0))
     ),
     "full disk": _with_duration(faults.FullDisk, 500, 3000),
-    "sleep": lambda chance, at_ms, target: faults.ClockSkew(
-        at_ms, target, 0.0, 1.0, chance.choice((200.0, 1500.0, 60_000.0))
+    "sleep": lambda rng, at_ms, target: faults.ClockSkew(
+        at_ms, target, 0.0, 1.0, rng.choice((200.0, 1500.0, 60_000.0))
     ),
-    "storm": lambda chance, at_ms, target: faults.DegradedNetwork(
-        at_ms, target, chance.uniform(200, 2000), _draw_network(chance)
+    "storm": lambda rng, at_ms, target: faults.DegradedNetwork(
+        at_ms, target, rng.uniform(200, 2000), _draw_network(rng)
     ),
     "lost disk": _with_duration(lost_disks.LostDisk, 0, 1000),
     "old copy": _with_duration(old_copies.DiskRollback, 100, 3000),
     "transfer": _with_duration(operators.LeadershipTransfer, 0, 0),
-    "snapshot": lambda chance, at_ms, target: operators.Snapshot(
-        at_ms, target, 0, chance.choice((0, 0, 5))
+    "snapshot": lambda rng, at_ms, target: operators.Snapshot(
+        at_ms, target, 0, rng.choice((0, 0, 5))
     ),
     "forget": _with_duration(operators.Compaction, 0, 0),
     "members": _with_duration(operators.ChangeMembers, 500, 3000),

@@ -31,7 +31,7 @@ class ProcessTrace:
     def __init__(self, trace: Trace) -> None:
         self._trace = trace
 
-    def lives(self, name: str, event: ProcessEvent) -> None:
+    def process_event(self, name: str, event: ProcessEvent) -> None:
         """Record a start, crash, pause or resume."""
         self._trace.fault("", f"{name} {event.value}")
 
@@ -47,14 +47,14 @@ class Process(Machine):
     def work(self) -> None:
         """Do nothing. Subclasses check invariants here."""
 
-    def turn_on(self) -> None:
+    def power_on(self) -> None:
         """Start the process."""
         self.is_dead = False
-        super().turn_on()
+        super().power_on()
 
-    def turn_off(self) -> None:
+    def power_off(self) -> None:
         """Kill the process without running any cleanup."""
-        super().turn_off()
+        super().power_off()
         self.is_dead = True
         tasks, self._tasks = self._tasks, {}
         for task in tasks:

@@ -180,7 +180,7 @@ class KeyRequest(PendingRequest):
         is_rejected = response.result is not None and response.result.status is not Status.DONE
         return [
             operation._replace(
-                outcome=Outcome.REFUSED if is_rejected else Outcome.DONE,
+                outcome=Outcome.REJECTED if is_rejected else Outcome.DONE,
                 value=value,
                 etag=etag or None,
                 revision=response.revision,
@@ -245,7 +245,7 @@ class TransactionRequest(PendingRequest):
     def completed_operations(self, response: Response) -> list[Operation]:
         result = response.result
         assert result is not None
-        outcome = Outcome.DONE if result.existed else Outcome.REFUSED
+        outcome = Outcome.DONE if result.existed else Outcome.REJECTED
         etags = {Kind.PUT: result.mod_index if result.existed else None}
         writes = [
             each._replace(outcome=outcome, etag=etags.get(each.kind)) for each in self.operations()
@@ -266,15 +266,15 @@ class TransactionRequest(PendingRequest):
             self.began_ms,
             value=value,
             expected=expected,
-            together=f"at {self.began_ms}",
+            transaction=f"at {self.began_ms}",
         )
 
 
 def build_transaction(
-    began_ms: float, number: int, parts: Sequence[Part], keys: Sequence[str], chance: random.Random
+    began_ms: float, number: int, parts: Sequence[Part], keys: Sequence[str], rng: random.Random
 ) -> TransactionRequest:
     """Build a transaction from ``parts`` that reads all ``keys`` if a condition fails."""
-    comparisons = [_comparison(part, chance) for part in parts if part.expected is not None]
+    comparisons = [_comparison(part, rng) for part in parts if part.expected is not None]
     success: list[Put | DeleteRange | Range] = []
     for part in parts:
         key = part.key.encode()
@@ -291,11 +291,9 @@ def build_transaction(
     return TransactionRequest(began_ms, number, tuple(parts), transaction)
 
 
-def _comparison(part: Part, chance: random.Random) -> Comparison:
+def _comparison(part: Part, rng: random.Random) -> Comparison:
     """Build a part's condition, choosing among the equivalent ways to test for absence."""
     target = Target.MOD_INDEX
     if not part.expected:
-        target = chance.choice(
-            (Target.VERSION, Target.CREATE_REVISION, Target.MOD_REVISION, target)
-        )
+        target = rng.choice((Target.VERSION, Target.CREATE_REVISION, Target.MOD_REVISION, target))
     return Comparison(part.key.encode(), target, Relation.EQUAL, part.expected or 0)

@@ -103,7 +103,7 @@ def timeline_of(
         [
             operation
             for operation in sorted(operations, key=lambda each: each.began)
-            if operation.began <= ended_ms and operation.due >= began_ms
+            if operation.began <= ended_ms and operation.deadline >= began_ms
         ],
         simulation.violations[0].contradicting if simulation.violations else (),
     )

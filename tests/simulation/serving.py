@@ -21,7 +21,7 @@ from anchor.api.kv.transactions import operation_results
 from anchor.api.kv.watch_format import value_fields
 from anchor.api.limits import Limits
 from anchor.api.sessions import SessionId, parse_session_id
-from anchor.client.connections import Answer, Broken
+from anchor.client.connections import ConnectionBroken, Response
 from anchor.fsm import (
     MAX_CACHED_RESULTS,
     CloseSession,
@@ -71,13 +71,13 @@ class RequestHandler:
         self,
         node: Node,
         request: Request,
-        chance: random.Random,
-        respond: Callable[[Answer | Broken], None],
+        rng: random.Random,
+        respond: Callable[[Response | ConnectionBroken], None],
     ) -> None:
         self.deadline = (node.clock_ms() + REQUEST_TIMEOUT_MS) / 1000
         self._node = node
         self._request = request
-        self._chance = chance
+        self._rng = rng
         self._respond = respond
         self._is_resolved = False
         self._build_response: Callable[[object], ApiAnswer | None] = lambda _: ok()
@@ -107,7 +107,7 @@ class RequestHandler:
         self._is_resolved = True
         self._node.remove_pending(self)
         if not self._node.up or (outcome is None and self._request.method != "GET"):
-            self._respond(Broken("the connection broke"))
+            self._respond(ConnectionBroken("the connection broke"))
             return
         try:
             if isinstance(outcome, NodeError):
@@ -125,13 +125,13 @@ class RequestHandler:
         for line in response.headers.decode().splitlines():
             name, _, value = line.partition(": ")
             headers[name] = value
-        self._respond(Answer(response.status, headers, response.body))
+        self._respond(Response(response.status, headers, response.body))
 
     # ----------------------------------------------------------------- writing
 
     def _open_session(self) -> None:
         ttl_ms = round(1000 * json.loads(self._request.body or b"")["ttl_seconds"])
-        token = self._chance.getrandbits(64)
+        token = self._rng.getrandbits(64)
 
         def build_response(result: object) -> ApiAnswer:
             assert isinstance(result, SessionResult)
@@ -225,8 +225,8 @@ class CurrentState:
         """List keys."""
         machine = self._node.replica.machine
         machine.flush()
-        moment = ReadPosition(machine.applied_index, machine.revision)
-        return page_of(list_keys(self._node.disk.state, key_range), limit, moment)
+        position = ReadPosition(machine.applied_index, machine.revision)
+        return page_of(list_keys(self._node.disk.state, key_range), limit, position)
 
     def seconds_left(self, _: Expiry) -> float:
         """Return 0: lock clients ignore the remaining TTL."""

@@ -121,7 +121,7 @@ class EtcdRequest(PendingRequest):
         is_single = len(self.parts) == 1 and not isinstance(self.message, pb.TxnRequest)
         together = None if is_single else f"at {self.began_ms}"
         return Operation(
-            "", kind, key, self.began_ms, value=value, expected=expected, together=together
+            "", kind, key, self.began_ms, value=value, expected=expected, transaction=together
         )
 
     def _operations_from(self, response: Any) -> list[Operation]:
@@ -150,7 +150,7 @@ class EtcdRequest(PendingRequest):
                 )
         if not txn_response.succeeded:
             return [
-                each._replace(outcome=Outcome.REFUSED) for each in self.operations()
+                each._replace(outcome=Outcome.REJECTED) for each in self.operations()
             ] + operations
         return [self._completed(each, revision) for each in self.operations()] + operations
 
@@ -204,19 +204,19 @@ _METHODS: dict[type[Message], str] = {
 class EtcdClient(Client):
     """An etcd client. The API has no deduplication, so it never retries a write."""
 
-    def __init__(self, name: str, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
-        super().__init__(name, cluster, chance, plan, Deduplication.NONE)
+    def __init__(self, name: str, cluster: Cluster, rng: random.Random, plan: Plan) -> None:
+        super().__init__(name, cluster, rng, plan, Deduplication.NONE)
         self._revisions = RevisionMap(cluster.reference.model)
 
     def _draw(self) -> EtcdRequest:
         drawn = self._draw_native_request()
-        keys, chance = self._plan.key_names, self._chance
+        keys, rng = self._plan.key_names, self._rng
         parts = drawn.parts if isinstance(drawn, TransactionRequest) else (part_of(drawn),)
-        if drawn.is_read and chance.random() < RANGE_RATIO:
+        if drawn.is_read and rng.random() < RANGE_RATIO:
             parts = ()
         message = self._message_of(parts)
         if isinstance(message, pb.RangeRequest):
-            message.serializable = chance.random() < SERIALIZABLE_RATIO
+            message.serializable = rng.random() < SERIALIZABLE_RATIO
         return EtcdRequest(drawn.began_ms, message, parts, keys, self._revisions)
 
     def _message_of(self, parts: Sequence[Part]) -> Message:

@@ -33,7 +33,7 @@ class Powder(Fault):
 
     name: ClassVar[str] = "powder"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
         """Do nothing."""
 
 
@@ -43,7 +43,7 @@ class Spark(Fault):
 
     name: ClassVar[str] = "spark"
 
-    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - uses no randomness
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:  # noqa: ARG002 - uses no randomness
         require(not cluster.trace.counts["powder"], "explosion", cluster.agenda.now_ms)
 
 
@@ -97,12 +97,12 @@ def test_report_has_violation_faults_replay_command_and_diagram(
 
 
 def test_diagram_shows_roles_losses_crashes_and_responses_but_no_heartbeats() -> None:
-    with scripted() as story:
-        leader = story.establish_leader("n1")
-        story.connect("n1 n2")
-        story.add_client().put_all(story, "n2", "hello")
+    with scripted() as scenario:
+        leader = scenario.establish_leader("n1")
+        scenario.connect("n1 n2")
+        scenario.add_client().put_all(scenario, "n2", "hello")
         leader.crash()
-        timeline = timeline_of(story, "that is why")
+        timeline = timeline_of(scenario, "that is why")
         text, drawing = render_text(timeline), render_svg(timeline, "title & more")
     assert "n1 leads in term 2" in text
     assert "●─────▶│─────✗│      append 4" in text
@@ -110,5 +110,5 @@ def test_diagram_shows_roles_losses_crashes_and_responses_but_no_heartbeats() ->
     assert "a0: k0 put hello → done @4" in text
     assert text.endswith("THAT IS WHY")
     assert "heartbeat" not in text
-    words = [element.text for element in ET.fromstring(drawing).iter() if element.text]  # noqa: S314 - our own
-    assert {"title & more", "append 3", "has 3", "commits 3", "crashes", "that is why"} <= {*words}
+    texts = [element.text for element in ET.fromstring(drawing).iter() if element.text]  # noqa: S314 - our own
+    assert {"title & more", "append 3", "has 3", "commits 3", "crashes", "that is why"} <= {*texts}

@@ -47,39 +47,39 @@ def test_replacement_does_not_vote_as_its_previous_incarnation() -> None:
 
     It had received a snapshot whose configuration still listed the old incarnation as a voter.
     """
-    with scripted() as story:
-        leader, writer = story.establish_leader("n1"), story.add_client()
-        behind, lost = story.node("n3"), story.node("n2")
+    with scripted() as scenario:
+        leader, writer = scenario.establish_leader("n1"), scenario.add_client()
+        behind, lost = scenario.node("n3"), scenario.node("n2")
         behind.crash()
-        writer.put_all(story, "n1", "in the snapshot")
+        writer.put_all(scenario, "n1", "in the snapshot")
         leader.compact()
-        writer.put_all(story, "n1", "on a disk that is lost")
+        writer.put_all(scenario, "n1", "on a disk that is lost")
         lost.crash()
         lost.lose_disk()
         lost.start()
         leader.do(lambda: propose_replacement(leader, lost))
-        story.until(lambda: lost.replica.machine.applied_index)
+        scenario.until(lambda: lost.replica.machine.applied_index)
         leader.crash()
         behind.start()
-        story.run_for(5000.0)
-        assert story.established_leader() is None
+        scenario.run_for(5000.0)
+        assert scenario.established_leader() is None
         leader.start()
-        story.until(story.established_leader)
+        scenario.until(scenario.established_leader)
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_session_survives_use_right_after_a_leader_pause(seed: int) -> None:
     """The session used to expire: the leader stamped the use before updating its clock."""
-    with scripted(seed, session_ttl_ms=1000) as story:
-        leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
+    with scripted(seed, session_ttl_ms=1000) as scenario:
+        leader, writer = scenario.establish_leader("n1"), scenario.add_client(Deduplication.SESSION)
         writer.open_session("n1")
-        story.until(lambda: writer.session)
+        scenario.until(lambda: writer.session)
         leader.pause()
-        story.run_for(900.0)
+        scenario.run_for(900.0)
         writer.put("n1", "first")
-        story.run_for(10.0)
+        scenario.run_for(10.0)
         leader.resume()
-        story.until(writer.response)
-        story.run_for(200.0)
-        writer.put_all(story, "n1", "second")
-        assert story.counts["session expired"] == 0
+        scenario.until(writer.response)
+        scenario.run_for(200.0)
+        writer.put_all(scenario, "n1", "second")
+        assert scenario.counts["session expired"] == 0

@@ -31,31 +31,31 @@ if TYPE_CHECKING:
 @contextmanager
 def expect_violation(claim: str, watchers: int = 0) -> Iterator[Scenario]:
     """Yield a scenario that must fail with this claim."""
-    with pytest.raises(SimulationFailed) as caught, scripted(watchers=watchers) as story:
-        yield story
+    with pytest.raises(SimulationFailed) as caught, scripted(watchers=watchers) as scenario:
+        yield scenario
     assert caught.value.claim == claim
 
 
 def test_diverged_state_is_detected() -> None:
     """The next digest that depends on the difference reveals it."""
-    with expect_violation("state machines differ") as story:
-        story.establish_leader("n1")
-        writer = story.add_client()
-        writer.put_all(story, "n1", "same")
-        story.until(lambda: all(map(story.is_caught_up, story.cluster.nodes.values())))
-        story.node("n3").replica.machine.flush()
-        story.node("n3").disk.state.records.pop(b"kk0")
-        writer.put_all(story, "n1", "next")
-        story.run_for(200.0)
+    with expect_violation("state machines differ") as scenario:
+        scenario.establish_leader("n1")
+        writer = scenario.add_client()
+        writer.put_all(scenario, "n1", "same")
+        scenario.until(lambda: all(map(scenario.is_caught_up, scenario.cluster.nodes.values())))
+        scenario.node("n3").replica.machine.flush()
+        scenario.node("n3").disk.state.records.pop(b"kk0")
+        writer.put_all(scenario, "n1", "next")
+        scenario.run_for(200.0)
 
 
 def test_cluster_that_does_not_recover_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Network, "heal", lambda _: None)
-    with expect_violation("no convergence after healing") as story:
+    with expect_violation("no convergence after healing") as scenario:
         for other in ("n2", "n3"):
-            story.cluster.network.cut("n1", other)
-            story.cluster.network.cut(other, "n1")
-        story.cluster.network.cut("n2", "n3")
+            scenario.cluster.network.cut("n1", other)
+            scenario.cluster.network.cut(other, "n1")
+        scenario.cluster.network.cut("n2", "n3")
 
 
 def test_value_that_was_never_written_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -65,11 +65,11 @@ def test_value_that_was_never_written_is_detected(monkeypatch: pytest.MonkeyPatc
         return KeyValue(b"invented", 1, 1, 1, 1, 1)
 
     monkeypatch.setattr(Node, "look_up", look_up)
-    with expect_violation("not linearizable") as story:
-        story.establish_leader("n1")
-        reader = story.add_client()
+    with expect_violation("not linearizable") as scenario:
+        scenario.establish_leader("n1")
+        reader = scenario.add_client()
         reader.get("n1")
-        story.until(reader.response)
+        scenario.until(reader.response)
 
 
 def test_acknowledged_but_dropped_write_is_detected(
@@ -79,38 +79,38 @@ def test_acknowledged_but_dropped_write_is_detected(
     def write(_: Node, __: bytes, ___: bytes, waiter: Pending) -> None:
         waiter.resolve(Result(existed=False, create_index=99, mod_index=99, version=1))
 
-    with expect_violation("not linearizable") as story:
-        story.establish_leader("n1")
-        writer = story.add_client()
-        writer.put_all(story, "n1", "kept")
+    with expect_violation("not linearizable") as scenario:
+        scenario.establish_leader("n1")
+        writer = scenario.add_client()
+        writer.put_all(scenario, "n1", "kept")
         monkeypatch.setattr(Node, "write", write)
-        writer.put_all(story, "n1", "dropped")
+        writer.put_all(scenario, "n1", "dropped")
 
 
 def test_stale_read_is_detected() -> None:
     """The check uses the applied index, so it also works for unchanged keys."""
-    with expect_violation("a stale read") as story:
-        old = story.establish_leader("n1")
-        story.connect("n2 n3")
-        story.elect("n2")
-        story.add_client().put_all(story, "n2", "new")
-        reader = story.add_client()
+    with expect_violation("a stale read") as scenario:
+        old = scenario.establish_leader("n1")
+        scenario.connect("n2 n3")
+        scenario.elect("n2")
+        scenario.add_client().put_all(scenario, "n2", "new")
+        reader = scenario.add_client()
         reader.get("n1")
-        story.run_for(1.0)
+        scenario.run_for(1.0)
         for waiter in list(old._pending):
             waiter.resolve(None)  # as if leadership had been confirmed
 
 
 def test_early_session_expiry_is_detected() -> None:
-    with expect_violation("session expired early") as story:
-        story.establish_leader("n1")
-        writer = story.add_client(Deduplication.SESSION)
+    with expect_violation("session expired early") as scenario:
+        scenario.establish_leader("n1")
+        writer = scenario.add_client(Deduplication.SESSION)
         writer.open_session("n1")
-        story.until(lambda: writer.session)
+        scenario.until(lambda: writer.session)
         assert writer.session is not None
         close = encode_command(CloseSession(*writer.session))
-        story.node("n1").write(close, None, IgnoredOutcome())
-        writer.put_all(story, "n1", "too late")
+        scenario.node("n1").write(close, None, IgnoredOutcome())
+        writer.put_all(scenario, "n1", "too late")
 
 
 def test_missed_watch_event_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,13 +119,13 @@ def test_missed_watch_event_is_detected(monkeypatch: pytest.MonkeyPatch) -> None
         return [], watches.revision
 
     monkeypatch.setattr(WatchHub, "changes_after", changes_after)
-    with expect_violation("wrong watch events", watchers=3) as story:
-        story.establish_leader("n1")
-        story.add_client().put_all(story, "n1", "first", "second")
+    with expect_violation("wrong watch events", watchers=3) as scenario:
+        scenario.establish_leader("n1")
+        scenario.add_client().put_all(scenario, "n1", "first", "second")
 
 
 def test_wrong_historical_read_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StateMachine, "get_as_of", lambda *_: None)
-    with expect_violation("wrong historical read") as story:
-        story.establish_leader("n1")
-        story.add_client().put_all(story, "n1", *map(str, range(30)))
+    with expect_violation("wrong historical read") as scenario:
+        scenario.establish_leader("n1")
+        scenario.add_client().put_all(scenario, "n1", *map(str, range(30)))

@@ -19,13 +19,13 @@ if TYPE_CHECKING:
 SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
-def lose_the_response(story: Scenario, leader: Node, writer: ScriptedClient) -> None:
+def lose_the_response(scenario: Scenario, leader: Node, writer: ScriptedClient) -> None:
     """Commit a write, and crash the client's node before it responds."""
     writer.put("n3", "first")
     index = leader.raft.last_log_index + 1
-    story.until(lambda: leader.raft.commit_index == index)
+    scenario.until(lambda: leader.raft.commit_index == index)
     writer.suspend_retries()
-    contacted = story.node("n3")
+    contacted = scenario.node("n3")
     contacted.crash()
     contacted.start()
 
@@ -36,19 +36,19 @@ def test_retried_write_does_not_overwrite_a_later_one(
     seed: int, deduplication: Deduplication
 ) -> None:
     """Automatic retries in etcd clients cause lost updates (etcd-io/jetcd #1444)."""
-    with scripted(seed) as story:
-        leader, writer = story.establish_leader("n1"), story.add_client(deduplication)
+    with scripted(seed) as scenario:
+        leader, writer = scenario.establish_leader("n1"), scenario.add_client(deduplication)
         if deduplication is Deduplication.SESSION:
             writer.open_session("n1")
-            story.until(lambda: writer.session)
-        lose_the_response(story, leader, writer)
+            scenario.until(lambda: writer.session)
+        lose_the_response(scenario, leader, writer)
         leader.crash()
-        story.elect("n2")
-        story.add_client().put_all(story, "n2", "second")
+        scenario.elect("n2")
+        scenario.add_client().put_all(scenario, "n2", "second")
         writer.retry_on("n3")
-        story.until(writer.response)
-        assert story.counts["replayed"] == 1
-        stored = story.node("n3").replica.machine.get(b"k0")
+        scenario.until(writer.response)
+        assert scenario.counts["replayed"] == 1
+        stored = scenario.node("n3").replica.machine.get(b"k0")
         assert stored is not None
         assert stored.value == b"second"
 
@@ -56,18 +56,20 @@ def test_retried_write_does_not_overwrite_a_later_one(
 @SEEDS
 def test_batch_that_is_in_the_log_twice_is_applied_once(seed: int) -> None:
     """A batch that is proposed again after a failover may already be in the log (thesis §6.3)."""
-    with scripted(seed) as story:
+    with scripted(seed) as scenario:
         leader, follower, writer = (
-            story.establish_leader("n1"),
-            story.node("n3"),
-            story.add_client(),
+            scenario.establish_leader("n1"),
+            scenario.node("n3"),
+            scenario.add_client(),
         )
         writer.put("n3", "forwarded")
-        story.until(lambda: story.node("n2").disk.durable.last_index > follower.raft.commit_index)
+        scenario.until(
+            lambda: scenario.node("n2").disk.durable.last_index > follower.raft.commit_index
+        )
         leader.crash()
-        story.connect("n2 n3")
-        story.elect("n2")
-        story.until(writer.response)
+        scenario.connect("n2 n3")
+        scenario.elect("n2")
+        scenario.until(writer.response)
         assert len(batches_in(follower)) == 2
         assert len(set(batches_in(follower))) == 1
 
@@ -82,33 +84,33 @@ def batches_in(node: Node) -> list[tuple[int, int]]:
 @SEEDS
 def test_leader_clock_jump_expires_no_session(seed: int) -> None:
     """A stalled etcd leader revoked all leases at once (etcd-io/etcd #15247)."""
-    with scripted(seed, session_ttl_ms=5000) as story:
-        leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
+    with scripted(seed, session_ttl_ms=5000) as scenario:
+        leader, writer = scenario.establish_leader("n1"), scenario.add_client(Deduplication.SESSION)
         writer.open_session("n1")
-        story.until(lambda: writer.session)
+        scenario.until(lambda: writer.session)
         for _ in range(3):
             clock_ms = leader.clock_ms()
             leader.jump_clock(60_000.0)
             assert leader.clock_ms() > clock_ms + 5000
-            story.run_for(500.0)
-        writer.put_all(story, "n1", "in time")
-        assert story.counts["session expired"] == 0
+            scenario.run_for(500.0)
+        writer.put_all(scenario, "n1", "in time")
+        assert scenario.counts["session expired"] == 0
 
 
 @SEEDS
 def test_write_in_an_expired_session_is_rejected(seed: int) -> None:
     """The cluster no longer knows whether it was already applied (thesis §6.3)."""
-    with scripted(seed, session_ttl_ms=500) as story:
-        leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
+    with scripted(seed, session_ttl_ms=500) as scenario:
+        leader, writer = scenario.establish_leader("n1"), scenario.add_client(Deduplication.SESSION)
         writer.open_session("n1")
-        story.until(lambda: writer.session)
-        lose_the_response(story, leader, writer)
+        scenario.until(lambda: writer.session)
+        lose_the_response(scenario, leader, writer)
         for _ in range(3):  # the session clock advances with other writes
-            story.run_for(1000.0)
-            story.add_client().put_all(story, "n2", f"at {story.cluster.agenda.now_ms}")
+            scenario.run_for(1000.0)
+            scenario.add_client().put_all(scenario, "n2", f"at {scenario.cluster.agenda.now_ms}")
         writer.retry_on("n3")
-        story.until(writer.response)
+        scenario.until(writer.response)
         response = writer.response()
         assert response is not None
         assert response.outcome is Outcome.UNKNOWN
-        assert story.counts["session expired"] == 1
+        assert scenario.counts["session expired"] == 1

@@ -23,17 +23,17 @@ def value_at(node: Node) -> str | None:
 @SEEDS
 def test_deposed_leader_serves_no_read(seed: int) -> None:
     """Jepsen found such stale reads in etcd and Consul in 2014."""
-    with scripted(seed, lease_read_ratio=0.0) as story:  # leases assume a correct clock
-        old, reader = story.establish_leader("n1"), story.add_client()
-        story.add_client().put_all(story, "n1", "old")
+    with scripted(seed, lease_read_ratio=0.0) as scenario:  # leases assume a correct clock
+        old, reader = scenario.establish_leader("n1"), scenario.add_client()
+        scenario.add_client().put_all(scenario, "n1", "old")
         old.rate.override(0.2)  # it is slow to notice that it has lost its quorum
-        story.connect("n2 n3")
-        story.elect("n2")
-        story.add_client().put_all(story, "n2", "new")
+        scenario.connect("n2 n3")
+        scenario.elect("n2")
+        scenario.add_client().put_all(scenario, "n2", "new")
         assert old.is_leader
         assert value_at(old) == "old"
         reader.get("n1")
-        story.run_for(300.0)
+        scenario.run_for(300.0)
         assert reader.response() is None
         assert old.is_leader
 
@@ -41,63 +41,71 @@ def test_deposed_leader_serves_no_read(seed: int) -> None:
 @SEEDS
 def test_new_leader_serves_no_read_before_committing_in_its_term(seed: int) -> None:
     """Its commit index may be behind acknowledged writes (etcd-io/etcd #7331)."""
-    with scripted(seed) as story:
-        old, new, reader = story.establish_leader("n1"), story.node("n2"), story.add_client()
-        story.add_client().put_all(story, "n1", "old")
-        story.until(lambda: story.is_caught_up(new))
-        story.add_client().put_all(story, "n1", "new")
+    with scripted(seed) as scenario:
+        old, new, reader = (
+            scenario.establish_leader("n1"),
+            scenario.node("n2"),
+            scenario.add_client(),
+        )
+        scenario.add_client().put_all(scenario, "n1", "old")
+        scenario.until(lambda: scenario.is_caught_up(new))
+        scenario.add_client().put_all(scenario, "n1", "new")
         old.crash()
-        assert new.raft.commit_index < story.cluster.committed.last_index
-        story.elect("n2")
-        story.connect()
+        assert new.raft.commit_index < scenario.cluster.committed.last_index
+        scenario.elect("n2")
+        scenario.connect()
         assert value_at(new) == "old"
         reader.get("n2")
-        story.run_for(300.0)
+        scenario.run_for(300.0)
         assert reader.response() is None
-        story.connect("n2 n3")
-        story.until(reader.response)
+        scenario.connect("n2 n3")
+        scenario.until(reader.response)
 
 
 @SEEDS
 def test_lease_expires_while_the_leader_is_paused(seed: int) -> None:
     """See Kleppmann, "How to do distributed locking", 2016."""
-    with scripted(seed) as story:
-        old, reader = story.establish_leader("n1"), story.add_client()
-        story.add_client().put_all(story, "n1", "old")
+    with scripted(seed) as scenario:
+        old, reader = scenario.establish_leader("n1"), scenario.add_client()
+        scenario.add_client().put_all(scenario, "n1", "old")
         assert old.replica.lease_covers_now()
         old.pause()
-        story.connect("n2 n3")
-        story.elect("n2")
-        story.add_client().put_all(story, "n2", "new")
+        scenario.connect("n2 n3")
+        scenario.elect("n2")
+        scenario.add_client().put_all(scenario, "n2", "new")
         reader.get("n1", lease=True)
-        story.run_for(10.0)
+        scenario.run_for(10.0)
         assert old.is_leader
         assert value_at(old) == "old"
         old.resume()  # the read is the first event that it handles
-        story.run_for(100.0)
+        scenario.run_for(100.0)
         assert reader.response() is None
-        story.connect_all()
-        story.until(reader.response)
+        scenario.connect_all()
+        scenario.until(reader.response)
 
 
 @SEEDS
 def test_attempted_transfer_invalidates_the_lease(seed: int) -> None:
     """Followers vote for the target immediately, however late it campaigns (tikv/raft-rs #234)."""
-    with scripted(seed) as story:
-        old, new, reader = story.establish_leader("n1"), story.node("n2"), story.add_client()
-        story.add_client().put_all(story, "n1", "old")
-        story.until(lambda: old.raft.progress["n2"].match_index == old.raft.last_log_index)
+    with scripted(seed) as scenario:
+        old, new, reader = (
+            scenario.establish_leader("n1"),
+            scenario.node("n2"),
+            scenario.add_client(),
+        )
+        scenario.add_client().put_all(scenario, "n1", "old")
+        scenario.until(lambda: old.raft.progress["n2"].match_index == old.raft.last_log_index)
         new.pause()  # its messages are queued
         old.do(lambda: old.raft.transfer_leadership("n2"))
-        story.until(lambda: old.raft.transferring_to is None)  # the transfer timed out
-        story.connect("n2 n3")
+        scenario.until(lambda: old.raft.transferring_to is None)  # the transfer timed out
+        scenario.connect("n2 n3")
         new.resume()
-        story.add_client().put_all(story, "n2", "new")
+        scenario.add_client().put_all(scenario, "n2", "new")
         assert new.is_leader
         leadership = old.raft._leader
         assert leadership is not None
         rounds = leadership._rounds
         assert rounds.lease_covers(old.raft.now_ticks, old.raft.options.lease_ticks)
         reader.get("n1", lease=True)
-        story.run_for(100.0)
+        scenario.run_for(100.0)
         assert reader.response() is None

@@ -18,78 +18,78 @@ LARGE = [str(number) * 800 for number in range(3)]  # too large for the leader's
 
 @SEEDS
 def test_deposed_leader_sends_no_event_for_an_uncommitted_entry(seed: int) -> None:
-    with scripted(seed) as story:
-        old, watcher = story.establish_leader("n1"), story.add_watcher()
+    with scripted(seed) as scenario:
+        old, watcher = scenario.establish_leader("n1"), scenario.add_watcher()
         watcher.watch_on("n1")
-        story.add_client().put_all(story, "n1", "kept")
-        story.until(lambda: watcher.revision == 2)
-        story.connect("n2 n3")
-        story.add_client().put("n1", "lost")
-        story.elect("n2")
-        story.add_client().put_all(story, "n2", "instead")
+        scenario.add_client().put_all(scenario, "n1", "kept")
+        scenario.until(lambda: watcher.revision == 2)
+        scenario.connect("n2 n3")
+        scenario.add_client().put("n1", "lost")
+        scenario.elect("n2")
+        scenario.add_client().put_all(scenario, "n2", "instead")
         assert old.raft.last_log_index > old.raft.commit_index
         assert watcher.revision == 2
-        story.connect_all()
-        story.until(lambda: watcher.revision >= 3)
-        assert story.counts["log overwritten"] == 1
+        scenario.connect_all()
+        scenario.until(lambda: watcher.revision >= 3)
+        assert scenario.counts["log overwritten"] == 1
 
 
 @SEEDS
 def test_watch_resumed_on_a_lagging_node_waits_for_it(seed: int) -> None:
     """In etcd, members crashed when a snapshot reached such a watch (etcd-io/etcd #9775)."""
-    with scripted(seed) as story:
-        leader, watcher = story.establish_leader("n1"), story.add_watcher()
-        story.connect("n1 n2")
+    with scripted(seed) as scenario:
+        leader, watcher = scenario.establish_leader("n1"), scenario.add_watcher()
+        scenario.connect("n1 n2")
         watcher.watch_on("n1")
-        writer = story.add_client()
-        writer.put_all(story, "n1", *LARGE)
-        story.until(lambda: watcher.revision == 4)
+        writer = scenario.add_client()
+        writer.put_all(scenario, "n1", *LARGE)
+        scenario.until(lambda: watcher.revision == 4)
         watcher.watch_on("n3")
         leader.compact()
-        writer.put_all(story, "n1", "d")
-        story.run_for(100.0)
+        writer.put_all(scenario, "n1", "d")
+        scenario.run_for(100.0)
         assert watcher.revision == 4
-        story.connect_all()
-        story.until(lambda: watcher.revision == 5)
-        assert story.counts["snapshot installed"] == 1
+        scenario.connect_all()
+        scenario.until(lambda: watcher.revision == 5)
+        assert scenario.counts["snapshot installed"] == 1
 
 
 @SEEDS
 def test_snapshot_leaves_no_gap_in_watch_events(seed: int) -> None:
     """After a snapshot, an etcd member stopped sending events (etcd-io/etcd #8411)."""
-    with scripted(seed) as story:
+    with scripted(seed) as scenario:
         leader, watcher, writer = (
-            story.establish_leader("n1"),
-            story.add_watcher(),
-            story.add_client(),
+            scenario.establish_leader("n1"),
+            scenario.add_watcher(),
+            scenario.add_client(),
         )
         watcher.watch_on("n3")
-        writer.put_all(story, "n1", "a")
-        story.until(lambda: watcher.revision == 2)
-        story.connect("n1 n2")
-        writer.put_all(story, "n1", *LARGE)
+        writer.put_all(scenario, "n1", "a")
+        scenario.until(lambda: watcher.revision == 2)
+        scenario.connect("n1 n2")
+        writer.put_all(scenario, "n1", *LARGE)
         leader.compact()
-        story.connect_all()
-        story.until(lambda: watcher.revision == 5)
-        assert story.counts["snapshot installed"] == 1
-        assert story.counts["watch"] == 1
+        scenario.connect_all()
+        scenario.until(lambda: watcher.revision == 5)
+        assert scenario.counts["snapshot installed"] == 1
+        assert scenario.counts["watch"] == 1
 
 
 @SEEDS
 def test_watcher_that_needs_compacted_revisions_gets_an_error(seed: int) -> None:
     """In etcd, watches silently missed a compacted deletion (etcd-io/etcd #18089)."""
-    with scripted(seed) as story:
+    with scripted(seed) as scenario:
         leader, watcher, writer = (
-            story.establish_leader("n1"),
-            story.add_watcher(),
-            story.add_client(),
+            scenario.establish_leader("n1"),
+            scenario.add_watcher(),
+            scenario.add_client(),
         )
-        writer.put_all(story, "n1", "a", "b", "c")
+        writer.put_all(scenario, "n1", "a", "b", "c")
         leader.write(encode_command(Compact(3)), None, IgnoredOutcome())
-        story.until(lambda: leader.replica.machine.compacted == 3)
+        scenario.until(lambda: leader.replica.machine.compacted == 3)
         watcher.watch_on("n1")
-        story.until(lambda: watcher.revision == 3)
-        assert story.counts["watch ended: compacted"] == 1
+        scenario.until(lambda: watcher.revision == 3)
+        assert scenario.counts["watch ended: compacted"] == 1
         watcher.watch_on("n1")
-        story.until(lambda: watcher.revision == 4)
-        assert story.counts["watch ended: compacted"] == 1
+        scenario.until(lambda: watcher.revision == 4)
+        assert scenario.counts["watch ended: compacted"] == 1

@@ -144,16 +144,16 @@ class WatchStream:
 class Watcher:
     """A client that watches a key or a prefix."""
 
-    def __init__(self, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
+    def __init__(self, cluster: Cluster, rng: random.Random, plan: Plan) -> None:
         self.revision = 1  # all changes up to this revision have been received
         self._cluster = cluster
-        self._chance = chance
-        self._read_delay_ms = chance.choice(READ_DELAYS_MS)  # time to read one payload
+        self._rng = rng
+        self._read_delay_ms = rng.choice(READ_DELAYS_MS)  # time to read one payload
         all_keys = "" if plan.ttl_holders else "k"
-        key = chance.choice([all_keys, *plan.key_names])
-        is_prefix = key == all_keys or chance.random() < 0.5
+        key = rng.choice([all_keys, *plan.key_names])
+        is_prefix = key == all_keys or rng.random() < 0.5
         self._scope = WatchScope(KEY_PREFIX + key.encode(), is_prefix=is_prefix)
-        self._encoding = ChangeFormat(previous=chance.random() < 0.5, chunked=False)
+        self._encoding = ChangeFormat(previous=rng.random() < 0.5, chunked=False)
         self._next_change = 0  # index of the next expected change in the reference model
         self._partial_events: list[
             dict[str, Any]
@@ -194,10 +194,10 @@ class Watcher:
         if stream is not self._stream or (self._stopping and self.is_caught_up):
             return
         self._disconnect()
-        node = self._chance.choice(list(self._cluster.nodes.values()))
+        node = self._rng.choice(list(self._cluster.nodes.values()))
         if node.up:
             self._begin(node)
-        stay_ms = FINAL_STAY_MS if self._stopping else 2 * STAY_MS * self._chance.random()
+        stay_ms = FINAL_STAY_MS if self._stopping else 2 * STAY_MS * self._rng.random()
         self._after(stay_ms)
 
     def _begin(self, node: Node) -> None:
@@ -210,14 +210,14 @@ class Watcher:
         if stream is not None:
             stream.close()
             rest = b"".join(stream.unread)
-            self._receive(rest[: self._chance.randint(0, len(rest))])
+            self._receive(rest[: self._rng.randint(0, len(rest))])
         self._partial_events.clear()
 
     # ----------------------------------------------------------------- receiving
 
     def schedule_read(self, stream: WatchStream) -> None:
         """Schedule a read of the stream's buffer."""
-        delay_ms = self._read_delay_ms * (0.5 + self._chance.random())
+        delay_ms = self._read_delay_ms * (0.5 + self._rng.random())
         self._cluster.agenda.after(delay_ms, self._read, stream)
 
     def _read(self, stream: WatchStream) -> None:
@@ -226,7 +226,7 @@ class Watcher:
             if stream.unread:
                 self.schedule_read(stream)
             elif is_closed:
-                self._after(RECONNECT_MS * self._chance.random())
+                self._after(RECONNECT_MS * self._rng.random())
             stream.on_read()
 
     def _receive(self, payload: bytes) -> bool:
@@ -275,7 +275,7 @@ class Watcher:
         """Return the expected watch event for a change."""
         kind = "put"
         if after is None:
-            has_expired = revision in self._cluster.reference.model.ended
+            has_expired = revision in self._cluster.reference.model.expired
             kind = "expire" if has_expired else "delete"
         document: dict[str, Any] = {"revision": revision, "type": kind, "key": key.decode()}
         if after is not None:

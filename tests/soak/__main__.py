@@ -23,7 +23,7 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
-from tests.soak.agenda import Agenda, shares
+from tests.soak.agenda import FaultSchedule, split_counts
 from tests.soak.clusters import Totals, soak
 from tests.soak.faults import BY_NAME, KINDS, possible_lanes
 from tests.soak.heavy import profile as heavy
@@ -32,7 +32,7 @@ from tests.soak.heavy.steps import STEPS
 
 def main() -> int:
     """Run the soak test. Return 0 if all requested faults ran and no check failed."""
-    arguments = parse()
+    arguments = parse_arguments()
     if arguments.directory:
         arguments.directory.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="soak-", dir=arguments.directory))
@@ -41,28 +41,28 @@ def main() -> int:
     if arguments.profile == "heavy":
         return heavy.main(directory, arguments.seed, seconds, arguments.steps)
     wanted = arguments.faults and without_impossible(arguments.faults)
-    agendas = [
-        Agenda(share, seconds, f"{arguments.seed}/{number}")
-        for number, share in enumerate(shares(wanted, arguments.clusters))
+    schedules = [
+        FaultSchedule(counts, seconds, f"{arguments.seed}/{number}")
+        for number, counts in enumerate(split_counts(wanted, arguments.clusters))
     ]
 
     def stop(*_: object) -> None:
         print("stopping after the current round", flush=True)
-        for agenda in agendas:
-            agenda.stop()
+        for schedule in schedules:
+            schedule.stop()
 
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, stop)
     for fault in BY_NAME.values():
-        if (why := fault.kind.obstacle()) is not None:
-            print(f"skipped: {fault.name}: {why}", flush=True)
+        if (reason := fault.kind.unavailable_reason()) is not None:
+            print(f"skipped: {fault.name}: {reason}", flush=True)
     began = time.monotonic()
-    results = [Totals() for _ in agendas]
+    results = [Totals() for _ in schedules]
     # The names also seed the clients' random choices.
-    names = [f"s{arguments.seed}c{number}" for number in range(1, len(agendas) + 1)]
+    names = [f"s{arguments.seed}c{number}" for number in range(1, len(schedules) + 1)]
     threads = [
-        threading.Thread(target=run, args=(name, directory, arguments.nodes, agenda, totals))
-        for name, agenda, totals in zip(names, agendas, results, strict=True)
+        threading.Thread(target=run, args=(name, directory, arguments.nodes, schedule, totals))
+        for name, schedule, totals in zip(names, schedules, results, strict=True)
     ]
     for thread in threads:
         thread.start()
@@ -71,7 +71,7 @@ def main() -> int:
     return report(results, arguments.faults, time.monotonic() - began, directory)
 
 
-def parse() -> argparse.Namespace:
+def parse_arguments() -> argparse.Namespace:
     """Parse the command line."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.soak",
@@ -91,7 +91,9 @@ def parse() -> argparse.Namespace:
         help=f"run only these steps of the heavy profile: {', '.join(STEPS)}",
     )
     parser.add_argument(
-        "--faults", type=numbers_of, help=f"KIND=COUNT,... with the kinds {', '.join(KINDS)}"
+        "--faults",
+        type=parse_fault_counts,
+        help=f"KIND=COUNT,... with the kinds {', '.join(KINDS)}",
     )
     parser.add_argument("--clusters", type=int, default=1, help="number of concurrent clusters")
     parser.add_argument("--nodes", type=int, default=3, help="nodes per cluster")
@@ -105,7 +107,7 @@ def parse() -> argparse.Namespace:
     return arguments
 
 
-def numbers_of(text: str) -> dict[str, int]:
+def parse_fault_counts(text: str) -> dict[str, int]:
     """Parse ``kill=500,power=100``."""
     wanted = {}
     for part in text.split(","):
@@ -122,45 +124,45 @@ def without_impossible(wanted: dict[str, int]) -> dict[str, int]:
     return {kind: count for kind, count in wanted.items() if kind in possible}
 
 
-def run(name: str, directory: Path, nodes: int, agenda: Agenda, totals: Totals) -> None:
+def run(name: str, directory: Path, nodes: int, schedule: FaultSchedule, totals: Totals) -> None:
     """Run clusters one after another, and count any exception as a failure."""
     try:
-        soak(name, directory / name, nodes, agenda, totals)
+        soak(name, directory / name, nodes, schedule, totals)
     except Exception:  # noqa: BLE001 - an exception in a thread would go unnoticed
         traceback.print_exc()
-        totals.wrong += 1
+        totals.failures += 1
 
 
 def report(
     results: list[Totals], wanted: dict[str, int] | None, seconds: float, directory: Path
 ) -> int:
     """Print the totals and return the exit code."""
-    struck = sum((each.struck for each in results), Counter[str]())
+    injected = sum((each.injected for each in results), Counter[str]())
     kinds = sum((each.kinds for each in results), Counter[str]())
-    for name, count in struck.items():
+    for name, count in injected.items():
         print(f"{count:6} {name}")
     print(
         f"{seconds / 60:.1f} minutes, {sum(each.rounds for each in results)} rounds: {dict(kinds)}"
     )
     print(
         f"{sum(each.operations for each in results)} operations checked, "
-        f"{sum(each.by_etcd for each in results)} through the etcd API, "
-        f"{sum(each.by_asyncio for each in results)} through the asyncio client, "
+        f"{sum(each.etcd_operations for each in results)} through the etcd API, "
+        f"{sum(each.asyncio_operations for each in results)} through the asyncio client, "
         f"{sum(each.acknowledged for each in results)} acknowledged writes"
     )
     print(
-        f"{sum(each.turns for each in results)} lock acquisitions, "
-        f"{sum(each.refused for each in results)} stale writes fenced off"
+        f"{sum(each.acquisitions for each in results)} lock acquisitions, "
+        f"{sum(each.fenced_writes for each in results)} stale writes fenced off"
     )
-    violations, wrong = (
+    violations, failures = (
         sum(each.violations for each in results),
-        sum(each.wrong for each in results),
+        sum(each.failures for each in results),
     )
-    print(f"violations: {violations}; other failures: {wrong}")
+    print(f"violations: {violations}; other failures: {failures}")
     missing = Counter(wanted) - kinds
     if missing:
         print(f"faults not injected: {dict(missing)}")
-    if violations or wrong:
+    if violations or failures:
         print(f"see {directory}")
         return 1
     shutil.rmtree(directory)

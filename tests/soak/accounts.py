@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
 
-class Entry(NamedTuple):
+class FinalEntry(NamedTuple):
     """A key's final metadata."""
 
     create_revision: int
@@ -22,23 +22,25 @@ class Entry(NamedTuple):
     version: int
 
 
-def wrong_accounts(history: Iterable[Operation], entries: Mapping[str, Entry]) -> list[str]:
+def check_write_counts(
+    history: Iterable[Operation], entries: Mapping[str, FinalEntry]
+) -> list[str]:
     """Return a failure for each final entry whose version contradicts the history."""
-    done: dict[str, list[int]] = {key: [] for key in entries}
+    acknowledged: dict[str, list[int]] = {key: [] for key in entries}
     unknown = dict.fromkeys(entries, 0)
     for operation in history:
         if operation.kind is Kind.PUT and operation.key in entries:
             if operation.outcome is Outcome.UNKNOWN:
                 unknown[operation.key] += 1
             elif operation.outcome is Outcome.DONE and operation.revision is not None:
-                done[operation.key].append(operation.revision)
-    wrong = []
+                acknowledged[operation.key].append(operation.revision)
+    failures = []
     for key, (created_at, changed_at, version) in entries.items():
-        since = sum(created_at <= revision <= changed_at for revision in done[key])
-        later = sum(revision > changed_at for revision in done[key])
+        since = sum(created_at <= revision <= changed_at for revision in acknowledged[key])
+        later = sum(revision > changed_at for revision in acknowledged[key])
         if later or not since <= version <= since + unknown[key]:
-            wrong.append(
+            failures.append(
                 f"{key} was put {version} times from {created_at} to {changed_at}; "
                 f"{since} were acknowledged, {unknown[key]} are in doubt, and {later} came later"
             )
-    return wrong
+    return failures

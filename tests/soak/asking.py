@@ -17,22 +17,22 @@ class Sendable(Protocol):
     """A request that can encode itself for HTTP."""
 
     @property
-    def sent(self) -> tuple[str, str, bytes]:
+    def encoded(self) -> tuple[str, str, bytes]:
         """Method, path and body."""
 
 
-class Fate(Enum):
+class Certainty(Enum):
     """What a response, or the lack of one, reveals about a request's effect."""
 
     DECIDED = auto()  # the response states the outcome
-    NOTHING_DONE = auto()  # not applied, now or later
+    NOT_APPLIED = auto()  # not applied, now or later
     IN_DOUBT = auto()
 
 
 class Reply(NamedTuple):
     """The result of one attempt."""
 
-    fate: Fate
+    certainty: Certainty
     status: int = 0
     code: str = ""  # the error code, if any
     etag: int | None = None
@@ -41,43 +41,45 @@ class Reply(NamedTuple):
 
 
 # Error codes that guarantee that the request was not applied.
-HARMLESS = {
+NOT_APPLIED_CODES = {
     "disk_full", "no_leader", "overloaded", "quota_exceeded", "removed", "request_timeout",
     "stopping", "timeout", "upgrade_in_progress",
 }  # fmt: skip
 IN_DOUBT = "commit_unknown"
 
 
-class Line:
+class HttpConnection:
     """An HTTP connection to one node, kept until a request fails."""
 
-    def __init__(self, node: NodeProcess, patience_seconds: float) -> None:
+    def __init__(self, node: NodeProcess, timeout_seconds: float) -> None:
         self.node = node
         self.is_open = True
-        self._connection = node.connection(patience_seconds)
+        self._connection = node.connection(timeout_seconds)
 
-    def ask(self, method: str, path: str, body: bytes, headers: Mapping[str, str]) -> Reply:
+    def request(self, method: str, path: str, body: bytes, headers: Mapping[str, str]) -> Reply:
         """Send a request and wait for the response. Close the connection if there is none."""
-        fate = Fate.NOTHING_DONE
+        certainty = Certainty.NOT_APPLIED
         if self.node.token:
             headers = {"Authorization": f"Bearer {self.node.token}", **headers}
         try:
             if self._connection.sock is None:
                 self._connection.connect()
-            fate = Fate.IN_DOUBT
+            certainty = Certainty.IN_DOUBT
             self._connection.request(method, path, body, headers)
             response = self._connection.getresponse()
-            said = response.read()
+            content = response.read()
         except (OSError, http.client.BadStatusLine, http.client.IncompleteRead):
             self.close()
-            return Reply(fate)
-        etag, revision = (number_in(response.headers.get(name)) for name in ("ETag", "X-Revision"))
-        code = json.loads(said)["code"] if response.status >= 400 else ""
-        return Reply(fate_of(code), response.status, code, etag, revision, said)
+            return Reply(certainty)
+        etag, revision = (
+            parse_number(response.headers.get(name)) for name in ("ETag", "X-Revision")
+        )
+        code = json.loads(content)["code"] if response.status >= 400 else ""
+        return Reply(certainty_of(code), response.status, code, etag, revision, content)
 
-    def run(self, asked: Sendable, headers: Mapping[str, str]) -> Reply:
+    def run(self, sendable: Sendable, headers: Mapping[str, str]) -> Reply:
         """Send a request that encodes itself."""
-        return self.ask(*asked.sent, headers)
+        return self.request(*sendable.encoded, headers)
 
     def close(self) -> None:
         """Close the connection."""
@@ -85,13 +87,13 @@ class Line:
         self._connection.close()
 
 
-def number_in(field: str | None) -> int | None:
+def parse_number(field: str | None) -> int | None:
     """Parse a numeric header value, which may be quoted or missing."""
     return None if field is None else int(field.strip('"'))
 
 
-def fate_of(code: str) -> Fate:
+def certainty_of(code: str) -> Certainty:
     """Classify a response by its error code, which is empty on success."""
     if code == IN_DOUBT:
-        return Fate.IN_DOUBT
-    return Fate.NOTHING_DONE if code in HARMLESS else Fate.DECIDED
+        return Certainty.IN_DOUBT
+    return Certainty.NOT_APPLIED if code in NOT_APPLIED_CODES else Certainty.DECIDED

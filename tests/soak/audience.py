@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.linearizability.revisions import Point, check_revisions
-from tests.soak.asking import Line
-from tests.soak.following import Following, Scope, as_reads, changed_keys, wrong_tellings
-from tests.soak.hosts import PATIENCE_SECONDS
+from tests.linearizability.revisions import State, check_revisions
+from tests.soak.asking import HttpConnection
+from tests.soak.following import Scope, WatchLog, as_reads, changed_keys, check_events
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.watchers import RESTLESS, SLOW, STEADY, Watcher
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from tests.linearizability.checker import Violation
 
 
-class Audience:
+class WatcherGroup:
     """Watchers of the whole ``prefix``, of a part of it, and of a single key.
 
     All start after revision ``since``, when none of these keys exists yet. One more watches the
@@ -32,7 +32,7 @@ class Audience:
         prefix: str,
         since: int,
         others: str | None = None,
-        strangers: Sequence[type[Watcher]] = (),
+        extra_watchers: Sequence[type[Watcher]] = (),
     ) -> None:
         self._nodes = nodes
         self._since = since
@@ -46,24 +46,24 @@ class Audience:
             "single": (first, True, STEADY),
         }
         self._watchers = [
-            Watcher(nodes, Following(f"{prefix}{name}", scope, since, previous=previous), habits)
-            for name, (scope, previous, habits) in kinds.items()
+            Watcher(nodes, WatchLog(f"{prefix}{name}", scope, since, previous=previous), behavior)
+            for name, (scope, previous, behavior) in kinds.items()
         ]
         self._watchers += [
-            stranger(
+            watcher_type(
                 nodes,
-                Following(f"{prefix}{stranger.__name__}", self._all, since, previous=True),
+                WatchLog(f"{prefix}{watcher_type.__name__}", self._all, since, previous=True),
                 RESTLESS,
             )
-            for stranger in strangers
+            for watcher_type in extra_watchers
         ]
-        self.followings = [watcher.following for watcher in self._watchers]
+        self.logs = [watcher.log for watcher in self._watchers]
         # Writing these keys produces an event for every watcher.
-        self.last_keys = {following.scope.last_key for following in self.followings}
-        self._was_sent_home = False
-        self._others: Following | None = None
+        self.last_keys = {log.scope.last_key for log in self.logs}
+        self._was_aborted = False
+        self._others: WatchLog | None = None
         if others is not None:
-            self._others = Following(f"{prefix}others", Scope(others), since)
+            self._others = WatchLog(f"{prefix}others", Scope(others), since)
             self._watchers.append(Watcher(nodes, self._others, STEADY))
 
     @property
@@ -76,14 +76,14 @@ class Audience:
         for watcher in self._watchers:
             watcher.start()
 
-    def expect(self, revision: int) -> None:
+    def stop_at(self, revision: int) -> None:
         """Make each watcher stop once it has reached this revision, at its next event.
 
         A revision of 0 aborts the watchers.
         """
-        self._was_sent_home = revision == 0
+        self._was_aborted = revision == 0
         for watcher in self._watchers:
-            watcher.end(revision)
+            watcher.stop_at(revision)
 
     def join(self) -> None:
         """Wait until every watcher has finished or given up."""
@@ -92,45 +92,49 @@ class Audience:
 
     def as_reads(self) -> list[Operation]:
         """Return the received events as read operations."""
-        return as_reads(self.followings)
+        return as_reads(self.logs)
 
-    def complaints(self, history: Sequence[Operation], *, may_forget: bool) -> list[str]:
+    def failures(self, history: Sequence[Operation], *, may_compact: bool) -> list[str]:
         """Return a failure for each wrong or missing event and each unjustified compaction."""
-        wrong = wrong_tellings(history, self.followings)
+        found = check_events(history, self.logs)
         for watcher in self._watchers:
-            wrong += watcher.wrong + watcher.following.wrong
-            for since, oldest in watcher.following.forgotten:
-                wrong += self._not_forgotten(watcher.name, since, oldest)
-                if not may_forget:
-                    wrong.append(f"{watcher.name} found {since} compacted without a reason")
-        return wrong
+            found += watcher.failures + watcher.log.failures
+            for since, oldest in watcher.log.gaps:
+                found += self._check_compacted(watcher.name, since, oldest)
+                if not may_compact:
+                    found.append(f"{watcher.name} found {since} compacted without a reason")
+        return found
 
-    def _not_forgotten(self, name: str, since: int, oldest: int) -> list[str]:
+    def _check_compacted(self, name: str, since: int, oldest: int) -> list[str]:
         """Return a failure for each node that still has revisions reported as compacted."""
-        wrong = []
+        found = []
         for node in self._nodes:
-            line = Line(node, PATIENCE_SECONDS)
-            reply = line.ask("GET", f"/kv/{self._all.last_key}?revision={oldest - 1}", b"", {})
-            line.close()
+            connection = HttpConnection(node, HANG_TIMEOUT_SECONDS)
+            reply = connection.request(
+                "GET", f"/kv/{self._all.last_key}?revision={oldest - 1}", b"", {}
+            )
+            connection.close()
             if reply.code != "compacted":
-                wrong.append(
+                found.append(
                     f"{name} found revisions {since} to {oldest} compacted; "
                     f"{node.node_id} still has them: {reply.status} {reply.code}"
                 )
-        return wrong
+        return found
 
     def violation(self, history: Sequence[Operation]) -> Violation | None:
         """Check that one sequence of revisions explains all events and client responses."""
-        last = max(following.revision for following in self.followings)
-        known = changed_keys(self.followings, self._all, range(self._since + 1, last + 1))
-        told = [*history, *self.as_reads()]
-        if self._was_sent_home:
+        last = max(log.revision for log in self.logs)
+        known = changed_keys(self.logs, self._all, range(self._since + 1, last + 1))
+        operations = [*history, *self.as_reads()]
+        if self._was_aborted:
             # Later changes were not observed; any write of unknown outcome could explain them.
             last = max(known, default=self._since)
-            told = [operation for operation in told if (operation.revision or 0) <= last]
-        start = Point(self._since, {}, frozenset())
+            operations = [
+                operation for operation in operations if (operation.revision or 0) <= last
+            ]
+        start = State(self._since, {}, frozenset())
         others = self._revisions_of_others(max(operation.revision or 0 for operation in history))
-        return check_revisions(told, start, known, others)
+        return check_revisions(operations, start, known, others)
 
     def _revisions_of_others(self, last: int) -> set[int]:
         """Return the revisions that changed other keys, or may have because of a watch gap."""
@@ -138,5 +142,5 @@ class Audience:
         return {
             revision
             for revision in range(self._since + 1, last + 1)
-            if others and (others.changes_at(revision) or not others.knows(revision))
+            if others and (others.changes_at(revision) or not others.covers(revision))
         }

@@ -6,7 +6,7 @@ import shutil
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tests.linearizability.page import page_of
+from tests.linearizability.page import render_html
 from tests.linearizability.recording import write_history
 
 if TYPE_CHECKING:
@@ -19,31 +19,31 @@ if TYPE_CHECKING:
     from tests.soak.rounds import Round
 
 
-def keep(finished: Round, hosts: Hosts) -> None:
+def keep_evidence(finished: Round, hosts: Hosts) -> None:
     """Kill the nodes, save all evidence next to their logs, and print a summary."""
     directory = hosts.directory
-    said = [*map(str, finished.violations), *finished.wrong]
-    keep_findings(directory, finished.diary, said, finished.history, finished.violations)
-    write_history(directory / "watchers.jsonl", finished.told)
-    hosts.holders.resource.keep(directory / "locks.jsonl")
+    findings = [*map(str, finished.violations), *finished.failures]
+    keep_findings(directory, finished.timeline, findings, finished.history, finished.violations)
+    write_history(directory / "watchers.jsonl", finished.stale_reads)
+    hosts.holders.resource.save(directory / "locks.jsonl")
     keep_disks(hosts, directory)
-    print("\n\n".join(said[:5]))
+    print("\n\n".join(findings[:5]))
     print(f"{directory} has logs, histories, faults, and the data directories", flush=True)
 
 
 def keep_findings(
     directory: Path,
-    diary: Iterable[tuple[float, str]],
+    timeline: Iterable[tuple[float, str]],
     findings: Iterable[str],
     history: Iterable[Operation],
     violations: Sequence[Violation],
 ) -> None:
     """Write the faults, the findings, the history, and a page that shows its violations."""
-    (directory / "faults.log").write_text("".join(f"{at:.3f} {what}\n" for at, what in diary))
+    (directory / "faults.log").write_text("".join(f"{at:.3f} {event}\n" for at, event in timeline))
     (directory / "failures.txt").write_text("\n\n".join(findings) + "\n")
     write_history(directory / "history.jsonl", history)
     if violations:
-        (directory / "violations.html").write_text(page_of(violations))
+        (directory / "violations.html").write_text(render_html(violations))
 
 
 def keep_disks(hosts: Hosts, directory: Path) -> None:

@@ -15,7 +15,7 @@ from tests.soak import holder_faults as holder
 from tests.soak import host_faults as host
 from tests.soak import network_faults as network
 from tests.soak.holder import TTL_SECONDS
-from tests.soak.victims import Aim, everybody, leader, one, with_fronts
+from tests.soak.victims import FaultContext, all_nodes, any_node, leader, node_with_frontends
 
 if TYPE_CHECKING:
     import random
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from tests.soak.hosts import Hosts
 
 
-def nothing() -> None:
+def always_available() -> None:
     """Return None: the fault can be injected on any system."""
 
 
@@ -33,13 +33,15 @@ class Kind(NamedTuple):
     """A kind of fault: its name for ``--faults``, and its range of durations."""
 
     name: str
-    seconds_min: float
-    seconds_max: float
-    obstacle: Callable[[], str | None] = nothing  # why this system cannot inject it, if it cannot
+    min_seconds: float
+    max_seconds: float
+    unavailable_reason: Callable[[], str | None] = (
+        always_available  # why this system cannot inject it, if it cannot
+    )
 
-    def seconds(self, chance: random.Random) -> float:
+    def draw_seconds(self, rng: random.Random) -> float:
         """Draw a duration from a log-uniform distribution."""
-        return math.exp(chance.uniform(math.log(self.seconds_min), math.log(self.seconds_max)))
+        return math.exp(rng.uniform(math.log(self.min_seconds), math.log(self.max_seconds)))
 
 
 class Fault(NamedTuple):
@@ -47,16 +49,16 @@ class Fault(NamedTuple):
 
     kind: Kind
     name: str
-    whom: Callable[[Hosts, random.Random], Collection[Any]]
-    strike: Callable[[Aim[Any]], AbstractContextManager[None]]
+    choose_victims: Callable[[Hosts, random.Random], Collection[Any]]
+    inject: Callable[[FaultContext[Any]], AbstractContextManager[None]]
 
 
 KILL = Kind("kill", 0.01, 0.5)
-FRONT = Kind("front", 0.1, 5.0)
+FRONTEND = Kind("front", 0.1, 5.0)
 POWER = Kind("power", 0.01, 0.5, no_disks)
 PAUSE = Kind("pause", 0.1, 10.0)
 FSYNC = Kind("disk", 0.5, 2.0)
-ROOM = Kind("disk", 0.5, 2.0, no_disks)
+FULL_DISK = Kind("disk", 0.5, 2.0, no_disks)
 PARTITION = Kind("partition", 0.5, 3.0, no_rules)
 MEMBER = Kind("member", 0.01, 0.5)
 TRANSFER = Kind("transfer", 0.01, 0.5)
@@ -66,45 +68,45 @@ HOLDER_KILL = Kind("holder-kill", 0.01, 0.5)
 HOLDER_CUT = Kind("holder-cut", 0.5, 2 * TTL_SECONDS, no_rules)
 
 HOSTS = [
-    Fault(KILL, "kill -9 of one", one, host.killed),
+    Fault(KILL, "kill -9 of one", any_node, host.killed),
     Fault(KILL, "kill -9 of the leader", leader, host.killed),
-    Fault(KILL, "kill -9 of all", everybody, host.killed),
-    Fault(FRONT, "kill -9 of a frontend", with_fronts, host.front_killed),
-    Fault(FRONT, "kill -9 of all frontends", with_fronts, host.fronts_killed),
-    Fault(FRONT, "pause of a frontend", with_fronts, host.front_paused),
-    Fault(FRONT, "kill -9 of a main process", with_fronts, host.own_process_killed),
-    Fault(POWER, "power cut of one", one, host.without_power),
+    Fault(KILL, "kill -9 of all", all_nodes, host.killed),
+    Fault(FRONTEND, "kill -9 of a frontend", node_with_frontends, host.frontend_killed),
+    Fault(FRONTEND, "kill -9 of all frontends", node_with_frontends, host.frontends_killed),
+    Fault(FRONTEND, "pause of a frontend", node_with_frontends, host.frontend_paused),
+    Fault(FRONTEND, "kill -9 of a main process", node_with_frontends, host.main_process_killed),
+    Fault(POWER, "power cut of one", any_node, host.without_power),
     Fault(POWER, "power cut of the leader", leader, host.without_power),
-    Fault(POWER, "power cut of all", everybody, host.without_power),
-    Fault(PAUSE, "pause of one", one, host.paused),
+    Fault(POWER, "power cut of all", all_nodes, host.without_power),
+    Fault(PAUSE, "pause of one", any_node, host.paused),
     Fault(PAUSE, "pause of the leader", leader, host.paused),
-    Fault(FSYNC, "slow fsync of one", one, host.slow_fsync),
+    Fault(FSYNC, "slow fsync of one", any_node, host.slow_fsync),
     Fault(FSYNC, "slow fsync of the leader", leader, host.slow_fsync),
-    Fault(FSYNC, "failing fsync of one", one, host.failing_fsync),
-    Fault(ROOM, "full disk of one", one, host.full_disk),
-    Fault(ROOM, "full disk of the leader", leader, host.full_disk),
-    Fault(MEMBER, "replacement of one", one, host.replaced),
+    Fault(FSYNC, "failing fsync of one", any_node, host.failing_fsync),
+    Fault(FULL_DISK, "full disk of one", any_node, host.full_disk),
+    Fault(FULL_DISK, "full disk of the leader", leader, host.full_disk),
+    Fault(MEMBER, "replacement of one", any_node, host.replaced),
 ]
 NETWORK = [
-    Fault(PARTITION, "isolation of one", one, network.cut_off),
-    Fault(PARTITION, "isolation of the leader", leader, network.cut_off),
-    Fault(PARTITION, "isolation of all", everybody, network.cut_off),
-    Fault(PARTITION, "bridge partition", one, network.in_between),
-    Fault(PARTITION, "outbound cut of one", one, network.silenced),
-    Fault(PARTITION, "outbound cut of the leader", leader, network.silenced),
-    Fault(PARTITION, "inbound cut of one", one, network.deafened),
-    Fault(PARTITION, "inbound cut of the leader", leader, network.deafened),
-    Fault(PARTITION, "flapping of one", one, network.flapping),
-    Fault(TRANSFER, "leadership transfer", one, host.asked_to_lead),
-    Fault(CLOCK, "clock jump", one, host.clock_set),
+    Fault(PARTITION, "isolation of one", any_node, network.isolated),
+    Fault(PARTITION, "isolation of the leader", leader, network.isolated),
+    Fault(PARTITION, "isolation of all", all_nodes, network.isolated),
+    Fault(PARTITION, "bridge partition", any_node, network.bridged),
+    Fault(PARTITION, "outbound cut of one", any_node, network.outbound_cut),
+    Fault(PARTITION, "outbound cut of the leader", leader, network.outbound_cut),
+    Fault(PARTITION, "inbound cut of one", any_node, network.inbound_cut),
+    Fault(PARTITION, "inbound cut of the leader", leader, network.inbound_cut),
+    Fault(PARTITION, "flapping of one", any_node, network.flapping),
+    Fault(TRANSFER, "leadership transfer", any_node, host.leadership_transfer),
+    Fault(CLOCK, "clock jump", any_node, host.clock_jump),
 ]
 HOLDERS = [
-    Fault(HOLDER_STOP, "pause of a holder", holder.with_lock, holder.stopped),
-    Fault(HOLDER_STOP, "pause of a lock client", holder.one, holder.stopped),
-    Fault(HOLDER_KILL, "kill -9 of a holder", holder.with_lock, holder.killed),
-    Fault(HOLDER_KILL, "kill -9 of a lock client", holder.one, holder.killed),
-    Fault(HOLDER_CUT, "isolation of a holder", holder.with_lock, holder.cut_off),
-    Fault(HOLDER_CUT, "isolation of a lock client", holder.one, holder.cut_off),
+    Fault(HOLDER_STOP, "pause of a holder", holder.current_holder, holder.paused),
+    Fault(HOLDER_STOP, "pause of a lock client", holder.any_client, holder.paused),
+    Fault(HOLDER_KILL, "kill -9 of a holder", holder.current_holder, holder.killed),
+    Fault(HOLDER_KILL, "kill -9 of a lock client", holder.any_client, holder.killed),
+    Fault(HOLDER_CUT, "isolation of a holder", holder.current_holder, holder.isolated),
+    Fault(HOLDER_CUT, "isolation of a lock client", holder.any_client, holder.isolated),
 ]
 LANES = (HOSTS, NETWORK, HOLDERS)
 BY_NAME = {fault.name: fault for lane in LANES for fault in lane}
@@ -113,4 +115,4 @@ KINDS = tuple(dict.fromkeys(fault.kind.name for fault in BY_NAME.values()))
 
 def possible_lanes() -> list[list[Fault]]:
     """Return the lanes without the faults that this system cannot inject."""
-    return [[fault for fault in lane if fault.kind.obstacle() is None] for lane in LANES]
+    return [[fault for fault in lane if fault.kind.unavailable_reason() is None] for lane in LANES]

@@ -8,71 +8,86 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from tests.soak.resource import Turn, Use
+    from tests.soak.resource import Acquisition, ResourceWrite
 
 
-def wrong_turns(turns: Collection[Turn], uses: Collection[Use]) -> list[str]:
+def check_locks(
+    acquisitions: Collection[Acquisition], writes: Collection[ResourceWrite]
+) -> list[str]:
     """Return the failures of all safety checks in this module."""
-    return [*falling(uses), *shared(turns), *overlapping(turns), *refused(turns, uses)]
+    return [
+        *check_token_order(writes),
+        *check_unique_tokens(acquisitions),
+        *check_mutual_exclusion(acquisitions),
+        *check_holders_accepted(acquisitions, writes),
+    ]
 
 
-def falling(uses: Iterable[Use]) -> list[str]:
+def check_token_order(writes: Iterable[ResourceWrite]) -> list[str]:
     """Report writes that were accepted after a write with a higher token."""
-    wrong = []
-    highest: dict[str, Use] = {}
-    for use in uses:
-        if use.is_accepted:
-            last = highest.setdefault(use.lock, use)
-            if use.token < last.token:
-                wrong.append(f"{use.turn} wrote with {use.token} after {last.turn}: {last.token}")
+    failures = []
+    highest: dict[str, ResourceWrite] = {}
+    for write in writes:
+        if write.is_accepted:
+            last = highest.setdefault(write.lock, write)
+            if write.token < last.token:
+                failures.append(
+                    f"{write.acquisition} wrote with {write.token} after {last.acquisition}: {last.token}"
+                )
             else:
-                highest[use.lock] = use
-    return wrong
+                highest[write.lock] = write
+    return failures
 
 
-def shared(turns: Iterable[Turn]) -> list[str]:
+def check_unique_tokens(acquisitions: Iterable[Acquisition]) -> list[str]:
     """Report tokens that were granted twice."""
-    wrong = []
-    owners: dict[tuple[str, int], Turn] = {}
-    for turn in turns:
-        owner = owners.setdefault((turn.lock, turn.token), turn)
-        if owner is not turn:
-            wrong.append(f"{owner.name} and {turn.name} both had {turn.lock} with {turn.token}")
-    return wrong
+    failures = []
+    owners: dict[tuple[str, int], Acquisition] = {}
+    for acquisition in acquisitions:
+        owner = owners.setdefault((acquisition.lock, acquisition.token), acquisition)
+        if owner is not acquisition:
+            failures.append(
+                f"{owner.name} and {acquisition.name} both had {acquisition.lock} with {acquisition.token}"
+            )
+    return failures
 
 
-def overlapping(turns: Iterable[Turn]) -> list[str]:
+def check_mutual_exclusion(acquisitions: Iterable[Acquisition]) -> list[str]:
     """Report two holders of one lock at the same time.
 
     A pause is no excuse: a holder's interval ends when the validity that it last computed runs out.
     """
-    wrong = []
-    last: dict[str, Turn] = {}
-    for turn in sorted(turns, key=lambda turn: turn.began):
-        before = last.get(turn.lock)
-        if before is not None and turn.began < before.ended:
-            seconds = before.ended - turn.began
-            wrong.append(
-                f"{turn.name} had {turn.lock} {seconds:.3f} s before {before.name} lost it"
+    failures = []
+    last: dict[str, Acquisition] = {}
+    for acquisition in sorted(acquisitions, key=lambda acquisition: acquisition.began):
+        before = last.get(acquisition.lock)
+        if before is not None and acquisition.began < before.ended:
+            seconds = before.ended - acquisition.began
+            failures.append(
+                f"{acquisition.name} had {acquisition.lock} {seconds:.3f} s before {before.name} lost it"
             )
-        if before is None or turn.ended > before.ended:
-            last[turn.lock] = turn
-    return wrong
+        if before is None or acquisition.ended > before.ended:
+            last[acquisition.lock] = acquisition
+    return failures
 
 
-def refused(turns: Iterable[Turn], uses: Iterable[Use]) -> list[str]:
+def check_holders_accepted(
+    acquisitions: Iterable[Acquisition], writes: Iterable[ResourceWrite]
+) -> list[str]:
     """Report writes that were fenced off while the writer still held the lock."""
-    ends = {turn.name: turn.ended for turn in turns}
+    ended_at = {acquisition.name: acquisition.ended for acquisition in acquisitions}
     return [
-        f"{use.turn} was fenced off with {use.token}, though it had {use.lock}"
-        for use in uses
-        if not use.is_accepted and use.at < ends[use.turn]
+        f"{write.acquisition} was fenced off with {write.token}, though it had {write.lock}"
+        for write in writes
+        if not write.is_accepted and write.at < ended_at[write.acquisition]
     ]
 
 
-def idle(turns: Iterable[Turn], locks: Iterable[str], since: float) -> list[str]:
+def check_progress(
+    acquisitions: Iterable[Acquisition], locks: Iterable[str], since: float
+) -> list[str]:
     """Report locks that no client acquired after ``since``."""
     latest: dict[str, float] = defaultdict(float)
-    for turn in turns:
-        latest[turn.lock] = max(latest[turn.lock], turn.began)
+    for acquisition in acquisitions:
+        latest[acquisition.lock] = max(latest[acquisition.lock], acquisition.began)
     return [f"{lock} was not acquired" for lock in locks if latest[lock] <= since]

@@ -14,26 +14,26 @@ if TYPE_CHECKING:
 
     from tests.soak.holders import Holder
     from tests.soak.hosts import Hosts
-    from tests.soak.victims import Aim
+    from tests.soak.victims import FaultContext
 
 WAIT_SECONDS = 10.0
 
 
-def one(hosts: Hosts, chance: random.Random) -> list[Holder]:
+def any_client(hosts: Hosts, rng: random.Random) -> list[Holder]:
     """Choose any lock client. Even a waiter can block others."""
-    return [chance.choice(hosts.holders.all)]
+    return [rng.choice(hosts.holders.all)]
 
 
-def with_lock(hosts: Hosts, chance: random.Random) -> list[Holder]:
+def current_holder(hosts: Hosts, rng: random.Random) -> list[Holder]:
     """Choose a client that holds a lock, or any client if the cluster is granting none."""
     with suppress(AssertionError):
-        having = eventually("a lock is held", hosts.holders.having_locks, WAIT_SECONDS)
-        return [chance.choice(having)]
-    return one(hosts, chance)
+        holding = eventually("a lock is held", hosts.holders.current_holders, WAIT_SECONDS)
+        return [rng.choice(holding)]
+    return any_client(hosts, rng)
 
 
 @contextmanager
-def killed(target: Aim[Holder]) -> Iterator[None]:
+def killed(target: FaultContext[Holder]) -> Iterator[None]:
     """Kill the clients, and restart them as new clients that hold no lock."""
     for holder in target.victims:
         holder.send(signal.SIGKILL)
@@ -44,7 +44,7 @@ def killed(target: Aim[Holder]) -> Iterator[None]:
 
 
 @contextmanager
-def stopped(target: Aim[Holder]) -> Iterator[None]:
+def paused(target: FaultContext[Holder]) -> Iterator[None]:
     """Suspend the clients. After resuming, they may believe that they still hold a lock."""
     for holder in target.victims:
         holder.send(signal.SIGSTOP)
@@ -54,8 +54,10 @@ def stopped(target: Aim[Holder]) -> Iterator[None]:
 
 
 @contextmanager
-def cut_off(target: Aim[Holder]) -> Iterator[None]:
+def isolated(target: FaultContext[Holder]) -> Iterator[None]:
     """Drop all traffic between the clients and the nodes."""
     pairs = [(holder.host, node.host) for holder in target.victims for node in target.hosts.all]
-    with target.hosts.network.cut([*pairs, *((there, here) for here, there in pairs)]):
+    with target.hosts.network.cut(
+        [*pairs, *((destination, source) for source, destination in pairs)]
+    ):
         yield

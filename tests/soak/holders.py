@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import eventually
-from tests.soak.fencing import idle, wrong_turns
+from tests.soak.fencing import check_locks, check_progress
 from tests.soak.resource import Resource
 
 if TYPE_CHECKING:
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.cluster.processes import NodeProcess
-    from tests.soak.resource import Use
+    from tests.soak.resource import ResourceWrite
 
 HOLDERS = 4
 LOCKS = ("lock1", "lock2")
 PROGRAM = ("-m", "tests.soak.holder")
-PATIENCE_SECONDS = 120.0  # after healing, every waiter must acquire its lock within this time
+TIMEOUT_SECONDS = 120.0  # after healing, every waiter must acquire its lock within this time
 
 
 class Holder:
@@ -41,25 +41,25 @@ class Holder:
         self.arguments: Sequence[str] = ()  # the endpoints and the lock names
         self._directory = directory
         self._resource = resource
-        self._lives = 0
+        self._start_count = 0
         self._process: subprocess.Popen[bytes] | None = None
-        self._serving = threading.Thread()
+        self._server_thread = threading.Thread()
 
     def __str__(self) -> str:
         return self.name
 
     @property
-    def life(self) -> str:
+    def instance_name(self) -> str:
         """The client's name, including its start count."""
-        return f"{self.name}.{self._lives}"
+        return f"{self.name}.{self._start_count}"
 
     def start(self) -> None:
         """Start the process."""
-        self._lives += 1
+        self._start_count += 1
         shim = self._directory / "own_address.so"
         with (self._directory / f"{self.name}.log").open("ab") as log:
             self._process = subprocess.Popen(
-                [sys.executable, *PROGRAM, self.life, *self.arguments],
+                [sys.executable, *PROGRAM, self.instance_name, *self.arguments],
                 env=os.environ | {"LD_PRELOAD": str(shim), "OWN_ADDRESS": self.host},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -68,8 +68,10 @@ class Holder:
                 # their shell exits.
                 start_new_session=True,
             )
-        self._serving = threading.Thread(target=self._serve, args=(self._process,), daemon=True)
-        self._serving.start()
+        self._server_thread = threading.Thread(
+            target=self._serve, args=(self._process,), daemon=True
+        )
+        self._server_thread.start()
 
     def _serve(self, process: subprocess.Popen[bytes]) -> None:
         """Pass each line from the process to the resource, and send back the response."""
@@ -77,9 +79,9 @@ class Holder:
         assert process.stdout is not None
         for line in process.stdout:
             if line.endswith(b"\n"):  # otherwise the process was killed mid-line
-                answer = self._resource.answer(json.loads(line))
+                response = self._resource.handle(json.loads(line))
                 with suppress(BrokenPipeError):
-                    os.write(process.stdin.fileno(), f"{answer}\n".encode())
+                    os.write(process.stdin.fileno(), f"{response}\n".encode())
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal to the running process."""
@@ -87,7 +89,7 @@ class Holder:
         assert self._process.poll() is None, f"{self.name} exited unexpectedly"
         self._process.send_signal(number)
 
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         """Return whether the process has exited cleanly. Fail if it exited with an error."""
         assert self._process is not None
         code = self._process.poll()
@@ -99,7 +101,7 @@ class Holder:
         process, self._process = self._process, None
         if process is not None:
             process.kill()
-            self._serving.join()
+            self._server_thread.join()
             with process:  # closes the pipes, and waits
                 pass
 
@@ -112,22 +114,26 @@ class Holders:
     ) -> None:
         self.resource = Resource()
         self._nodes = nodes
-        self._said: set[str] = set()
+        self._reported: set[str] = set()
         self.all = [
             Holder(f"holder{number}", address, directory, self.resource)
             for number, address in enumerate(addresses, 1)
         ]
 
     @property
-    def refused(self) -> list[Use]:
+    def fenced_writes(self) -> list[ResourceWrite]:
         """The writes of clients that had unknowingly lost their lock."""
-        return [use for use in self.resource.uses if not use.is_accepted]
+        return [write for write in self.resource.writes if not write.is_accepted]
 
-    def having_locks(self) -> list[Holder]:
+    def current_holders(self) -> list[Holder]:
         """Return the clients that currently believe that they hold a lock."""
         now = time.monotonic()
-        names = {turn.holder for turn in self.resource.all_turns() if turn.ended > now}
-        return [holder for holder in self.all if holder.life in names]
+        names = {
+            acquisition.holder
+            for acquisition in self.resource.all_acquisitions()
+            if acquisition.ended > now
+        }
+        return [holder for holder in self.all if holder.instance_name in names]
 
     def start(self, prefix: str) -> None:
         """Start the clients on locks with this prefix."""
@@ -137,26 +143,26 @@ class Holders:
             holder.arguments = (endpoints, *(f"{prefix}{name}" for name in LOCKS))
             holder.start()
 
-    def end(self, since: float) -> None:
+    def stop(self, since: float) -> None:
         """After healing, wait until each lock was acquired after ``since``, then stop all."""
         locks = self.all[0].arguments[1:]
 
         def have_changed_hands() -> bool:
-            return not idle(self.resource.all_turns(), locks, since)
+            return not check_progress(self.resource.all_acquisitions(), locks, since)
 
-        eventually("each lock changes hands", have_changed_hands, PATIENCE_SECONDS)
+        eventually("each lock changes hands", have_changed_hands, TIMEOUT_SECONDS)
         self.resource.is_closing = True
         for holder in self.all:
-            eventually(f"{holder} has finished", holder.has_ended, PATIENCE_SECONDS)
+            eventually(f"{holder} has finished", holder.has_exited, TIMEOUT_SECONDS)
 
     def kill(self) -> None:
         """Kill all running clients."""
         for holder in self.all:
             holder.kill()
 
-    def complaints(self) -> list[str]:
+    def new_failures(self) -> list[str]:
         """Return the failures that no earlier round has reported."""
-        wrong = wrong_turns(self.resource.all_turns(), self.resource.uses)
-        new = [each for each in wrong if each not in self._said]
-        self._said.update(new)
+        failures = check_locks(self.resource.all_acquisitions(), self.resource.writes)
+        new = [each for each in failures if each not in self._reported]
+        self._reported.update(new)
         return new

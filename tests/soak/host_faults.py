@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.clocks import MAX_SKEW_SECONDS
 from tests.cluster.power import fill
 from tests.cluster.processes import eventually
-from tests.soak.hosts import PATIENCE_SECONDS
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from tests.soak.victims import Target
 
 SLOW_MS = (20, 1500)  # from a busy disk to more than two election timeouts
-ASKING_SECONDS = 0.1
+RETRY_SECONDS = 0.1
 
 
 @contextmanager
@@ -37,46 +37,46 @@ def killed(target: Target) -> Iterator[None]:
 
 
 @contextmanager
-def own_process_killed(target: Target) -> Iterator[None]:
+def main_process_killed(target: Target) -> Iterator[None]:
     """Kill the main process, which makes the frontends and the supervisor exit too."""
     for host in target.victims:
-        os.kill(host.own_process(), signal.SIGKILL)
-        host.await_end()
+        os.kill(host.main_process(), signal.SIGKILL)
+        host.await_exit()
     yield
     for host in target.victims:
         host.start()
 
 
 @contextmanager
-def front_killed(target: Target) -> Iterator[None]:
+def frontend_killed(target: Target) -> Iterator[None]:
     """Kill one frontend, and wait for its replacement."""
     for host in target.victims:
-        os.kill(target.chance.choice(host.front_processes()), signal.SIGKILL)
+        os.kill(target.rng.choice(host.frontend_processes()), signal.SIGKILL)
     yield
     for host in target.victims:
-        host.front_processes()
+        host.frontend_processes()
 
 
 @contextmanager
-def fronts_killed(target: Target) -> Iterator[None]:
+def frontends_killed(target: Target) -> Iterator[None]:
     """Kill all frontends of a node, and wait for their replacements."""
     for host in target.victims:
-        for front in host.front_processes():
-            os.kill(front, signal.SIGKILL)
+        for frontend in host.frontend_processes():
+            os.kill(frontend, signal.SIGKILL)
     yield
     for host in target.victims:
-        host.front_processes()
+        host.frontend_processes()
 
 
 @contextmanager
-def front_paused(target: Target) -> Iterator[None]:
+def frontend_paused(target: Target) -> Iterator[None]:
     """Suspend one frontend, so that its view of the node becomes stale."""
-    fronts = [target.chance.choice(host.front_processes()) for host in target.victims]
-    for front in fronts:
-        os.kill(front, signal.SIGSTOP)
+    frontends = [target.rng.choice(host.frontend_processes()) for host in target.victims]
+    for frontend in frontends:
+        os.kill(frontend, signal.SIGSTOP)
     yield
-    for front in fronts:
-        os.kill(front, signal.SIGCONT)
+    for frontend in frontends:
+        os.kill(frontend, signal.SIGCONT)
 
 
 @contextmanager
@@ -84,7 +84,7 @@ def paused(target: Target) -> Iterator[None]:
     """Suspend the nodes. After resuming, a former leader may believe that it still leads."""
     with ExitStack() as stack:
         for host in target.victims:
-            eventually("the node has started", host.has_come_up, PATIENCE_SECONDS)
+            eventually("the node has started", host.has_come_up, HANG_TIMEOUT_SECONDS)
             host.pause()
             stack.callback(host.resume)
         yield
@@ -106,11 +106,11 @@ def slow_fsync(target: Target) -> Iterator[None]:
     """Delay every sync, possibly beyond an election timeout."""
     with ExitStack() as stack:
         for host in target.victims:
-            stack.enter_context(host.fsync_does(f"slow {target.chance.randint(*SLOW_MS)}"))
+            stack.enter_context(host.fsync_fault(f"slow {target.rng.randint(*SLOW_MS)}"))
         yield
 
 
-def follows_log(host: Host, hosts: Hosts) -> bool:
+def is_caught_up(host: Host, hosts: Hosts) -> bool:
     """Return whether the node has every entry that any node reports as committed."""
     statuses = [each.status() for each in hosts.all]
     committed = max((status["commit_index"] for status in statuses if status), default=0)
@@ -126,10 +126,10 @@ def failing_fsync(target: Target) -> Iterator[None]:
     """
     for host in target.victims:
         eventually(
-            "the node is caught up", partial(follows_log, host, target.hosts), PATIENCE_SECONDS
+            "the node is caught up", partial(is_caught_up, host, target.hosts), HANG_TIMEOUT_SECONDS
         )
-        with host.fsync_does("fail"):
-            host.await_end()
+        with host.fsync_fault("fail"):
+            host.await_exit()
     yield
     for host in target.victims:
         host.start()
@@ -138,21 +138,21 @@ def failing_fsync(target: Target) -> Iterator[None]:
 @contextmanager
 def full_disk(target: Target) -> Iterator[None]:
     """Fill the disk completely. A new node must first have created its ballast file."""
-    fillings = [host.directory / "filling" for host in target.victims]
+    fillers = [host.directory / "filling" for host in target.victims]
     for host in target.victims:
         host.await_first_start()
-    for filling in fillings:
-        fill(filling)
+    for filler in fillers:
+        fill(filler)
     yield
-    for filling in fillings:
-        filling.unlink()
+    for filler in fillers:
+        filler.unlink()
 
 
 @contextmanager
-def clock_set(target: Target) -> Iterator[None]:
+def clock_jump(target: Target) -> Iterator[None]:
     """Move the wall clock by minutes, permanently."""
     for host in target.victims:
-        host.clock.set(target.chance.randint(-MAX_SKEW_SECONDS, MAX_SKEW_SECONDS))
+        host.clock.set(target.rng.randint(-MAX_SKEW_SECONDS, MAX_SKEW_SECONDS))
     yield
 
 
@@ -161,10 +161,10 @@ def replaced(target: Target) -> Iterator[None]:
     """Remove the nodes from the cluster, and let them rejoin with empty disks."""
     for host in target.victims:
         others = [each for each in target.hosts.all if each is not host]
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while not ask(target.chance.choice(others), "/remove", host):
+        deadline = time.monotonic() + HANG_TIMEOUT_SECONDS
+        while not admin_request(target.rng.choice(others), "/remove", host):
             assert time.monotonic() < deadline, f"{host.node_id} cannot be removed"
-            time.sleep(ASKING_SECONDS)
+            time.sleep(RETRY_SECONDS)
         host.kill()
         host.wipe_disk()
     yield
@@ -173,16 +173,16 @@ def replaced(target: Target) -> Iterator[None]:
 
 
 @contextmanager
-def asked_to_lead(target: Target) -> Iterator[None]:
+def leadership_transfer(target: Target) -> Iterator[None]:
     """Request a leadership transfer through any node. The request may be rejected."""
     for host in target.victims:
-        ask(target.chance.choice(target.hosts.all), "/leader", host)
+        admin_request(target.rng.choice(target.hosts.all), "/leader", host)
     yield
 
 
-def ask(node: Host, path: str, about: Host) -> bool:
+def admin_request(node: Host, path: str, member: Host) -> bool:
     """Send an admin request about a member, and return whether it succeeded."""
-    body = json.dumps({"id": about.node_id}).encode()
+    body = json.dumps({"id": member.node_id}).encode()
     try:
         return node.request("POST", path, body)[0] == 200
     except (OSError, http.client.HTTPException):

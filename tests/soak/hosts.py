@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 # For steps that usually take a second. Even on a busy machine, only a hang takes this long.
-PATIENCE_SECONDS = 120.0
+HANG_TIMEOUT_SECONDS = 120.0
 DISK_MIB = 256
 SHIMS = ("own_address", "fsync_faults", "clock_jumps")
 FIRST_HOLDER = 101  # address number; nodes start at 1
-FRONTS = (0, 1, 2)  # frontends per host, repeating
+FRONTEND_COUNTS = (0, 1, 2)  # frontends per host, repeating
 FLAGS = (
     "--election-timeout", "500ms", "--heartbeat", "50ms",  # short timeouts keep rounds short
     "--request-timeout", "2s",
@@ -47,13 +47,13 @@ class Host(NodeProcess):
         directory: Path,
         peers: list[str],
         address: str,
-        fronts: int,
+        frontends: int,
         flags: tuple[str, ...] = FLAGS,
     ) -> None:
         # All nodes have the same flags, whether they bootstrap the cluster or join it.
-        flags = (*flags, "--bootstrap-expect", str(len(peers)), "--workers", str(fronts))
+        flags = (*flags, "--bootstrap-expect", str(len(peers)), "--workers", str(frontends))
         super().__init__(directory.name, ports, directory, peers, *flags, host=address)
-        self.fronts = fronts
+        self.frontends = frontends
         self.disk = None if unavailable_reason() else Disk(directory, self.disk_mib)
         self.clock = HostClock(directory.with_suffix(".clock"), 0)
         self._is_new = False  # the disk was wiped, and the node has not been seen running since
@@ -74,18 +74,18 @@ class Host(NodeProcess):
         }
         super().start(**host, **environment)
 
-    def own_process(self) -> int:
+    def main_process(self) -> int:
         """Wait for the node's main process and return its ID."""
-        return eventually("the node has started", self._children, PATIENCE_SECONDS)[0]
+        return eventually("the node has started", self._children, HANG_TIMEOUT_SECONDS)[0]
 
-    def front_processes(self) -> list[int]:
+    def frontend_processes(self) -> list[int]:
         """Wait for all frontends and return their process IDs."""
 
-        def all_there() -> list[int] | None:
-            fronts = self._children()[1:]
-            return fronts if len(fronts) == self.fronts else None
+        def all_running() -> list[int] | None:
+            frontends = self._children()[1:]
+            return frontends if len(frontends) == self.frontends else None
 
-        return eventually("all frontends are running", all_there, PATIENCE_SECONDS)
+        return eventually("all frontends are running", all_running, HANG_TIMEOUT_SECONDS)
 
     def kill(self) -> None:
         """Kill the node. Fail if it has already exited, which must not go unnoticed."""
@@ -116,18 +116,18 @@ class Host(NodeProcess):
     def await_first_start(self) -> None:
         """Wait until the node has initialized a new disk."""
         if self._is_new:
-            eventually(f"{self.node_id} has started", self.status, PATIENCE_SECONDS)
+            eventually(f"{self.node_id} has started", self.status, HANG_TIMEOUT_SECONDS)
             self._is_new = False
 
-    def await_end(self) -> None:
+    def await_exit(self) -> None:
         """Wait for the node to exit on its own."""
-        eventually(f"{self.node_id} exits", lambda: self.has_exited, PATIENCE_SECONDS)
+        eventually(f"{self.node_id} exits", lambda: self.has_exited, HANG_TIMEOUT_SECONDS)
         self.process = None
 
     @contextmanager
-    def fsync_does(self, what: str) -> Iterator[None]:
+    def fsync_fault(self, behaviour: str) -> Iterator[None]:
         """Set the behaviour of the node's syncs within the block; see ``fsync_faults.c``."""
-        self._fsync_fault.write_text(what)
+        self._fsync_fault.write_text(behaviour)
         try:
             yield
         finally:
@@ -175,10 +175,12 @@ class Hosts:
         self, number: int, ports: tuple[int, int], peers: list[str], address: str
     ) -> Host:
         directory = self.directory / f"node{number + 1}"
-        return Host(ports, directory, peers, address, FRONTS[number % len(FRONTS)])
+        return Host(
+            ports, directory, peers, address, FRONTEND_COUNTS[number % len(FRONTEND_COUNTS)]
+        )
 
     def _start(self) -> None:
-        self.cluster.start(PATIENCE_SECONDS)
+        self.cluster.start(HANG_TIMEOUT_SECONDS)
 
     def kill_all(self) -> None:
         """Kill all nodes, without checking whether one has already exited."""

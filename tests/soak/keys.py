@@ -10,19 +10,19 @@ if TYPE_CHECKING:
     import random
 
 IN_USE = 4
-OPERATIONS_MAX = 300  # per key, by all clients together
+MAX_OPERATIONS = 300  # per key, by all clients together
 
 
-class AnyKeys(Protocol):
+class KeySource(Protocol):
     """A source of keys for clients."""
 
-    def own(self) -> str:
+    def unique(self) -> str:
         """Return a key that no other client uses."""
 
-    def shared(self, chance: random.Random) -> str:
+    def shared(self, rng: random.Random) -> str:
         """Return a key that other clients are using too."""
 
-    def several(self, chance: random.Random, count: int) -> list[str]:
+    def objects(self, rng: random.Random, count: int) -> list[str]:
         """Return ``count`` distinct shared keys."""
 
 
@@ -33,24 +33,24 @@ class Keys:
         self._prefix = prefix
         self._lock = threading.Lock()
         self._numbers = itertools.count()
-        self._in_use = [self.own() for _ in range(IN_USE)]
+        self._in_use = [self.unique() for _ in range(IN_USE)]
         self._operations = [0] * IN_USE
 
-    def own(self) -> str:
+    def unique(self) -> str:
         """Return a key that no other client uses."""
         return f"{self._prefix}/{next(self._numbers)}"
 
-    def shared(self, chance: random.Random) -> str:
+    def shared(self, rng: random.Random) -> str:
         """Return a key that other clients are using too."""
-        return self.several(chance, 1)[0]
+        return self.objects(rng, 1)[0]
 
-    def several(self, chance: random.Random, count: int) -> list[str]:
+    def objects(self, rng: random.Random, count: int) -> list[str]:
         """Return ``count`` distinct shared keys."""
         with self._lock:
-            return [self._use(slot) for slot in chance.sample(range(IN_USE), count)]
+            return [self._use(slot) for slot in rng.sample(range(IN_USE), count)]
 
     def _use(self, slot: int) -> str:
-        if self._operations[slot] == OPERATIONS_MAX:
-            self._in_use[slot], self._operations[slot] = self.own(), 0
+        if self._operations[slot] == MAX_OPERATIONS:
+            self._in_use[slot], self._operations[slot] = self.unique(), 0
         self._operations[slot] += 1
         return self._in_use[slot]

@@ -21,28 +21,28 @@ def links(hosts: Collection[Host], others: Collection[Host]) -> list[tuple[str, 
 
 
 @contextmanager
-def silenced(target: Target) -> Iterator[None]:
+def outbound_cut(target: Target) -> Iterator[None]:
     """Drop all traffic from the victims."""
     with target.hosts.network.cut(links(target.victims, target.hosts.all)):
         yield
 
 
 @contextmanager
-def deafened(target: Target) -> Iterator[None]:
+def inbound_cut(target: Target) -> Iterator[None]:
     """Drop all traffic to the victims."""
     with target.hosts.network.cut(links(target.hosts.all, target.victims)):
         yield
 
 
 @contextmanager
-def cut_off(target: Target) -> Iterator[None]:
+def isolated(target: Target) -> Iterator[None]:
     """Drop all traffic from and to the victims."""
-    with silenced(target), deafened(target):
+    with outbound_cut(target), inbound_cut(target):
         yield
 
 
 @contextmanager
-def in_between(target: Target) -> Iterator[None]:
+def bridged(target: Target) -> Iterator[None]:
     """Split the other nodes into two halves that can reach only the victims."""
     others = [host for host in target.hosts.all if host not in target.victims]
     one_half, other_half = others[::2], others[1::2]
@@ -53,17 +53,17 @@ def in_between(target: Target) -> Iterator[None]:
 @contextmanager
 def flapping(target: Target) -> Iterator[None]:
     """Isolate and reconnect the victims several times per second."""
-    ended = threading.Event()
+    stopped = threading.Event()
 
-    def go_on() -> None:
-        while not ended.wait(target.chance.uniform(*FLAP_SECONDS)):
-            with cut_off(target):
-                ended.wait(target.chance.uniform(*FLAP_SECONDS))
+    def flap() -> None:
+        while not stopped.wait(target.rng.uniform(*FLAP_SECONDS)):
+            with isolated(target):
+                stopped.wait(target.rng.uniform(*FLAP_SECONDS))
 
-    thread = threading.Thread(target=go_on)
+    thread = threading.Thread(target=flap)
     thread.start()
     try:
         yield
     finally:
-        ended.set()
+        stopped.set()
         thread.join()

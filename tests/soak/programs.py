@@ -14,51 +14,53 @@ from typing import TYPE_CHECKING, Any
 from anchor.client import ClientError, CommitUnknown, Compacted, Refused
 from anchor.client.aio import Client
 from anchor.client.connections import Request
-from anchor.client.core.retry import Span
-from tests.soak.asking import HARMLESS, Fate, Reply, fate_of, number_in
-from tests.soak.watchers import PAUSE_SECONDS, SILENCE_SECONDS, Watcher
+from anchor.client.core.retry import TimeBudget
+from tests.soak.asking import NOT_APPLIED_CODES, Certainty, Reply, certainty_of, parse_number
+from tests.soak.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from anchor.client import Change, Entry
-    from anchor.client.connections import Answer
+    from anchor.client.connections import Response
     from tests.cluster.processes import NodeProcess
     from tests.soak.asking import Sendable
 
 
-class Program:
+class AsyncioConnection:
     """An asyncio client that starts at ``node`` and knows all nodes, used as a connection."""
 
     def __init__(
-        self, nodes: Sequence[NodeProcess], node: NodeProcess, patience_seconds: float
+        self, nodes: Sequence[NodeProcess], node: NodeProcess, timeout_seconds: float
     ) -> None:
         self.node = node
         self.is_open = True
-        self._seconds = patience_seconds
+        self._timeout_seconds = timeout_seconds
         self._loop = asyncio.new_event_loop()
-        self._client = Client(endpoints_of(nodes, node), timeout=patience_seconds)
+        self._client = Client(endpoints_of(nodes, node), timeout=timeout_seconds)
 
-    def run(self, asked: Sendable, headers: Mapping[str, str]) -> Reply:
+    def run(self, sendable: Sendable, headers: Mapping[str, str]) -> Reply:
         """Send a request through the client and return the result that its caller would get."""
-        method, path, body = asked.sent
+        method, path, body = sendable.encoded
         request = Request(method, path, body or None, headers)
         try:
             return _reply_of(self._loop.run_until_complete(self._settle(request)))
         except CommitUnknown:
-            return Reply(Fate.IN_DOUBT)
-        except Refused as refused:
+            return Reply(Certainty.IN_DOUBT)
+        except Refused as rejection:
             # An earlier attempt was applied, but its read results are no longer available.
-            is_lost = refused.code == "sequence_forgotten"
-            fate = Fate.IN_DOUBT if is_lost else fate_of(refused.code)
-            return Reply(fate, refused.status, refused.code, body=refused.detail.encode())
+            is_lost = rejection.code == "sequence_forgotten"
+            certainty = Certainty.IN_DOUBT if is_lost else certainty_of(rejection.code)
+            return Reply(
+                certainty, rejection.status, rejection.code, body=rejection.detail.encode()
+            )
         except ClientError:
-            return Reply(Fate.NOTHING_DONE)
+            return Reply(Certainty.NOT_APPLIED)
 
-    async def _settle(self, request: Request) -> Answer:
+    async def _settle(self, request: Request) -> Response:
         """Return the raw response, which has more fields than the client's public API."""
-        settle = self._client._settle if request.method == "GET" else self._client._settle_write
-        return await settle(request, Span.of(self._seconds, self._seconds))
+        settle = self._client._send if request.method == "GET" else self._client._send_write
+        return await settle(request, TimeBudget.start(self._timeout_seconds, self._timeout_seconds))
 
     def close(self) -> None:
         """Close the client and its event loop."""
@@ -68,10 +70,10 @@ class Program:
             self._loop.close()
 
 
-def _reply_of(answer: Answer) -> Reply:
-    etag, revision = (number_in(answer.headers.get(name)) for name in ("ETag", "X-Revision"))
-    code = json.loads(answer.body)["code"] if answer.status >= 400 else ""
-    return Reply(Fate.DECIDED, answer.status, code, etag, revision, answer.body)
+def _reply_of(response: Response) -> Reply:
+    etag, revision = (parse_number(response.headers.get(name)) for name in ("ETag", "X-Revision"))
+    code = json.loads(response.body)["code"] if response.status >= 400 else ""
+    return Reply(Certainty.DECIDED, response.status, code, etag, revision, response.body)
 
 
 def endpoints_of(nodes: Sequence[NodeProcess], first: NodeProcess) -> list[str]:
@@ -80,36 +82,36 @@ def endpoints_of(nodes: Sequence[NodeProcess], first: NodeProcess) -> list[str]:
     return [f"{each.host}:{each.http_port}" for each in (first, *others)]
 
 
-class ProgramWatcher(Watcher):
+class AsyncioWatcher(Watcher):
     """A watcher that leaves reconnecting and failover to the asyncio client."""
 
-    def _follow_at(self, node: NodeProcess) -> None:
+    def _watch_on(self, node: NodeProcess) -> None:
         try:
-            asyncio.run(self._listen_to(endpoints_of(self._nodes, node)))
+            asyncio.run(self._read_changes(endpoints_of(self._nodes, node)))
         except Compacted as compacted:
-            self.following.skip_to(compacted.oldest_revision)
+            self.log.skip_to(compacted.oldest_revision)
         except ClientError as error:
-            if isinstance(error, Refused) and error.code not in HARMLESS:
-                self.wrong.append(f"{self.name}, {node.node_id}: {error}")
+            if isinstance(error, Refused) and error.code not in NOT_APPLIED_CODES:
+                self.failures.append(f"{self.name}, {node.node_id}: {error}")
             time.sleep(PAUSE_SECONDS)
 
-    async def _listen_to(self, endpoints: list[str]) -> None:
+    async def _read_changes(self, endpoints: list[str]) -> None:
         """Receive events for a while. The caller then resumes from the last revision."""
-        following = self.following
-        where = {"prefix" if following.scope.is_prefix else "key": following.scope.key}
-        async with Client(endpoints, timeout=SILENCE_SECONDS) as client:
+        log = self.log
+        selector = {"prefix" if log.scope.is_prefix else "key": log.scope.key}
+        async with Client(endpoints, timeout=READ_TIMEOUT_SECONDS) as client:
             watch = client.watch(
-                **where,  # type: ignore[arg-type]  # mypy matches it to every keyword parameter
-                since=following.revision,
-                previous=following.previous,
-                on_quiet=lambda revision: following.hear({"revision": revision}, time.monotonic()),
+                **selector,  # type: ignore[arg-type]  # mypy matches it to every keyword parameter
+                since=log.revision,
+                previous=log.previous,
+                on_quiet=lambda revision: log.receive({"revision": revision}, time.monotonic()),
             )
             async with watch:
                 self.connections += 1
                 try:
-                    async with asyncio.timeout(min(self._draw_stay(), SILENCE_SECONDS)):
+                    async with asyncio.timeout(min(self._draw_stay(), READ_TIMEOUT_SECONDS)):
                         async for change in watch:
-                            following.hear(document_of(change), time.monotonic())
+                            log.receive(document_of(change), time.monotonic())
                             if self._is_done:
                                 return
                 except TimeoutError:
@@ -122,13 +124,13 @@ def document_of(change: Change) -> dict[str, Any]:
     if change.entry is None:
         document["type"] = "expire" if change.expired else "delete"
     else:
-        document |= {"type": "put", **_held_in(change.entry)}
+        document |= {"type": "put", **_fields_of(change.entry)}
     if change.previous is not None:
-        document["previous"] = _held_in(change.previous)
+        document["previous"] = _fields_of(change.previous)
     return document | ({"more": True} if change.more else {})
 
 
-def _held_in(entry: Entry) -> dict[str, Any]:
+def _fields_of(entry: Entry) -> dict[str, Any]:
     return {
         "value": entry.value.decode(),
         "mod_index": entry.mod_index,

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 METHODS = {Kind.GET: "GET", Kind.PUT: "PUT", Kind.DELETE: "DELETE"}
 
 
-class Seen(NamedTuple):
+class KeyState(NamedTuple):
     """A key's state as a client last saw it. Zero means absent, and None means unknown."""
 
     etag: int = 0
@@ -22,7 +22,7 @@ class Seen(NamedTuple):
     revision: int | None = None  # of its last change
 
 
-ABSENT = Seen(revision=0)
+ABSENT = KeyState(revision=0)
 
 
 class Request(NamedTuple):
@@ -40,7 +40,7 @@ class Request(NamedTuple):
         return (self.value or "").ljust(self.size_bytes)
 
     @property
-    def sent(self) -> tuple[str, str, bytes]:
+    def encoded(self) -> tuple[str, str, bytes]:
         """Method, path and body."""
         return METHODS[self.kind], f"/kv/{self.key}", self.content.encode()
 
@@ -60,22 +60,22 @@ class Request(NamedTuple):
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Return the operation with its outcome, or None if the reply is invalid."""
-        (asked,) = self.on_request()
-        answered = asked._replace(etag=reply.etag, revision=reply.revision)
+        (operations,) = self.on_request()
+        completed = operations._replace(etag=reply.etag, revision=reply.revision)
         if reply.status == 200:
             value = self.value if self.kind is not Kind.GET else reply.body.decode().rstrip()
-            return [answered._replace(outcome=Outcome.DONE, value=value)]
+            return [completed._replace(outcome=Outcome.DONE, value=value)]
         if reply.status == 404 and self.kind is Kind.GET:
-            return [answered._replace(outcome=Outcome.DONE)]
+            return [completed._replace(outcome=Outcome.DONE)]
         if reply.status == 412 and self.expected is not None:
-            return [answered._replace(outcome=Outcome.REFUSED)]
+            return [completed._replace(outcome=Outcome.REJECTED)]
         return None
 
-    def seen(self, reply: Reply) -> Mapping[str, Seen]:
+    def observed_states(self, reply: Reply) -> Mapping[str, KeyState]:
         """Return the key state that a valid reply reveals."""
         if not reply.etag:
             return {self.key: ABSENT}
         if self.kind is Kind.PUT and reply.status == 200:
-            return {self.key: Seen(reply.etag, self.content, reply.revision)}
+            return {self.key: KeyState(reply.etag, self.content, reply.revision)}
         value = reply.body.decode() if reply.status == 200 else None
-        return {self.key: Seen(reply.etag, value)}
+        return {self.key: KeyState(reply.etag, value)}

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-class Turn(NamedTuple):
+class Acquisition(NamedTuple):
     """One interval in which a client believed that it held a lock."""
 
     name: str
@@ -31,11 +31,11 @@ class Turn(NamedTuple):
         return self.name.partition("/")[0]
 
 
-class Use(NamedTuple):
+class ResourceWrite(NamedTuple):
     """A write to the resource, and whether it was accepted."""
 
     at: float
-    turn: str
+    acquisition: str
     lock: str
     token: int
     is_accepted: bool
@@ -49,38 +49,44 @@ class Resource:
 
     def __init__(self) -> None:
         self.is_closing = False
-        self._turns: dict[str, Turn] = {}
-        self.uses: list[Use] = []
-        self._highest: dict[str, int] = {}
+        self._acquisitions: dict[str, Acquisition] = {}
+        self.writes: list[ResourceWrite] = []
+        self._highest_tokens: dict[str, int] = {}
         self._lock = threading.Lock()
 
-    def all_turns(self) -> list[Turn]:
+    def all_acquisitions(self) -> list[Acquisition]:
         """Return all acquisitions so far."""
         with self._lock:
-            return [*self._turns.values()]
+            return [*self._acquisitions.values()]
 
-    def answer(self, request: dict[str, Any]) -> str:
+    def handle(self, request: dict[str, Any]) -> str:
         """Record a holder's action and return ``continue`` or ``stop``.
 
         The actions are ``acquire`` (sent before it waits for a lock), ``write`` and ``release``.
         """
-        turn = Turn(**request["acquisition"])
+        acquisition = Acquisition(**request["acquisition"])
         with self._lock:
             if request["action"] != "acquire":
-                known = self._turns.get(turn.name, turn)
-                self._turns[turn.name] = turn._replace(began=known.began)
+                known = self._acquisitions.get(acquisition.name, acquisition)
+                self._acquisitions[acquisition.name] = acquisition._replace(began=known.began)
             if request["action"] == "write":
-                is_accepted = turn.token >= self._highest.get(turn.lock, 0)
+                is_accepted = acquisition.token >= self._highest_tokens.get(acquisition.lock, 0)
                 if is_accepted:
-                    self._highest[turn.lock] = turn.token
-                use = Use(time.monotonic(), turn.name, turn.lock, turn.token, is_accepted)
-                self.uses.append(use)
+                    self._highest_tokens[acquisition.lock] = acquisition.token
+                write = ResourceWrite(
+                    time.monotonic(),
+                    acquisition.name,
+                    acquisition.lock,
+                    acquisition.token,
+                    is_accepted,
+                )
+                self.writes.append(write)
         return "stop" if self.is_closing else "continue"
 
-    def keep(self, path: Path) -> None:
+    def save(self, path: Path) -> None:
         """Write all acquisitions and writes to a file, as JSON lines."""
         with self._lock, path.open("w") as file:
-            for turn in self._turns.values():
-                file.write(json.dumps(turn._asdict()) + "\n")
-            for use in self.uses:
-                file.write(json.dumps(use._asdict()) + "\n")
+            for acquisition in self._acquisitions.values():
+                file.write(json.dumps(acquisition._asdict()) + "\n")
+            for write in self.writes:
+                file.write(json.dumps(write._asdict()) + "\n")

@@ -11,21 +11,21 @@ from typing import TYPE_CHECKING
 from tests.cluster.processes import eventually
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import Violation, check
-from tests.soak.accounts import Entry, wrong_accounts
-from tests.soak.asking import Fate, Line
-from tests.soak.audience import Audience
+from tests.soak.accounts import FinalEntry, check_write_counts
+from tests.soak.asking import Certainty, HttpConnection
+from tests.soak.audience import WatcherGroup
 from tests.soak.clients import Client, Style
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.lines import Door
+from tests.soak.etcd.lines import EtcdApi
 from tests.soak.etcd.numbering import etags_of, with_etags
-from tests.soak.etcd.tenants import Tenant
+from tests.soak.etcd.tenants import LeaseService
 from tests.soak.etcd.watchers import GrpcWatcher, JsonWatcher
-from tests.soak.faults import ROOM
-from tests.soak.hosts import PATIENCE_SECONDS
+from tests.soak.faults import FULL_DISK
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.keys import Keys
-from tests.soak.programs import Program, ProgramWatcher
+from tests.soak.programs import AsyncioConnection, AsyncioWatcher
 from tests.soak.requests import Request
-from tests.soak.services import SERVICES, Service, early, late
+from tests.soak.services import SERVICES, Service, check_early_expiry, check_late_expiry
 from tests.soak.striking import Lane
 from tests.soak.transactions import Transaction
 
@@ -35,11 +35,11 @@ if TYPE_CHECKING:
     from tests.soak.faults import Fault
     from tests.soak.hosts import Host, Hosts
 
-CLIENTS_OF_EACH_STYLE = 2  # plus one reader that is pinned to each node
+CLIENTS_PER_STYLE = 2  # plus one reader that is pinned to each node
 OTHERS = "others/"  # prefix of the expiring keys: locks and service registrations
 CONSISTENCIES = ("linearizable", "lease")  # lease reads are linearizable while clock rates agree
-MEMORY_BYTES_MAX = 400 << 20
-OPEN_FILES_MAX = 400
+MAX_MEMORY_BYTES = 400 << 20
+MAX_OPEN_FILES = 400
 
 
 class Round:
@@ -54,58 +54,65 @@ class Round:
     ) -> None:
         self.name = name
         self.history: list[Operation] = []
-        self.told: list[Operation] = []  # watch events and stale reads, as read operations
+        self.stale_reads: list[Operation] = []  # watch events and stale reads, as read operations
         self.connections = 0  # of watchers
-        self.turns = 0  # lock acquisitions
-        self.refused = 0  # writes by holders that had lost their lock
+        self.acquisitions = 0  # lock acquisitions
+        self.fenced_writes = 0  # writes by holders that had lost their lock
         self.violations: list[Violation] = []
-        self.wrong: list[str] = []
+        self.failures: list[str] = []
         self.seconds = 0.0
         self._hosts = hosts
         keys = Keys(name)
         self._clients = [
             Client(f"{name}/{style.value}{number}", hosts.all, keys, style, consistencies)
             for style in (Style.PLAIN, Style.IN_SESSION, Style.WITH_KEY)
-            for number in range(CLIENTS_OF_EACH_STYLE)
+            for number in range(CLIENTS_PER_STYLE)
         ]
-        self._strangers = [
-            EtcdClient(f"{name}/{door.value}", hosts.all, keys, door, consistencies)
-            for door in Door
+        self._etcd_clients = [
+            EtcdClient(f"{name}/{api.value}", hosts.all, keys, api, consistencies)
+            for api in EtcdApi
         ]
-        by_program = partial(Program, hosts.all)
-        self._programs = [
+        connect_asyncio = partial(AsyncioConnection, hosts.all)
+        self._asyncio_clients = [
             Client(
-                f"{name}/program{number}", hosts.all, keys, Style.PLAIN, consistencies, by_program
+                f"{name}/program{number}",
+                hosts.all,
+                keys,
+                Style.PLAIN,
+                consistencies,
+                connect_asyncio,
             )
-            for number in range(CLIENTS_OF_EACH_STYLE)
+            for number in range(CLIENTS_PER_STYLE)
         ]
         self._clients += [
-            *self._programs,
+            *self._asyncio_clients,
             *(
                 Client(f"{name}/reader/{host.node_id}", [host], keys, Style.READING, consistencies)
                 for host in hosts.all
             ),
         ]
         # This client makes the first and the last change of the round.
-        self._chronicler = Client(f"{name}/chronicler", hosts.all, keys, Style.WITH_KEY, ())
+        self._marker_client = Client(f"{name}/chronicler", hosts.all, keys, Style.WITH_KEY, ())
         self._services = [
             Service(f"{OTHERS}{name}/service{number}", hosts.all) for number in range(SERVICES)
         ]
-        self._services += [Tenant(f"{OTHERS}{name}/{door.value}", hosts.all, door) for door in Door]
+        self._services += [
+            LeaseService(f"{OTHERS}{name}/{api.value}", hosts.all, api) for api in EtcdApi
+        ]
         self._lanes = [
             Lane(hosts, faults, f"{name}/{number}", self._served_since)
             for number, faults in enumerate(lanes)
         ]
 
     @property
-    def struck(self) -> list[Fault]:
+    def injected(self) -> list[Fault]:
         """Every injected fault, with repetitions."""
-        return [fault for lane in self._lanes for fault in lane.struck]
+        return [fault for lane in self._lanes for fault in lane.injected]
 
     @property
-    def diary(self) -> list[tuple[float, str]]:
+    def timeline(self) -> list[tuple[float, str]]:
         """The start and end time of each fault."""
-        return sorted(note for lane in self._lanes for note in lane.diary)
+        return sorted(event for lane in self._lanes for event in lane.timeline)
 
     @property
     def acknowledged(self) -> int:
@@ -116,170 +123,179 @@ class Round:
         )
 
     @property
-    def by_etcd(self) -> int:
+    def etcd_operations(self) -> int:
         """The number of operations through the etcd API."""
-        return sum(len(client.history) + len(client.stale) for client in self._strangers)
+        return sum(len(client.history) + len(client.stale) for client in self._etcd_clients)
 
     @property
-    def by_asyncio(self) -> int:
+    def asyncio_operations(self) -> int:
         """The number of operations through the asyncio client."""
-        return sum(len(client.history) for client in self._programs)
+        return sum(len(client.history) for client in self._asyncio_clients)
 
     def run(self) -> None:
         """Run the round. Misbehaviour of the cluster is recorded, not raised."""
         began = time.monotonic()
         holders = self._hosts.holders
-        turns, refused = len(holders.resource.all_turns()), len(holders.refused)
+        acquisitions, fenced_writes = (
+            len(holders.resource.all_acquisitions()),
+            len(holders.fenced_writes),
+        )
         # All changes of earlier rounds are at or before this revision.
-        since = self._change([f"{self.name}/first"]) - 1
-        watchers = (GrpcWatcher, JsonWatcher, ProgramWatcher)
-        audience = Audience(self._hosts.all, f"{self.name}/", since, OTHERS, watchers)
-        audience.start()
+        since = self._put_markers([f"{self.name}/first"]) - 1
+        watchers = (GrpcWatcher, JsonWatcher, AsyncioWatcher)
+        group = WatcherGroup(self._hosts.all, f"{self.name}/", since, OTHERS, watchers)
+        group.start()
         holders.start(OTHERS)
-        for client in (*self._clients, *self._strangers, *self._services):
+        for client in (*self._clients, *self._etcd_clients, *self._services):
             client.start()
         for lane in self._lanes:
             lane.start()
         for lane in self._lanes:
             lane.join()
-            self.wrong += lane.wrong
+            self.failures += lane.failures
         try:
-            self._make_peace(audience)
+            self._wait_for_recovery(group)
         except AssertionError as error:
-            self.wrong.append(str(error))
-            audience.expect(0)
-        audience.join()
+            self.failures.append(str(error))
+            group.stop_at(0)
+        group.join()
         holders.kill()
-        self.turns = len(holders.resource.all_turns()) - turns
-        self.refused = len(holders.refused) - refused
-        self._judge(audience)
+        self.acquisitions = len(holders.resource.all_acquisitions()) - acquisitions
+        self.fenced_writes = len(holders.fenced_writes) - fenced_writes
+        self._check(group)
         self.seconds = time.monotonic() - began
 
-    def _served_since(self, moment: float) -> bool:
-        return any(client.done_at > moment for client in self._clients)
+    def _served_since(self, since: float) -> bool:
+        return any(client.last_write_at > since for client in self._clients)
 
-    def _serves_everybody_since(self, moment: float) -> bool:
+    def _all_apis_served_since(self, since: float) -> bool:
         """Return whether native clients and every etcd client have written since then."""
-        strangers = all(client.done_at > moment for client in self._strangers)
-        return strangers and self._served_since(moment)
+        etcd_served = all(client.last_write_at > since for client in self._etcd_clients)
+        return etcd_served and self._served_since(since)
 
-    def _make_peace(self, audience: Audience) -> None:
+    def _wait_for_recovery(self, group: WatcherGroup) -> None:
         """Wait until the cluster is healthy and all workloads have finished."""
         cluster, healed_at = self._hosts.cluster, time.monotonic()
-        cluster.wait_until_healthy(PATIENCE_SECONDS)
+        cluster.wait_until_healthy(HANG_TIMEOUT_SECONDS)
         eventually(
             "all clients are served",
-            lambda: self._serves_everybody_since(healed_at),
-            PATIENCE_SECONDS,
+            lambda: self._all_apis_served_since(healed_at),
+            HANG_TIMEOUT_SECONDS,
         )
         served_at = time.monotonic()
         for service in self._services:
-            service.end()
-        self._hosts.holders.end(healed_at)
-        self._end_clients()
+            service.stop()
+        self._hosts.holders.stop(healed_at)
+        self._stop_clients()
         for service in self._services:
-            self.wrong += late(service.stays, served_at)
-        audience.expect(self._change(audience.last_keys))
-        self._change(audience.last_keys)
-        cluster.wait_until_caught_up(PATIENCE_SECONDS)
+            self.failures += check_late_expiry(service.registrations, served_at)
+        group.stop_at(self._put_markers(group.last_keys))
+        self._put_markers(group.last_keys)
+        cluster.wait_until_caught_up(HANG_TIMEOUT_SECONDS)
 
-    def _change(self, keys: Iterable[str]) -> int:
+    def _put_markers(self, keys: Iterable[str]) -> int:
         """Put these keys in one unconditional transaction and return its revision."""
-        value = f"{self._chronicler.name}-{len(self._chronicler.history)}"
+        value = f"{self._marker_client.name}-{len(self._marker_client.history)}"
         puts = [Request(Kind.PUT, key, f"{value} of {key}") for key in keys]
-        self._chronicler.end()  # starts its retry deadline
-        self._chronicler.write(Transaction(tuple(puts), ()))
-        self._chronicler.hang_up()
-        revision = self._chronicler.history[-1].revision
+        self._marker_client.stop()  # starts its retry deadline
+        self._marker_client.write(Transaction(tuple(puts), ()))
+        self._marker_client.disconnect()
+        revision = self._marker_client.history[-1].revision
         assert revision is not None, "no response from a healed cluster"
         return revision
 
-    def _end_clients(self) -> None:
+    def _stop_clients(self) -> None:
         """Stop all clients and wait until their last requests complete or time out."""
-        everybody: list[Client | Service] = [*self._clients, *self._strangers, *self._services]
-        for each in everybody:
-            each.end()
-        for each in everybody:
+        workers: list[Client | Service] = [*self._clients, *self._etcd_clients, *self._services]
+        for each in workers:
+            each.stop()
+        for each in workers:
             each.join()
 
-    def _judge(self, audience: Audience) -> None:
+    def _check(self, group: WatcherGroup) -> None:
         """Read every key once more, and run all checks."""
-        self._end_clients()
-        for client in (*self._clients, self._chronicler):
+        self._stop_clients()
+        for client in (*self._clients, self._marker_client):
             self.history += client.history
-            self.wrong += client.wrong
-        stale = self._hear_strangers(audience)
+            self.failures += client.failures
+        stale = self._collect_etcd_history(group)
         try:
             entries = self._read_all()
         except AssertionError as error:
-            self.wrong.append(str(error))
+            self.failures.append(str(error))
         else:
-            self.wrong += wrong_accounts(self.history, entries)
+            self.failures += check_write_counts(self.history, entries)
         for service in self._services:
-            self.wrong += [*service.wrong, *early(service.stays)]
-        self.wrong += self._hosts.holders.complaints()
-        self.wrong += [why for host in self._hosts.all for why in excesses(host)]
-        may_forget = any(fault.kind is ROOM for fault in self.struck)
-        self.wrong += audience.complaints(self.history, may_forget=may_forget)
-        self.told = [*audience.as_reads(), *stale]
-        self.connections = audience.connections
+            self.failures += [*service.failures, *check_early_expiry(service.registrations)]
+        self.failures += self._hosts.holders.new_failures()
+        self.failures += [failure for host in self._hosts.all for failure in check_host(host)]
+        may_compact = any(fault.kind is FULL_DISK for fault in self.injected)
+        self.failures += group.failures(self.history, may_compact=may_compact)
+        self.stale_reads = [*group.as_reads(), *stale]
+        self.connections = group.connections
         self.violations = check(self.history)
-        if (violation := audience.violation([*self.history, *stale])) is not None:
+        if (violation := group.violation([*self.history, *stale])) is not None:
             self.violations.append(violation)
 
-    def _hear_strangers(self, audience: Audience) -> list[Operation]:
+    def _collect_etcd_history(self, group: WatcherGroup) -> list[Operation]:
         """Add the etcd clients' operations to the history, and return their stale reads."""
-        etags = etags_of(self.history, audience.followings)
+        etags = etags_of(self.history, group.logs)
         stale: list[Operation] = []
-        for client in self._strangers:
+        for client in self._etcd_clients:
             self.history += with_etags(client.history, etags)
             stale += with_etags(client.stale, etags)
-            self.wrong += client.wrong
+            self.failures += client.failures
         return stale
 
-    def _read_all(self) -> dict[str, Entry]:
+    def _read_all(self) -> dict[str, FinalEntry]:
         keys = sorted({operation.key for operation in self.history})
         hosts = [host for host in self._hosts.all if not host.has_exited]
-        shares = [keys[number :: len(hosts)] for number in range(len(hosts))]
-        entries: dict[str, Entry] = {}
+        portions = [keys[number :: len(hosts)] for number in range(len(hosts))]
+        entries: dict[str, FinalEntry] = {}
         with ThreadPoolExecutor(len(hosts)) as pool:
-            for read, found in pool.map(self._read, hosts, shares):
+            for read, existing in pool.map(self._read, hosts, portions):
                 self.history += read
-                entries |= found
+                entries |= existing
         return entries
 
-    def _read(self, host: Host, keys: Iterable[str]) -> tuple[list[Operation], dict[str, Entry]]:
+    def _read(
+        self, host: Host, keys: Iterable[str]
+    ) -> tuple[list[Operation], dict[str, FinalEntry]]:
         """Read keys through one node, and return the operations and the existing entries."""
-        line = Line(host, PATIENCE_SECONDS)
+        connection = HttpConnection(host, HANG_TIMEOUT_SECONDS)
         read, entries = [], {}
         for key in keys:
             began = time.monotonic()
-            reply = line.ask("GET", f"/kv/{key}", b"", {"Accept": "application/json"})
-            assert reply.fate is Fate.DECIDED, f"{host.node_id} failed to read {key}: {reply}"
+            reply = connection.request("GET", f"/kv/{key}", b"", {"Accept": "application/json"})
+            assert reply.certainty is Certainty.DECIDED, (
+                f"{host.node_id} failed to read {key}: {reply}"
+            )
             value = None
             if reply.status == 200:
-                found = json.loads(reply.body)
-                value = found["value"].rstrip()
-                entries[key] = Entry(
-                    found["create_revision"], found["mod_revision"], found["version"]
+                document = json.loads(reply.body)
+                value = document["value"].rstrip()
+                entries[key] = FinalEntry(
+                    document["create_revision"], document["mod_revision"], document["version"]
                 )
             client, ended = f"{self.name}/last/{host.node_id}", time.monotonic()
-            told = Operation(client, Kind.GET, key, began, ended, Outcome.DONE, value, reply.etag)
-            read.append(told._replace(revision=reply.revision))
-        line.close()
+            operation = Operation(
+                client, Kind.GET, key, began, ended, Outcome.DONE, value, reply.etag
+            )
+            read.append(operation._replace(revision=reply.revision))
+        connection.close()
         return read, entries
 
 
-def excesses(host: Host) -> list[str]:
+def check_host(host: Host) -> list[str]:
     """Report an unexpected exit, excessive resource use, or a traceback in the log."""
     if host.has_exited or host.process is None:  # a fault that failed midway can leave it stopped
         return [f"{host.node_id} exited unexpectedly"]
     memory_bytes, open_files = host.memory_bytes(), host.open_files()
-    excesses = []
-    if memory_bytes > MEMORY_BYTES_MAX:
-        excesses.append(f"{host.node_id} takes {memory_bytes >> 20} MiB of memory")
-    if open_files > OPEN_FILES_MAX:
-        excesses.append(f"{host.node_id} has {open_files} files open")
+    failures = []
+    if memory_bytes > MAX_MEMORY_BYTES:
+        failures.append(f"{host.node_id} takes {memory_bytes >> 20} MiB of memory")
+    if open_files > MAX_OPEN_FILES:
+        failures.append(f"{host.node_id} has {open_files} files open")
     if "Traceback" in host.log_path.read_text():
-        excesses.append(f"{host.node_id} has logged a traceback")
-    return excesses
+        failures.append(f"{host.node_id} has logged a traceback")
+    return failures

@@ -8,8 +8,8 @@ import time
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import eventually
-from tests.soak.hosts import PATIENCE_SECONDS
-from tests.soak.victims import Aim
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.soak.victims import FaultContext
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from tests.soak.faults import Fault
     from tests.soak.hosts import Hosts
 
-IMPATIENCE = 0.3  # probability that the next fault does not wait for recovery
+OVERLAP_PROBABILITY = 0.3  # probability that the next fault does not wait for recovery
 BETWEEN_SECONDS = (0.0, 0.5)
 
 
@@ -36,12 +36,12 @@ class Lane(threading.Thread):
         served_since: Callable[[float], bool],
     ) -> None:
         super().__init__(daemon=True)
-        self.struck: list[Fault] = []
-        self.diary: list[tuple[float, str]] = []
-        self.wrong: list[str] = []
+        self.injected: list[Fault] = []
+        self.timeline: list[tuple[float, str]] = []
+        self.failures: list[str] = []
         self._hosts = hosts
         self._faults = faults
-        self._chance = random.Random(seed)
+        self._rng = random.Random(seed)
         self._served_since = served_since
 
     def run(self) -> None:
@@ -49,29 +49,29 @@ class Lane(threading.Thread):
         try:
             self._await_service()  # so that there is data to lose
             for fault in self._faults:
-                self._strike(fault)
+                self._inject(fault)
         except Exception as error:  # noqa: BLE001 - a crashed lane must fail the run
-            self._note(f"{error!r}")
-            self.wrong.append(f"{error!r}")
+            self._record(f"{error!r}")
+            self.failures.append(f"{error!r}")
 
-    def _strike(self, fault: Fault) -> None:
-        victims = fault.whom(self._hosts, self._chance)
-        seconds = fault.kind.seconds(self._chance)
-        self._note(f"{fault.name} {names(victims)} for {seconds:.2f} s")
-        with fault.strike(Aim(self._hosts, victims, self._chance, self._await_service)):
+    def _inject(self, fault: Fault) -> None:
+        victims = fault.choose_victims(self._hosts, self._rng)
+        seconds = fault.kind.draw_seconds(self._rng)
+        self._record(f"{fault.name} {names(victims)} for {seconds:.2f} s")
+        with fault.inject(FaultContext(self._hosts, victims, self._rng, self._await_service)):
             time.sleep(seconds)
-        self._note(f"{fault.name} {names(victims)} healed")
-        self.struck.append(fault)
-        if self._chance.random() > IMPATIENCE:
+        self._record(f"{fault.name} {names(victims)} healed")
+        self.injected.append(fault)
+        if self._rng.random() > OVERLAP_PROBABILITY:
             self._await_service()
-        time.sleep(self._chance.uniform(*BETWEEN_SECONDS))
+        time.sleep(self._rng.uniform(*BETWEEN_SECONDS))
 
     def _await_service(self) -> None:
         now = time.monotonic()
-        eventually("clients are served", lambda: self._served_since(now), PATIENCE_SECONDS)
+        eventually("clients are served", lambda: self._served_since(now), HANG_TIMEOUT_SECONDS)
 
-    def _note(self, what: str) -> None:
-        self.diary.append((time.monotonic(), what))
+    def _record(self, event: str) -> None:
+        self.timeline.append((time.monotonic(), event))
 
 
 def names(victims: Iterable[object]) -> str:

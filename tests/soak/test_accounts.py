@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.accounts import Entry, wrong_accounts
+from tests.soak.accounts import FinalEntry, check_write_counts
 
 
 def put(revision: int | None) -> Operation:
@@ -16,27 +16,29 @@ def put(revision: int | None) -> Operation:
 
 
 @pytest.mark.parametrize(
-    ("entry", "answered"),
+    ("entry", "revisions"),
     [
-        (Entry(4, 6, 2), [4, 6]),
-        (Entry(4, 6, 2), [2, 4, 6]),  # there was a delete in between
-        (Entry(4, 6, 2), [4, 6, None]),  # the unknown put was not applied
-        (Entry(4, 6, 3), [4, 6, None]),  # it was applied
+        (FinalEntry(4, 6, 2), [4, 6]),
+        (FinalEntry(4, 6, 2), [2, 4, 6]),  # there was a delete in between
+        (FinalEntry(4, 6, 2), [4, 6, None]),  # the unknown put was not applied
+        (FinalEntry(4, 6, 3), [4, 6, None]),  # it was applied
     ],
 )
-def test_what_clients_were_told_is_there(entry: Entry, answered: list[int | None]) -> None:
-    assert wrong_accounts(map(put, answered), {"k": entry}) == []
+def test_version_that_matches_the_acknowledged_puts_is_accepted(
+    entry: FinalEntry, revisions: list[int | None]
+) -> None:
+    assert check_write_counts(map(put, revisions), {"k": entry}) == []
 
 
 @pytest.mark.parametrize(
-    ("entry", "answered"),
+    ("entry", "revisions"),
     [
-        (Entry(4, 6, 2), [4, 5, 6]),  # one is lost
-        (Entry(4, 6, 3), [4, 6]),  # one was applied twice
-        (Entry(4, 6, 2), [4, 6, 7]),  # the last one is lost
+        (FinalEntry(4, 6, 2), [4, 5, 6]),  # one is lost
+        (FinalEntry(4, 6, 3), [4, 6]),  # one was applied twice
+        (FinalEntry(4, 6, 2), [4, 6, 7]),  # the last one is lost
     ],
 )
-def test_writes_lost_or_done_twice_unseen_are_found(
-    entry: Entry, answered: list[int | None]
+def test_lost_or_duplicated_put_is_detected_without_reads(
+    entry: FinalEntry, revisions: list[int | None]
 ) -> None:
-    assert len(wrong_accounts(map(put, answered), {"k": entry})) == 1
+    assert len(check_write_counts(map(put, revisions), {"k": entry})) == 1

@@ -13,9 +13,9 @@ import pytest
 
 from tests.cluster.processes import eventually
 from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.audience import Audience
-from tests.soak.following import Following, Scope, Told, wrong_tellings
-from tests.soak.watchers import Habits, Watcher
+from tests.soak.audience import WatcherGroup
+from tests.soak.following import RevisionEvents, Scope, WatchLog, check_events
+from tests.soak.watchers import Behavior, Watcher
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 START, LAST = 5, 30
 IN_DOUBT = 9  # the writer of this revision got no response
 DELETING = 11
-TOGETHER = (12, LAST)  # revisions that change several keys
+MULTI_KEY = (12, LAST)  # revisions that change several keys
 
 
 class Node(NamedTuple):
@@ -42,10 +42,10 @@ def keys_at(revision: int) -> list[str]:
     """Return the keys that a revision changes."""
     if revision == LAST:
         return ["k/0", "k/1last", "k/last"]
-    return ["k/0", "k/1", "k/2"] if revision in TOGETHER else [f"k/{revision % 3}"]
+    return ["k/0", "k/1", "k/2"] if revision in MULTI_KEY else [f"k/{revision % 3}"]
 
 
-def told() -> Revisions:
+def correct_events() -> Revisions:
     """Return the correct watch events."""
     now: dict[str, dict[str, Any]] = {}
     revisions = []
@@ -76,15 +76,15 @@ def history() -> list[Operation]:
             value = None if revision == DELETING else f"{revision} {key}"
             kind = Kind.PUT if value else Kind.DELETE
             name, began, etag = f"c{revision}", float(revision), 2 * revision if value else None
-            asked = Operation(name, kind, key, began, value=value, together=f"t{revision}")
-            done = asked._replace(
+            pending = Operation(name, kind, key, began, value=value, transaction=f"t{revision}")
+            done = pending._replace(
                 ended=began + 0.5, outcome=Outcome.DONE, etag=etag, revision=revision
             )
-            operations.append(asked if revision == IN_DOUBT else done)
+            operations.append(pending if revision == IN_DOUBT else done)
     return operations
 
 
-class Teller(BaseHTTPRequestHandler):
+class WatchHandler(BaseHTTPRequestHandler):
     """Responds to ``/watch`` with all matching events and ends the stream."""
 
     protocol_version = "HTTP/1.1"
@@ -95,13 +95,13 @@ class Teller(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         """Send the requested events."""
-        asked = dict(parse_qsl(urlsplit(self.path).query))
-        scope = Scope(asked.get("prefix") or asked["key"], is_prefix="prefix" in asked)
+        query = dict(parse_qsl(urlsplit(self.path).query))
+        scope = Scope(query.get("prefix") or query["key"], is_prefix="prefix" in query)
         lines = []
         for documents in self._revisions:
             wanted = [each for each in documents if scope.contains(each["key"])]
             for number, document in enumerate(wanted, 1):
-                if document["revision"] > int(asked["since"]):
+                if document["revision"] > int(query["since"]):
                     more = {"more": True} if number < len(wanted) else {}
                     lines.append(json.dumps(more | document).encode() + b"\n")
         self.send_response(200)
@@ -127,13 +127,13 @@ class Server(ThreadingHTTPServer):
 @pytest.fixture
 def revisions() -> Revisions:
     """Return the events that the server sends. A test may modify them."""
-    return told()
+    return correct_events()
 
 
 @pytest.fixture
 def node(revisions: Revisions) -> Iterator[NodeProcess]:
     """Run the fake server."""
-    with Server(("127.0.0.1", 0), partial(Teller, revisions)) as server:
+    with Server(("127.0.0.1", 0), partial(WatchHandler, revisions)) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
         yield cast("NodeProcess", Node("127.0.0.1", server.server_port))
@@ -141,37 +141,35 @@ def node(revisions: Revisions) -> Iterator[NodeProcess]:
         thread.join()
 
 
-def found_by(node: NodeProcess) -> list[str]:
+def failures_with(node: NodeProcess) -> list[str]:
     """Run a watcher group against the node and return all failures."""
-    audience = Audience([node], "k/", START)
-    audience.start()
-    audience.expect(LAST)
-    audience.join()
-    wrong = audience.complaints(history(), may_forget=False)
-    violation = audience.violation(history())
-    return [*wrong, *([] if violation is None else [str(violation)])]
+    group = WatcherGroup([node], "k/", START)
+    group.start()
+    group.stop_at(LAST)
+    group.join()
+    failures = group.failures(history(), may_compact=False)
+    violation = group.violation(history())
+    return [*failures, *([] if violation is None else [str(violation)])]
 
 
-def test_nothing_is_wrong_with_what_happened(node: NodeProcess) -> None:
+def test_correct_events_are_accepted(node: NodeProcess) -> None:
     """This includes a revision whose writer got no response."""
-    assert found_by(node) == []
+    assert failures_with(node) == []
 
 
-def test_what_came_after_all_were_sent_home_is_not_judged(node: NodeProcess) -> None:
+def test_revisions_after_an_abort_are_not_checked(node: NodeProcess) -> None:
     """Any write of unknown outcome could explain them, which gives too many orders."""
     lost = [
         Operation(f"l{number}", Kind.PUT, f"k/l{number}", LAST, value=f"lost {number}")
         for number in range(30)
     ]
-    told = Operation("r", Kind.GET, "k/l", LAST + 1, LAST + 2, Outcome.DONE, "never", 99, None, 50)
-    audience = Audience([node], "k/", START)
-    audience.start()
-    eventually(
-        "all events arrive", lambda: all(each.revision == LAST for each in audience.followings)
-    )
-    audience.expect(0)
-    audience.join()
-    assert audience.violation([*history(), *lost, told]) is None
+    read = Operation("r", Kind.GET, "k/l", LAST + 1, LAST + 2, Outcome.DONE, "never", 99, None, 50)
+    group = WatcherGroup([node], "k/", START)
+    group.start()
+    eventually("all events arrive", lambda: all(each.revision == LAST for each in group.logs))
+    group.stop_at(0)
+    group.join()
+    assert group.violation([*history(), *lost, read]) is None
 
 
 def at(revisions: Revisions, revision: int) -> list[dict[str, Any]]:
@@ -184,7 +182,7 @@ def lose(revisions: Revisions) -> None:
     at(revisions, 10).clear()
 
 
-def lose_what_was_in_doubt(revisions: Revisions) -> None:
+def lose_unacknowledged(revisions: Revisions) -> None:
     """Drop the revision whose writer got no response."""
     at(revisions, IN_DOUBT).clear()
 
@@ -199,12 +197,12 @@ def swap(revisions: Revisions) -> None:
     revisions[4], revisions[5] = revisions[5], revisions[4]
 
 
-def halve_a_revision(revisions: Revisions) -> None:
+def truncate_revision(revisions: Revisions) -> None:
     """Announce more events of a revision but do not send them."""
     at(revisions, 10)[0]["more"] = True
 
 
-def halve_a_transaction(revisions: Revisions) -> None:
+def truncate_transaction(revisions: Revisions) -> None:
     """Drop one event of a transaction."""
     at(revisions, 12).pop()
 
@@ -216,65 +214,65 @@ def invent(revisions: Revisions) -> None:
     at(revisions, 10).append({**invented, "value": "new"})
 
 
-def invent_the_past(revisions: Revisions) -> None:
+def invent_previous_value(revisions: Revisions) -> None:
     """Change an event's previous value."""
     at(revisions, 13)[0]["previous"]["value"] = "new"
 
 
-def keep_what_is_gone(revisions: Revisions) -> None:
+def skip_version_reset(revisions: Revisions) -> None:
     """Continue a key's version count after its deletion."""
     at(revisions, 12)[2]["version"] += 1
 
 
 @pytest.mark.parametrize(
-    ("fault", "why"),
+    ("fault", "message"),
     [
         (lose, "received nothing for k/1 at revision 10"),
-        (lose_what_was_in_doubt, "nothing explains revision 9"),
+        (lose_unacknowledged, "nothing explains revision 9"),
         (repeat, "received an old event after revision 10"),
         (swap, "received an old event after revision 11"),
-        (halve_a_revision, "received an incomplete revision 10"),
-        (halve_a_transaction, "received nothing for k/2 at revision 12"),
+        (truncate_revision, "received an incomplete revision 10"),
+        (truncate_transaction, "received nothing for k/2 at revision 12"),
         (invent, "nothing explains revision 10"),
-        (invent_the_past, "nothing explains revision 12"),
-        (keep_what_is_gone, "received a version other than"),
+        (invent_previous_value, "nothing explains revision 12"),
+        (skip_version_reset, "received a version other than"),
     ],
 )
-def test_what_is_told_wrong_is_found(
-    node: NodeProcess, revisions: Revisions, fault: Callable[[Revisions], None], why: str
+def test_wrong_event_is_detected(
+    node: NodeProcess, revisions: Revisions, fault: Callable[[Revisions], None], message: str
 ) -> None:
     fault(revisions)
-    assert any(why in each for each in found_by(node)), found_by(node)
+    assert any(message in each for each in failures_with(node)), failures_with(node)
 
 
-class Hasty(Watcher):
+class ReconnectingWatcher(Watcher):
     """A watcher that disconnects after each new revision."""
 
-    def _hear(self, document: dict[str, Any]) -> None:
-        known = self.following.revision
-        super()._hear(document)
-        if self.following.revision > known:
-            self._goes_at = 0.0
+    def _on_line(self, document: dict[str, Any]) -> None:
+        known = self.log.revision
+        super()._on_line(document)
+        if self.log.revision > known:
+            self._switch_at = 0.0
 
 
-def test_who_is_cut_off_in_the_midst_of_a_line_misses_nothing(node: NodeProcess) -> None:
+def test_watcher_that_disconnects_mid_line_misses_nothing(node: NodeProcess) -> None:
     """It resumes from the last complete revision."""
-    following = Following("cut", Scope("k/"), START, previous=True)
-    watcher = Hasty([node], following, Habits(60.0, piece_bytes=400))
+    log = WatchLog("cut", Scope("k/"), START, previous=True)
+    watcher = ReconnectingWatcher([node], log, Behavior(60.0, chunk_bytes=400))
     watcher.start()
-    eventually("all events arrive", lambda: following.revision == LAST)
-    watcher.end(LAST)
+    eventually("all events arrive", lambda: log.revision == LAST)
+    watcher.stop_at(LAST)
     watcher.join()
     assert watcher.connections > 5
-    assert (watcher.wrong, following.wrong) == ([], [])
-    assert sorted(following.told) == list(range(START + 1, LAST + 1))
+    assert (watcher.failures, log.failures) == ([], [])
+    assert sorted(log.revisions) == list(range(START + 1, LAST + 1))
 
 
 @pytest.mark.parametrize("value", ["v", "another"])
-def test_a_put_is_compared_though_nobody_knows_its_etag(value: str) -> None:
+def test_put_with_an_unknown_etag_is_compared_by_value(value: str) -> None:
     """An etcd client sees only revisions, and after data loss the ETag may be unknown."""
-    following = Following("watcher", Scope("k"), START)
-    following.told[START + 1] = Told(1.0, {"k": (value, 12)}, {})
-    following.revision = START + 1
+    log = WatchLog("watcher", Scope("k"), START)
+    log.revisions[START + 1] = RevisionEvents(1.0, {"k": (value, 12)}, {})
+    log.revision = START + 1
     put = Operation("c", Kind.PUT, "k", 0.0, 1.0, Outcome.DONE, "v", revision=START + 1)
-    assert bool(wrong_tellings([put], [following])) is (value != "v")
+    assert bool(check_events([put], [log])) is (value != "v")

@@ -4,69 +4,83 @@ from __future__ import annotations
 
 import pytest
 
-from tests.soak.fencing import idle, wrong_turns
-from tests.soak.resource import Resource, Turn, Use
+from tests.soak.fencing import check_locks, check_progress
+from tests.soak.resource import Acquisition, Resource, ResourceWrite
 
-ANN, BOB = Turn("ann/1", "lock", 5, 10.0, 12.0), Turn("bob/1", "lock", 8, 12.1, 14.0)
+ANN, BOB = Acquisition("ann/1", "lock", 5, 10.0, 12.0), Acquisition("bob/1", "lock", 8, 12.1, 14.0)
 
 
-def use(turn: Turn, at: float, *, is_accepted: bool = True) -> Use:
+def write_by(acquisition: Acquisition, at: float, *, is_accepted: bool = True) -> ResourceWrite:
     """Return a write to the resource during an acquisition."""
-    return Use(at, turn.name, turn.lock, turn.token, is_accepted)
+    return ResourceWrite(at, acquisition.name, acquisition.lock, acquisition.token, is_accepted)
 
 
-ANN_LATE = use(ANN, 13.0, is_accepted=False)  # by a holder that was paused
+ANN_LATE = write_by(ANN, 13.0, is_accepted=False)  # by a holder that was paused
 
 
-def test_nothing_is_wrong_with_locks_as_they_should_be() -> None:
+def test_correct_history_is_accepted() -> None:
     """It includes a late write that is fenced off, and two different locks held at once."""
-    other = Turn("cid/1", "other", 6, 11.0, 13.0)
-    uses = [use(ANN, 11.0), use(other, 11.5), use(BOB, 12.5), ANN_LATE, use(BOB, 13.5)]
-    assert wrong_turns([ANN, BOB, other], uses) == []
+    other = Acquisition("cid/1", "other", 6, 11.0, 13.0)
+    writes = [
+        write_by(ANN, 11.0),
+        write_by(other, 11.5),
+        write_by(BOB, 12.5),
+        ANN_LATE,
+        write_by(BOB, 13.5),
+    ]
+    assert check_locks([ANN, BOB, other], writes) == []
 
 
 @pytest.mark.parametrize(
-    ("turns", "uses", "why"),
+    ("acquisitions", "writes", "message"),
     [
-        ([ANN, BOB], [use(BOB, 12.5), use(ANN, 13.0)], "ann/1 wrote with 5 after bob/1: 8"),
+        (
+            [ANN, BOB],
+            [write_by(BOB, 12.5), write_by(ANN, 13.0)],
+            "ann/1 wrote with 5 after bob/1: 8",
+        ),
         ([ANN, BOB._replace(token=5)], [], "ann/1 and bob/1 both had lock with 5"),
         ([ANN, BOB._replace(began=11.5)], [], "bob/1 had lock 0.500 s before ann/1 lost it"),
         (
-            [ANN._replace(ended=20.0), BOB, Turn("cid/1", "lock", 9, 15.0, 16.0)],
+            [ANN._replace(ended=20.0), BOB, Acquisition("cid/1", "lock", 9, 15.0, 16.0)],
             [],
             "cid/1 had lock 5.000 s before ann/1 lost it",
         ),
         (
             [ANN, BOB],
-            [use(BOB, 12.2, is_accepted=False)],
+            [write_by(BOB, 12.2, is_accepted=False)],
             "bob/1 was fenced off with 8, though it had lock",
         ),
     ],
 )
-def test_what_must_not_be_is_found(turns: list[Turn], uses: list[Use], why: str) -> None:
-    assert why in wrong_turns(turns, uses)
+def test_violation_is_detected(
+    acquisitions: list[Acquisition], writes: list[ResourceWrite], message: str
+) -> None:
+    assert message in check_locks(acquisitions, writes)
 
 
-def test_a_lock_that_stays_with_somebody_is_found() -> None:
-    assert idle([ANN, BOB], ["lock"], 12.0) == []
-    assert idle([ANN, BOB], ["lock", "other"], 13.0) == [
+def test_lock_that_never_changes_hands_is_detected() -> None:
+    assert check_progress([ANN, BOB], ["lock"], 12.0) == []
+    assert check_progress([ANN, BOB], ["lock", "other"], 13.0) == [
         "lock was not acquired",
         "other was not acquired",
     ]
 
 
-def test_the_resource_takes_no_lower_token_than_it_has_seen() -> None:
+def test_resource_rejects_lower_tokens_and_records_acquisitions() -> None:
     resource = Resource()
 
-    def write(turn: Turn) -> None:
-        assert resource.answer({"action": "write", "acquisition": turn._asdict()}) == "continue"
+    def write(acquisition: Acquisition) -> None:
+        assert (
+            resource.handle({"action": "write", "acquisition": acquisition._asdict()}) == "continue"
+        )
 
     write(ANN)
     write(BOB)
     write(ANN._replace(began=11.0, ended=12.5))
     write(ANN._replace(lock="other"))
     resource.is_closing = True
-    assert resource.answer({"action": "release", "acquisition": BOB._asdict()}) == "stop"
-    assert [each.is_accepted for each in resource.uses] == [True, True, False, True]
-    assert resource.all_turns()[1] == BOB
-    assert resource.all_turns()[0].began == 10.0
+    assert resource.handle({"action": "release", "acquisition": BOB._asdict()}) == "stop"
+    assert [each.is_accepted for each in resource.writes] == [True, True, False, True]
+    assert resource.all_acquisitions()[1] == BOB
+    assert resource.all_acquisitions()[0].began == 10.0

@@ -6,7 +6,7 @@ import json
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.requests import ABSENT, Request, Seen
+from tests.soak.requests import ABSENT, KeyState, Request
 
 if TYPE_CHECKING:
     import random
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from tests.soak.asking import Reply
 
 Comparison = dict[str, object]
-NUMBERS_OF_ABSENT = ("version", "create_revision", "mod_revision", "mod_index")
+ZERO_IF_ABSENT = ("version", "create_revision", "mod_revision", "mod_index")
 
 
 class Transaction(NamedTuple):
@@ -28,18 +28,18 @@ class Transaction(NamedTuple):
 
     parts: tuple[Request, ...]
     conditions: tuple[Comparison, ...]
-    is_turned: bool = False
+    is_negated: bool = False
 
     @property
-    def sent(self) -> tuple[str, str, bytes]:
+    def encoded(self) -> tuple[str, str, bytes]:
         """Method, path and body."""
-        wanted, otherwise = self._wanted, [{"get": part.key} for part in self.parts]
-        then, instead = (otherwise, wanted) if self.is_turned else (wanted, otherwise)
-        asked = {"if": self.conditions, "then": then, "else": instead}
-        return "POST", "/txn", json.dumps(asked).encode()
+        main, otherwise = self._main_branch, [{"get": part.key} for part in self.parts]
+        then, instead = (otherwise, main) if self.is_negated else (main, otherwise)
+        document = {"if": self.conditions, "then": then, "else": instead}
+        return "POST", "/txn", json.dumps(document).encode()
 
     @property
-    def _wanted(self) -> list[dict[str, str]]:
+    def _main_branch(self) -> list[dict[str, str]]:
         """The operations, followed by a read of each put key to get its ETag."""
         puts = [part for part in self.parts if part.kind is Kind.PUT]
         return [*map(operation_of, self.parts), *({"get": put.key} for put in puts)]
@@ -52,7 +52,7 @@ class Transaction(NamedTuple):
     def on_request(self) -> list[Operation]:
         """Return the writes. The reads are only recorded with the response."""
         return [
-            operation._replace(together="all")
+            operation._replace(transaction="all")
             for part in self.parts
             if part.kind is not Kind.GET
             for operation in part.on_request()
@@ -60,37 +60,39 @@ class Transaction(NamedTuple):
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Return the operations with their outcomes, or None if the reply is invalid."""
-        answer = json.loads(reply.body) if reply.status == 200 else {}
-        if answer.get("revision", 0) != reply.revision:
+        response = json.loads(reply.body) if reply.status == 200 else {}
+        if response.get("revision", 0) != reply.revision:
             return None
-        is_done = answer["succeeded"] is not self.is_turned
-        done = self._wanted if is_done else [{"get": part.key} for part in self.parts]
-        if [named(each) for each in answer["results"]] != [named(each) for each in done]:
+        is_done = response["succeeded"] is not self.is_negated
+        done = self._main_branch if is_done else [{"get": part.key} for part in self.parts]
+        if [kind_and_key(each) for each in response["results"]] != [
+            kind_and_key(each) for each in done
+        ]:
             return None
-        found = found_in(answer["results"])
+        states = states_in(response["results"])
         conditions = {part.key: part.expected for part in self.parts if part.kind is Kind.GET}
         operations = []
         for write in self.on_request():
-            outcome, etag = Outcome.DONE if is_done else Outcome.REFUSED, None
+            outcome, etag = Outcome.DONE if is_done else Outcome.REJECTED, None
             if is_done and write.kind is Kind.PUT:
-                read = found.pop(write.key)
+                read = states.pop(write.key)
                 etag = read.etag
                 if (read.value or "").rstrip() != write.value or read.revision != reply.revision:
                     return None
             operations.append(write._replace(outcome=outcome, etag=etag))
-        for key, (etag, value, _) in found.items():
+        for key, (etag, value, _) in states.items():
             read_value = None if value is None else value.rstrip()
             operations.append(
                 Operation(
                     "", Kind.GET, key, 0.0, outcome=Outcome.DONE, value=read_value,
-                    etag=etag or None, expected=conditions.get(key), together="all",
+                    etag=etag or None, expected=conditions.get(key), transaction="all",
                 )
             )  # fmt: skip
         return [operation._replace(revision=reply.revision) for operation in operations]
 
-    def seen(self, reply: Reply) -> Mapping[str, Seen]:
+    def observed_states(self, reply: Reply) -> Mapping[str, KeyState]:
         """Return the key states that a valid reply reveals."""
-        return dict.fromkeys((part.key for part in self.parts), ABSENT) | found_in(
+        return dict.fromkeys((part.key for part in self.parts), ABSENT) | states_in(
             json.loads(reply.body)["results"]
         )
 
@@ -101,52 +103,52 @@ def operation_of(part: Request) -> dict[str, str]:
     return {part.kind.value: part.key, **content}
 
 
-def named(operation: Mapping[str, object]) -> list[tuple[str, object]]:
+def kind_and_key(operation: Mapping[str, object]) -> list[tuple[str, object]]:
     """Return the kind and key of an operation or a result."""
     return [(kind.value, operation[kind.value]) for kind in Kind if kind.value in operation]
 
 
-def found_in(results: Iterable[Mapping[str, Any]]) -> dict[str, Seen]:
+def states_in(results: Iterable[Mapping[str, Any]]) -> dict[str, KeyState]:
     """Return the key states in a transaction's read results."""
     return {
         result["get"]: ABSENT
         if result["value"] is None
-        else Seen(result["mod_index"], result["value"], result["mod_revision"])
+        else KeyState(result["mod_index"], result["value"], result["mod_revision"])
         for result in results
         if "get" in result
     }
 
 
 def transaction_of(
-    parts: Sequence[Request], known: Mapping[str, Seen], chance: random.Random
+    parts: Sequence[Request], known: Mapping[str, KeyState], rng: random.Random
 ) -> Transaction:
     """Build a transaction, choosing randomly among equivalent forms of its conditions."""
     conditions = [
         condition
         for part in parts
         if part.expected is not None
-        for condition in conditions_on(part.key, known[part.key], chance)
+        for condition in conditions_on(part.key, known[part.key], rng)
     ]
-    if len(conditions) == 1 and "value" not in conditions[0] and chance.random() < 0.3:
+    if len(conditions) == 1 and "value" not in conditions[0] and rng.random() < 0.3:
         ((target, number),) = [each for each in conditions[0].items() if each[0] != "key"]
-        turned = {"key": conditions[0]["key"], target: {"!=": number}}
-        return Transaction(tuple(parts), (turned,), is_turned=True)
+        negated = {"key": conditions[0]["key"], target: {"!=": number}}
+        return Transaction(tuple(parts), (negated,), is_negated=True)
     return Transaction(tuple(parts), tuple(conditions))
 
 
-def conditions_on(key: str, seen: Seen, chance: random.Random) -> list[Comparison]:
+def conditions_on(key: str, state: KeyState, rng: random.Random) -> list[Comparison]:
     """Return conditions that the key is unchanged: by number, by value, or by two bounds."""
-    if not seen.etag:
-        return [{"key": key, chance.choice(NUMBERS_OF_ABSENT): 0}]
-    ways: list[list[Comparison]] = [
-        [{"key": key, "mod_index": seen.etag}],
+    if not state.etag:
+        return [{"key": key, rng.choice(ZERO_IF_ABSENT): 0}]
+    forms: list[list[Comparison]] = [
+        [{"key": key, "mod_index": state.etag}],
         [
-            {"key": key, "mod_index": {">": seen.etag - 1}},
-            {"key": key, "mod_index": {"<": seen.etag + 1}},
+            {"key": key, "mod_index": {">": state.etag - 1}},
+            {"key": key, "mod_index": {"<": state.etag + 1}},
         ],
     ]
-    if seen.revision is not None:
-        ways.append([{"key": key, "mod_revision": seen.revision}])
-    if seen.value is not None:
-        ways.append([{"key": key, "value": seen.value}])
-    return chance.choice(ways)
+    if state.revision is not None:
+        forms.append([{"key": key, "mod_revision": state.revision}])
+    if state.value is not None:
+        forms.append([{"key": key, "value": state.value}])
+    return rng.choice(forms)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 Victim = TypeVar("Victim")
 
 
-class Aim(NamedTuple, Generic[Victim]):
+class FaultContext(NamedTuple, Generic[Victim]):
     """The context of one fault: all hosts, its victims, and a random generator.
 
     ``await_service`` returns once a write that started after the call has been acknowledged.
@@ -22,34 +22,34 @@ class Aim(NamedTuple, Generic[Victim]):
 
     hosts: Hosts
     victims: Collection[Victim]
-    chance: random.Random
+    rng: random.Random
     await_service: Callable[[], None]
 
 
-Target: TypeAlias = "Aim[Host]"
+Target: TypeAlias = "FaultContext[Host]"
 
 
-def one(hosts: Hosts, chance: random.Random) -> list[Host]:
+def any_node(hosts: Hosts, rng: random.Random) -> list[Host]:
     """Choose a random node."""
-    return [chance.choice(hosts.all)]
+    return [rng.choice(hosts.all)]
 
 
-def leader(hosts: Hosts, chance: random.Random) -> list[Host]:
+def leader(hosts: Hosts, rng: random.Random) -> list[Host]:
     """Choose the leader with the highest term, or a random node if there is none."""
-    leading = [
+    leaders = [
         (status["term"], host.node_id)
         for host in hosts.all
         if (status := host.status()) is not None and status["role"] == "leader"
     ]
-    found = [host for host in hosts.all if leading and host.node_id == max(leading)[1]]
-    return found or one(hosts, chance)
+    matching = [host for host in hosts.all if leaders and host.node_id == max(leaders)[1]]
+    return matching or any_node(hosts, rng)
 
 
-def with_fronts(hosts: Hosts, chance: random.Random) -> list[Host]:
+def node_with_frontends(hosts: Hosts, rng: random.Random) -> list[Host]:
     """Choose a random node that has frontends."""
-    return [chance.choice([host for host in hosts.all if host.fronts])]
+    return [rng.choice([host for host in hosts.all if host.frontends])]
 
 
-def everybody(hosts: Hosts, _: random.Random) -> list[Host]:
+def all_nodes(hosts: Hosts, _: random.Random) -> list[Host]:
     """Choose all nodes."""
     return hosts.all

@@ -26,14 +26,14 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can be another
 def run_as(uid: int, gid: int, directory: Path, last_index: int) -> list[str]:
     """Do it in a process of its own; the lines that it printed."""
     arguments = [str(uid), str(gid), str(directory), str(last_index)]
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "tests.storage.as_user", *arguments],
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout.splitlines()
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout.splitlines()
 
 
 def main(uid: int, gid: int, path: Path, last_index: int) -> None:

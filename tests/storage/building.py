@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
 from anchor.storage import DataDirectory
-from anchor.storage.hard_links import Sharing
+from anchor.storage.hard_links import TableLinker
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,11 +42,11 @@ def snapshot(index: int, term: int = 1) -> SnapshotMetadata:
     return SnapshotMetadata(index, term, configuration(), min(index, 1))
 
 
-def sharing(spare_bytes: int = 1 << 40, *, copying: bool = False) -> Sharing:
+def table_linker(spare_bytes: int = 1 << 40, *, copying: bool = False) -> TableLinker:
     """Make what shares tables between directories; copies may take so much."""
-    made = Sharing(lambda: spare_bytes, deque())
-    made.is_copying = copying  # as once a link was refused
-    return made
+    linker = TableLinker(lambda: spare_bytes, deque())
+    linker.is_copying = copying  # as once a link was refused
+    return linker
 
 
 @contextmanager
@@ -85,8 +85,8 @@ def copy_at_rest(path: Path, copy: Path) -> None:
 def _listing(path: Path) -> dict[Path, int]:
     """Give the sizes of all files that matter."""
     sizes = {}
-    for found in path.rglob("*"):
+    for file in path.rglob("*"):
         with suppress(FileNotFoundError):
-            if not found.name.startswith("LOG"):
-                sizes[found] = found.stat().st_size
+            if not file.name.startswith("LOG"):
+                sizes[file] = file.stat().st_size
     return sizes

@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING
 from anchor.fsm import StateMachine
 from anchor.storage import DataDirectory
 from anchor.storage.snapshots import SnapshotStore
-from tests.storage.building import NODE_ID, configuration, opened, sharing
-from tests.storage.test_snapshots import carried, grow, join
+from tests.storage.building import NODE_ID, configuration, opened, table_linker
+from tests.storage.test_snapshots import copy_snapshot, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,7 +31,7 @@ EVERYTHING = 1 << 30
 LAST_INDEX = 60  # that any life gets to
 
 
-class Known:
+class DurableIndex:
     """What a child knows to be durable, where its parent sees it too."""
 
     def __init__(self) -> None:
@@ -47,58 +47,58 @@ class Known:
         self._shared[:] = index.to_bytes(8)
 
 
-def create(path: Path, known: Known) -> None:
+def create(path: Path, durable: DurableIndex) -> None:
     """Found a cluster in a new directory."""
     directory = DataDirectory.open(path, NODE_ID)
     directory.bootstrap("c", configuration())
-    known.index = 1
+    durable.index = 1
 
 
-def compact(path: Path, known: Known) -> None:
+def compact(path: Path, durable: DurableIndex) -> None:
     """Take snapshots, drop the log before them, close the directory and open it again."""
     for index in (30, LAST_INDEX):
         with opened(path) as directory:
             for last_index in (index - 10, index):
                 grow(directory, last_index)
-                known.index = last_index
+                durable.index = last_index
                 snapshot = directory.create_snapshot()
                 directory.log.record_snapshot(snapshot.metadata)
                 directory.log.drop_prefix(last_index - 5)
                 directory.log.reclaim()
 
 
-def install(path: Path, known: Known) -> None:
+def install(path: Path, durable: DurableIndex) -> None:
     """Get a snapshot of another node in the place of what there is."""
-    (snapshot,) = SnapshotStore(source_of(path) / "snapshots", sharing()).all()
+    (snapshot,) = SnapshotStore(source_of(path) / "snapshots", table_linker()).all()
     with opened(path) as directory:
         join(directory)
-        directory.install(carried(snapshot, directory))
-        known.index = snapshot.metadata.last_included_index
+        directory.install(copy_snapshot(snapshot, directory))
+        durable.index = snapshot.metadata.last_included_index
         grow(directory, LAST_INDEX)
-        known.index = LAST_INDEX
+        durable.index = LAST_INDEX
 
 
-LIVES: dict[str, Callable[[Path, Known], None]] = {
+SCENARIOS: dict[str, Callable[[Path, DurableIndex], None]] = {
     "create": create,
     "compact": compact,
     "install": install,
 }
 
 
-def examine(path: Path, known: Known) -> None:
+def check(path: Path, durable: DurableIndex) -> None:
     """Whoever comes after goes on from there."""
     with opened(path) as directory:
         last_index = directory.log.last_index()
-        assert last_index >= known.index, f"{last_index} is not {known.index}"
+        assert last_index >= durable.index, f"{last_index} is not {durable.index}"
         if directory.is_new:
-            assert not known.index
+            assert not durable.index
             return
         machine = StateMachine(directory.state)
         if machine.applied_index < last_index:
             low = machine.applied_index + 1
             machine.apply(directory.log.entries(low, last_index, EVERYTHING))
-        found = machine.get(b"k")
-        value = None if found is None else found.value
+        record = machine.get(b"k")
+        value = None if record is None else record.value
         assert value == (b"%d" % last_index if last_index > 1 else None)
 
 
@@ -130,25 +130,25 @@ def in_child(call: Callable[[], None]) -> int:
 def main(name: str, directory: Path, every: int) -> int:
     """Go through the moments; how many were not survived."""
     die_at = ctypes.CDLL(None).die_at
-    known, wrong = Known(), 0
+    durable, failures = DurableIndex(), 0
     path = directory / name
     assert in_child(lambda: make_source(path)) == 0
 
-    def live() -> None:
+    def run_scenario() -> None:
         die_at(ctypes.c_long(nth))
-        LIVES[name](path, known)
+        SCENARIOS[name](path, durable)
 
     for nth in itertools.count(1, every):
-        known.index = 0
-        ended = in_child(live)
-        if ended not in {0, -signal.SIGKILL} or in_child(lambda: examine(path, known)):
+        durable.index = 0
+        exit_code = in_child(run_scenario)
+        if exit_code not in {0, -signal.SIGKILL} or in_child(lambda: check(path, durable)):
             print(f"{name}: that was after moment {nth}", flush=True)
-            wrong += 1
+            failures += 1
         shutil.rmtree(path)
-        if ended == 0:
-            print(f"{name}: {nth} moments, {wrong} not survived")
+        if exit_code == 0:
+            print(f"{name}: {nth} moments, {failures} not survived")
             break
-    return wrong
+    return failures
 
 
 if __name__ == "__main__":

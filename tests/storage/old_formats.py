@@ -29,14 +29,14 @@ def archive(format_version: int) -> Path:
 
 def commands() -> list[Entry]:
     """The entries after the first: each writes a key, some delete one."""
-    made = []
+    built = []
     for index in range(2, COMMANDS + 2):
         command = encode_put(b"key%d" % (index % 7), b"value%d" % index)
         if index % 10 == 0:
             command = encode_delete(b"key%d" % (index % 7))
         payload = encode_batch(7, index, [command])
-        made.append(Entry(index, 2 if index < 20 else 3, EntryKind.COMMAND, payload))
-    return made
+        built.append(Entry(index, 2 if index < 20 else 3, EntryKind.COMMAND, payload))
+    return built
 
 
 def build(path: Path) -> None:
@@ -66,10 +66,10 @@ def main() -> None:
         raise SystemExit(f"{target} is there, and has to stay as it is")
     with tempfile.TemporaryDirectory() as temporary, tarfile.open(target, "w:xz") as packed:
         build(Path(temporary) / NODE_ID)
-        packed.add(Path(temporary) / "copy", NODE_ID, filter=_without_notes)
+        packed.add(Path(temporary) / "copy", NODE_ID, filter=_without_info_logs)
 
 
-def _without_notes(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+def _without_info_logs(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Leave RocksDB's diary out, and whose files they were."""
     if Path(member.name).name.startswith("LOG"):
         return None

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.cluster.shims import compile_shim
-from tests.storage.dying import LIVES
+from tests.storage.dying import SCENARIOS
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -20,14 +20,15 @@ EVERY = 29
 
 
 @pytest.mark.parametrize(
-    ("life", "lacks"), [*((life, "") for life in LIVES), ("compact", "links"), ("install", "links")]
+    ("name", "lacks"),
+    [*((name, "") for name in SCENARIOS), ("compact", "links"), ("install", "links")],
 )
-def test_whatever_is_left_by_a_kill_can_be_opened(tmp_path: Path, life: str, lacks: str) -> None:
+def test_whatever_is_left_by_a_kill_can_be_opened(tmp_path: Path, name: str, lacks: str) -> None:
     """And has all that was durable. What was interrupted in the making is made anew."""
     shims = [str(compile_shim(name, tmp_path)) for name in ("dies_at", "poor_disk")]
     preload = {"LD_PRELOAD": ":".join(shims), "DISK_LACKS": lacks}
-    command = [sys.executable, "-m", "tests.storage.dying", life, str(tmp_path), str(EVERY)]
-    done = subprocess.run(
+    command = [sys.executable, "-m", "tests.storage.dying", name, str(tmp_path), str(EVERY)]
+    result = subprocess.run(
         command, env=os.environ | preload, capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert result.returncode == 0, result.stdout + result.stderr

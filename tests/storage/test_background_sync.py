@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from anchor.storage import RocksLog
 
 
-def made_durable(log: RocksLog) -> bool:
+def sync_in_background(log: RocksLog) -> bool:
     """Sync as a node does; whether the kernel did it alone."""
     if not log.begin_sync():
         log.sync()
@@ -36,18 +36,18 @@ def large_entry(index: int) -> Entry:
     return Entry(index, 1, EntryKind.COMMAND, b"<entry %d>" % index * 1000)
 
 
-def test_what_is_called_durable_is_in_the_file_that_was_synced(tmp_path: Path) -> None:
+def test_entries_reported_durable_are_in_the_synced_file(tmp_path: Path) -> None:
     """Also when RocksDB has begun another log between two writes that share a sync."""
     with opened(tmp_path / "d") as directory:
         log, current = directory.log, directory._database._current_log
         log.append([], HardState(1))
-        durable, by_the_kernel, files = 0, 0, set()
+        durable, background_syncs, files = 0, 0, set()
         for index in range(1, 1500):
             log.append([large_entry(index)])
             if index % 3:
                 continue
-            if made_durable(log):
-                by_the_kernel += 1
+            if sync_in_background(log):
+                background_syncs += 1
                 files.add(Path(f"/proc/self/fd/{current.file}").readlink())
                 end = os.lseek(current.file, 0, os.SEEK_END)
                 newest = os.pread(current.file, 100_000, max(0, end - 100_000))
@@ -55,11 +55,11 @@ def test_what_is_called_durable_is_in_the_file_that_was_synced(tmp_path: Path) -
                     assert b"<entry %d>" % covered in newest
             durable = index
         assert len(files) > 2
-        assert by_the_kernel > 450  # all but those after a new log
+        assert background_syncs > 450  # all but those after a new log
 
 
 @pytest.mark.skipif(bool(unavailable_reason()), reason=str(unavailable_reason()))
-def test_what_the_kernel_synced_survives_a_power_cut(tmp_path: Path) -> None:
+def test_background_sync_survives_a_power_cut_and_fails_after_it(tmp_path: Path) -> None:
     """And nobody is told that a sync went well which had no disk to go to."""
     disk = Disk(tmp_path / "disk", 64, commit_seconds=600)
     try:
@@ -68,25 +68,25 @@ def test_what_the_kernel_synced_survives_a_power_cut(tmp_path: Path) -> None:
         directory = DataDirectory.open(disk.path / "d", NODE_ID)
         log = directory.log
         log.append([entry(1)], HardState(1))
-        assert not made_durable(log)  # where the first write went cannot be seen
+        assert not sync_in_background(log)  # where the first write went cannot be seen
         log.append([entry(2)])
-        assert made_durable(log)
+        assert sync_in_background(log)
         log.append([entry(3)])
         disk.cut_power()
         with pytest.raises(SyncError):
-            made_durable(log)
+            sync_in_background(log)
         with pytest.raises(StorageError):
             directory.close()
         disk.unmount()
         disk.mount()
-        with opened(disk.path / "d") as left:
-            assert left.log.last_index() == 2
-            assert left.log.entries(1, 2, 1000) == [entry(1), entry(2)]
+        with opened(disk.path / "d") as reopened:
+            assert reopened.log.last_index() == 2
+            assert reopened.log.entries(1, 2, 1000) == [entry(1), entry(2)]
     finally:
         disk.remove()
 
 
-def test_a_kernel_that_refuses_is_asked_no_more(
+def test_unsupported_aio_falls_back_to_a_blocking_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At the first try, as file systems do, or before that, as containers do."""
@@ -97,9 +97,9 @@ def test_a_kernel_that_refuses_is_asked_no_more(
         log.append([entry(2)])
         reading_end, writing_end = os.pipe()  # which cannot be synced
         monkeypatch.setattr(directory._database._current_log, "file", reading_end)
-        assert not made_durable(log)
+        assert not sync_in_background(log)
         log.append([entry(3)])
-        assert not made_durable(log)
+        assert not sync_in_background(log)
         os.close(writing_end)
     monkeypatch.setattr("platform.machine", lambda: "abacus")
     with pytest.raises(OSError, match="no AIO"):
@@ -107,4 +107,4 @@ def test_a_kernel_that_refuses_is_asked_no_more(
     with opened(tmp_path / "d") as directory:
         directory.log.append([entry(4)])
         assert directory.log.synced_event is None
-        assert not made_durable(directory.log)
+        assert not sync_in_background(directory.log)

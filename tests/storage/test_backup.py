@@ -17,8 +17,8 @@ from anchor.storage import restore as restoring
 from anchor.storage.backup import Backup
 from anchor.storage.backup_format import BackupError, encode_backup
 from anchor.storage.backup_reader import BackupReader
-from anchor.storage.hard_links import Sharing
-from anchor.storage.restore import Founder, restore
+from anchor.storage.hard_links import TableLinker
+from anchor.storage.restore import InitialMember, restore
 from tests.fsm.entries import entry_of
 from tests.storage.building import copy_at_rest, opened
 from tests.storage.test_snapshots import grow
@@ -26,7 +26,7 @@ from tests.storage.test_snapshots import grow
 if TYPE_CHECKING:
     from pathlib import Path
 
-FOUNDER = Founder("new1", "127.0.0.1:7001", "127.0.0.1:8001", "cluster2")
+INITIAL = InitialMember("new1", "127.0.0.1:7001", "127.0.0.1:8001", "cluster2")
 
 
 def backup_of(directory: DataDirectory) -> Backup:
@@ -56,7 +56,7 @@ def reader(content: bytes) -> BackupReader:
     return BackupReader(io.BytesIO(content).read, "f.backup")
 
 
-def test_a_backup_is_of_the_moment_it_was_begun(tmp_path: Path) -> None:
+def test_backup_is_unaffected_by_later_writes_and_compactions(tmp_path: Path) -> None:
     """Whatever is applied, flushed and compacted afterwards."""
     with opened(tmp_path / "d") as directory:
         grow(directory, 30)
@@ -65,9 +65,9 @@ def test_a_backup_is_of_the_moment_it_was_begun(tmp_path: Path) -> None:
         grow(directory, 60)
         directory.state.flush()
         directory.state.family().compact_range(None, None)
-        found = reader(drained(backup))
-        assert [each for batch in found.batches() for each in batch] == before
-        assert found.header.last_included_index == 30
+        result = reader(drained(backup))
+        assert [record for batch in result.batches() for record in batch] == before
+        assert result.header.last_included_index == 30
         assert list(directory.state.iterate(b"")) != before
         backup.close()
         backup.close()
@@ -75,7 +75,7 @@ def test_a_backup_is_of_the_moment_it_was_begun(tmp_path: Path) -> None:
             backup.read()
 
 
-def test_a_directory_can_be_closed_and_opened_after_a_backup_that_was_given_up(
+def test_aborted_backup_does_not_keep_the_database_open(
     tmp_path: Path,
 ) -> None:
     """Nothing of it is left that would keep the database open."""
@@ -88,28 +88,30 @@ def test_a_directory_can_be_closed_and_opened_after_a_backup_that_was_given_up(
         assert StateMachine(directory.state).applied_index == 30
 
 
-def test_who_may_do_what_is_restored_with_the_keys(tmp_path: Path) -> None:
+def test_permissions_are_restored_with_the_keys(tmp_path: Path) -> None:
     """A cluster that was restored is as closed as it was."""
     with opened(tmp_path / "source") as directory:
         grow(directory, 30)
         machine = StateMachine(directory.state)
         machine.apply([entry_of(31, SetAccess(0, ((b"user", b"rights"),)), has_revisions=True)])
         backup = backup_of(directory)
-        restore(reader(drained(backup)), tmp_path / "new", FOUNDER)
+        restore(reader(drained(backup)), tmp_path / "new", INITIAL)
         backup.close()
     with opened(tmp_path / "new", "new1") as new:
         machine = StateMachine(new.state)
         assert (machine.access_version, machine.access()) == (1, {b"user": b"rights"})
 
 
-def test_what_is_restored_is_exactly_what_was(tmp_path: Path, content: bytes) -> None:
+def test_restore_reproduces_the_state_in_a_new_single_member_cluster(
+    tmp_path: Path, content: bytes
+) -> None:
     """Each record of the state is the same; the log goes on after it with the new member alone."""
-    restore(reader(content), tmp_path / "new", FOUNDER)
+    restore(reader(content), tmp_path / "new", INITIAL)
     with opened(tmp_path / "source") as source, opened(tmp_path / "new", "new1") as new:
         assert list(new.state.iterate(b"")) == list(source.state.iterate(b""))
         assert StateMachine(new.state).digest == StateMachine(source.state).digest
         assert new.identity.cluster_id == "cluster2"
-        member = Member("new1", FOUNDER.address, FOUNDER.http_address, new.identity.incarnation)
+        member = Member("new1", INITIAL.address, INITIAL.http_address, new.identity.incarnation)
         (entry,) = new.log.entries(31, 31, 1 << 20)
         assert (entry.kind, entry.term) == (EntryKind.CONFIGURATION, 2)
         assert Configuration.decode(entry.payload) == Configuration(
@@ -125,98 +127,98 @@ def test_what_is_restored_is_exactly_what_was(tmp_path: Path, content: bytes) ->
         snapshot.verify()
 
 
-def test_two_restored_directories_are_two_incarnations(tmp_path: Path, content: bytes) -> None:
+def test_each_restore_gets_a_new_incarnation(tmp_path: Path, content: bytes) -> None:
     """The incarnation is drawn anew each time."""
     incarnations = set()
     for name in ("a", "b"):
-        restore(reader(content), tmp_path / name, FOUNDER)
+        restore(reader(content), tmp_path / name, INITIAL)
         directory = DataDirectory.open(tmp_path / name, "new1")
         incarnations.add(directory.identity.incarnation)
         directory.close()
     assert len(incarnations) == 2
 
 
-def test_a_disk_with_room_for_the_state_alone_will_do(
+def test_restore_succeeds_without_space_for_a_snapshot_copy(
     tmp_path: Path, content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Where a snapshot is a copy it may not fit. All is there; whoever joins waits for room."""
     with monkeypatch.context() as patch:
-        patch.setattr(Sharing, "_link", lambda _sharing, tables, _there: tables)
+        patch.setattr(TableLinker, "_link", lambda _linker, tables, _directory: tables)
         patch.setattr(DataDirectory, "spare_bytes", lambda _directory: 0)
-        restore(reader(content), tmp_path / "new", FOUNDER)
+        restore(reader(content), tmp_path / "new", INITIAL)
     with opened(tmp_path / "new", "new1") as directory:
         assert directory.snapshots.all() == []
         assert directory.create_snapshot().metadata == directory.log.snapshot()
 
 
-def test_a_damaged_backup_leaves_a_new_directory(tmp_path: Path, content: bytes) -> None:
+def test_corrupt_backup_leaves_an_empty_directory_that_can_be_restored_to(
+    tmp_path: Path, content: bytes
+) -> None:
     """Refused at its last byte, it has made nothing that counts; the right one then works."""
     altered = content[:-1] + bytes([content[-1] ^ 1])
     with pytest.raises(BackupError, match=r"f\.backup: is damaged"):
-        restore(reader(altered), tmp_path / "new", FOUNDER)
+        restore(reader(altered), tmp_path / "new", INITIAL)
     with opened(tmp_path / "new", "new1") as directory:
         assert directory.is_new
         assert directory.log.last_index() == 0
         assert not list(directory.state.iterate(b""))
-    restore(reader(content), tmp_path / "new", FOUNDER)
+    restore(reader(content), tmp_path / "new", INITIAL)
     with opened(tmp_path / "new", "new1") as directory:
         assert StateMachine(directory.state).applied_index == 30
 
 
 @pytest.mark.parametrize("change", ["last_included_index", "last_included_term"])
-def test_a_header_that_is_not_of_its_state_is_refused(
+def test_header_that_does_not_match_the_state_is_rejected(
     tmp_path: Path, content: bytes, change: str
 ) -> None:
     """Even if the checksums are right."""
     source = reader(content)
-    records = [each for batch in source.batches() for each in batch]
+    records = [record for batch in source.batches() for record in batch]
     header = replace(source.header, **{change: 29})  # type: ignore[arg-type]
     with pytest.raises(BackupError, match="not what its header says"):
-        restore(reader(b"".join(encode_backup(header, records))), tmp_path / "new", FOUNDER)
+        restore(reader(b"".join(encode_backup(header, records))), tmp_path / "new", INITIAL)
 
 
-def test_a_state_whose_members_cannot_be_read_is_refused_and_leaves_nothing(
+def test_unreadable_configuration_is_rejected_and_allows_a_retry(
     tmp_path: Path, content: bytes
 ) -> None:
     """Even if the checksums are right; another backup can be restored there then."""
     source = reader(content)
     records = {key: record for batch in source.batches() for key, record in batch}
     records[CONFIGURATION_KEY] = encode_configuration(1, b'{"members" []}')
-    spoilt = b"".join(encode_backup(source.header, sorted(records.items())))
+    corrupt = b"".join(encode_backup(source.header, sorted(records.items())))
     with pytest.raises(BackupError, match="holds no state of this version's"):
-        restore(reader(spoilt), tmp_path / "new", FOUNDER)
-    restore(reader(content), tmp_path / "new", FOUNDER)
+        restore(reader(corrupt), tmp_path / "new", INITIAL)
+    restore(reader(content), tmp_path / "new", INITIAL)
 
 
-def speaking(content: bytes, protocol_version: int) -> BackupReader:
+def with_protocol(content: bytes, protocol_version: int) -> BackupReader:
     """Begin to read a backup of a cluster that speaks this protocol."""
     source = reader(content)
-    records = [each for batch in source.batches() for each in batch]
-    agreed = replace(source.header.configuration, protocol_version=protocol_version)
-    header = replace(source.header, configuration=agreed)
+    records = [record for batch in source.batches() for record in batch]
+    changed = replace(source.header.configuration, protocol_version=protocol_version)
+    header = replace(source.header, configuration=changed)
     return reader(b"".join(encode_backup(header, records)))
 
 
-def test_a_restored_cluster_goes_on_speaking_the_protocol_of_the_backup(
-    tmp_path: Path, content: bytes
-) -> None:
+def test_restored_cluster_keeps_the_backups_protocol(tmp_path: Path, content: bytes) -> None:
     """It never falls: the state may hold what an older protocol does not know."""
-    restore(speaking(content, 2), tmp_path / "new", FOUNDER)
+    restore(with_protocol(content, 2), tmp_path / "new", INITIAL)
     with opened(tmp_path / "new", "new1") as new:
         (entry,) = new.log.configuration_entries()
         assert Configuration.decode(entry.payload).protocol_version == 2
 
 
-def test_a_backup_of_a_newer_protocol_is_not_restored_by_an_old_version(
+def test_backup_of_a_newer_protocol_is_rejected_before_creating_anything(
     tmp_path: Path, content: bytes
 ) -> None:
     """Before anything is made of it."""
     with pytest.raises(BackupError, match=f"speaks protocol {NEWEST_PROTOCOL + 1}"):
-        restore(speaking(content, NEWEST_PROTOCOL + 1), tmp_path / "new", FOUNDER)
+        restore(with_protocol(content, NEWEST_PROTOCOL + 1), tmp_path / "new", INITIAL)
     assert not (tmp_path / "new").exists()
 
 
-def test_a_state_of_another_version_is_refused(tmp_path: Path, content: bytes) -> None:
+def test_state_with_an_unknown_record_format_is_rejected(tmp_path: Path, content: bytes) -> None:
     """Records whose format is unknown here are no state."""
     source = reader(content)
     records = [
@@ -226,48 +228,50 @@ def test_a_state_of_another_version_is_refused(tmp_path: Path, content: bytes) -
     ]
     altered = b"".join(encode_backup(source.header, records))
     with pytest.raises(BackupError, match="no state of this version's"):
-        restore(reader(altered), tmp_path / "new", FOUNDER)
+        restore(reader(altered), tmp_path / "new", INITIAL)
 
 
-def test_a_directory_with_anything_in_it_is_refused(tmp_path: Path, content: bytes) -> None:
+def test_non_empty_directory_is_rejected_and_unchanged(tmp_path: Path, content: bytes) -> None:
     """A node's data, or anybody's; and it stays as it was."""
     (tmp_path / "other").mkdir()
     (tmp_path / "other" / "notes.txt").write_text("mine")
     with pytest.raises(ForeignDirectoryError, match=r"is not empty: it holds 'notes\.txt'"):
-        restore(reader(content), tmp_path / "other", FOUNDER)
+        restore(reader(content), tmp_path / "other", INITIAL)
     with pytest.raises(ForeignDirectoryError, match="holds the data of node 'node1'"):
-        restore(reader(content), tmp_path / "source", FOUNDER)
+        restore(reader(content), tmp_path / "source", INITIAL)
     with opened(tmp_path / "source") as directory:
         assert StateMachine(directory.state).applied_index == 30
     (tmp_path / "file").write_text("mine")
     with pytest.raises(StorageError, match="Not a directory"):
-        restore(reader(content), tmp_path / "file", FOUNDER)
+        restore(reader(content), tmp_path / "file", INITIAL)
 
 
-def test_an_empty_directory_will_do(tmp_path: Path, content: bytes) -> None:
+def test_file_system_root_or_never_joined_directory_counts_as_empty(
+    tmp_path: Path, content: bytes
+) -> None:
     """As will a file system's root, and a directory that no node was let into a cluster with."""
     (tmp_path / "root" / "lost+found").mkdir(parents=True)
     with opened(tmp_path / "new", "new1"):
         pass
     for name in ("root", "new"):
-        restore(reader(content), tmp_path / name, FOUNDER)
+        restore(reader(content), tmp_path / name, INITIAL)
         with opened(tmp_path / name, "new1") as directory:
             assert StateMachine(directory.state).applied_index == 30
 
 
-def test_a_crash_in_the_middle_leaves_a_new_directory(
+def test_crash_during_restore_leaves_a_new_or_a_complete_directory(
     tmp_path: Path, content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Before the one write that counts it belongs to nobody; after it, it is whole."""
-    begin = restoring._begin
+    start_log = restoring._start_log
 
     def crash_around(*arguments: object) -> None:
         copy_at_rest(tmp_path / "new", tmp_path / "before")
-        begin(*arguments)  # type: ignore[arg-type]
+        start_log(*arguments)  # type: ignore[arg-type]
         copy_at_rest(tmp_path / "new", tmp_path / "after")
 
-    monkeypatch.setattr(restoring, "_begin", crash_around)
-    restore(reader(content), tmp_path / "new", FOUNDER)
+    monkeypatch.setattr(restoring, "_start_log", crash_around)
+    restore(reader(content), tmp_path / "new", INITIAL)
     with opened(tmp_path / "before", "new1") as directory:
         assert directory.is_new
         assert directory.log.hard_state() == HardState()

@@ -47,18 +47,18 @@ def read(content: bytes) -> tuple[BackupHeader, list[tuple[bytes, bytes]]]:
     st.integers(1, 500),
     st.integers(1, 64),
 )
-def test_what_is_written_is_read(
-    records: dict[bytes, bytes], part_bytes: int, most_at_once: int
+def test_round_trip_with_any_part_and_read_size(
+    records: dict[bytes, bytes], part_bytes: int, max_read_bytes: int
 ) -> None:
     """Header and records, whatever the size of parts, and of what the source gives at once."""
     content = written(sorted(records.items()), part_bytes)
     source = io.BytesIO(content)
-    reader = BackupReader(lambda size: source.read(min(size, most_at_once)), "f")
-    found = [record for batch in reader.batches() for record in batch]
-    assert (reader.header, found) == (HEADER, sorted(records.items()))
+    reader = BackupReader(lambda size: source.read(min(size, max_read_bytes)), "f")
+    decoded = [record for batch in reader.batches() for record in batch]
+    assert (reader.header, decoded) == (HEADER, sorted(records.items()))
 
 
-def test_every_flipped_byte_is_refused() -> None:
+def test_every_flipped_byte_is_rejected() -> None:
     """Wherever it is, and with whichever bits of it."""
     content = written(RECORDS)
     assert read(content) == (HEADER, RECORDS)
@@ -71,7 +71,7 @@ def test_every_flipped_byte_is_refused() -> None:
                 read(bytes(altered))
 
 
-def test_a_truncation_at_every_length_is_refused() -> None:
+def test_truncation_at_every_length_is_rejected() -> None:
     """Also in between parts, also to nothing."""
     content = written(RECORDS)
     for length in range(len(content)):
@@ -79,7 +79,7 @@ def test_a_truncation_at_every_length_is_refused() -> None:
             read(content[:length])
 
 
-def test_nothing_may_follow_the_end() -> None:
+def test_data_after_the_end_is_rejected() -> None:
     """Two backups in one file are none."""
     with pytest.raises(BackupError, match="something follows its end"):
         read(written(RECORDS) + b"\0")
@@ -87,17 +87,17 @@ def test_nothing_may_follow_the_end() -> None:
 
 def parts(content: bytes) -> list[bytes]:
     """Take a backup apart: preamble and header, then each part."""
-    pieces, at = [], backup_format.PREAMBLE.size
+    split, at = [], backup_format.PREAMBLE.size
     while at < len(content):
         _, length = backup_format.PART_HEAD.unpack_from(content, at)
         end = at + backup_format.PART_HEAD.size + length + backup_format.PART_CHECKSUM.size
-        pieces.append(content[at:end])
+        split.append(content[at:end])
         at = end
-    pieces[0] = content[: backup_format.PREAMBLE.size] + pieces[0]
-    return pieces
+    split[0] = content[: backup_format.PREAMBLE.size] + split[0]
+    return split
 
 
-def test_parts_cannot_be_moved_doubled_or_left_out() -> None:
+def test_moved_duplicated_or_missing_parts_are_rejected() -> None:
     """Each is whole by itself, and yet only in its place."""
     head, first, second, *rest = parts(written(RECORDS))
     for wrong in (
@@ -110,7 +110,7 @@ def test_parts_cannot_be_moved_doubled_or_left_out() -> None:
             read(b"".join(wrong))
 
 
-def test_a_newer_format_is_named_as_such() -> None:
+def test_newer_format_is_not_reported_as_damage() -> None:
     """It is not called damaged."""
     content = bytearray(written(RECORDS))
     content[9] = 9
@@ -118,10 +118,10 @@ def test_a_newer_format_is_named_as_such() -> None:
         read(bytes(content))
 
 
-def crafted(*made: tuple[bytes, bytes]) -> bytes:
+def crafted(*contents: tuple[bytes, bytes]) -> bytes:
     """Make a file of parts whose checksums are right."""
     framing = backup_format._Framing()
-    return framing.preamble() + b"".join(framing.part(kind, content) for kind, content in made)
+    return framing.preamble() + b"".join(framing.part(kind, content) for kind, content in contents)
 
 
 def record(key: bytes, value: bytes) -> bytes:
@@ -130,7 +130,7 @@ def record(key: bytes, value: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("made", "complaint"),
+    ("contents", "complaint"),
     [
         ([(b"R", b"")], "does not begin with a header"),
         ([(b"H", b"{}")], "no backup that this version can read"),
@@ -147,24 +147,26 @@ def record(key: bytes, value: bytes) -> bytes:
         ([(b"H", HEADER.encode()), (b"E", bytes(40))], "not what its end says"),
     ],
 )
-def test_what_makes_no_sense_is_refused(made: list[tuple[bytes, bytes]], complaint: str) -> None:
+def test_what_makes_no_sense_is_refused(
+    contents: list[tuple[bytes, bytes]], complaint: str
+) -> None:
     """Even if its checksums are right."""
     with pytest.raises(BackupError, match=complaint):
-        read(crafted(*made))
+        read(crafted(*contents))
 
 
-def test_a_length_beyond_reason_is_not_believed() -> None:
+def test_corrupt_length_is_not_allocated() -> None:
     """Nobody allocates what a damaged length asks for."""
     content = written(RECORDS)
     at = len(parts(content)[0])
     altered = content[: at + 1] + b"\xff\xff\xff\xff" + content[at + 5 :]
-    asked: list[int] = []
+    sizes: list[int] = []
     source = io.BytesIO(altered)
 
-    def note(size: int) -> bytes:
-        asked.append(size)
+    def recording_read(size: int) -> bytes:
+        sizes.append(size)
         return source.read(size)
 
     with pytest.raises(BackupError, match="is damaged"):
-        BackupReader(note, "f").verify()
-    assert max(asked) <= backup_format.MAX_PART_BYTES
+        BackupReader(recording_read, "f").verify()
+    assert max(sizes) <= backup_format.MAX_PART_BYTES

@@ -55,7 +55,7 @@ def read_all(directory: DataDirectory) -> Contents:
     )
 
 
-class Victim(NamedTuple):
+class Target(NamedTuple):
     """A directory with tables, manifests and a write-ahead log, and what it holds."""
 
     path: Path
@@ -85,7 +85,7 @@ class Victim(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def victim(tmp_path_factory: pytest.TempPathFactory) -> Victim:
+def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
     """Give a directory with a history: two clean stops, and a crash."""
     root = tmp_path_factory.mktemp("damage")
     with opened(root / "d") as directory:
@@ -96,84 +96,84 @@ def victim(tmp_path_factory: pytest.TempPathFactory) -> Victim:
     with as_after_a_crash(root / "d", root / "crashed") as directory:
         fill(directory, 301, LAST)
         expected = read_all(directory)
-    return Victim(root / "crashed", expected)
+    return Target(root / "crashed", expected)
 
 
-def files(victim: Victim, pattern: str) -> list[Path]:
+def files(target: Target, pattern: str) -> list[Path]:
     """Give the files of that name, relative to the directory."""
-    found = [one.relative_to(victim.path) for one in sorted(victim.path.rglob(pattern))]
-    assert found
-    return found
+    matches = [file.relative_to(target.path) for file in sorted(target.path.rglob(pattern))]
+    assert matches
+    return matches
 
 
-def test_an_undamaged_directory_survives(victim: Victim, tmp_path: Path) -> None:
+def test_undamaged_directory_survives(target: Target, tmp_path: Path) -> None:
     """The control."""
-    mark = files(victim, "synced")[0]
-    assert victim.survives(tmp_path / "w", mark, (victim.path / mark).read_bytes())
+    mark = files(target, "synced")[0]
+    assert target.survives(tmp_path / "w", mark, (target.path / mark).read_bytes())
 
 
 @pytest.mark.parametrize("seed", range(10))
 @pytest.mark.parametrize("pattern", ["*.sst", "MANIFEST-*", "CURRENT", "synced"])
-def test_a_flipped_byte_is_never_served_and_never_skipped(
-    victim: Victim, tmp_path: Path, pattern: str, seed: int
+def test_flipped_byte_is_rejected_or_harmless(
+    target: Target, tmp_path: Path, pattern: str, seed: int
 ) -> None:
     """Either the file is refused, or what it holds is read as it was written."""
     rng = random.Random(f"{pattern} {seed}")
-    damaged = rng.choice(files(victim, pattern))
-    content = bytearray((victim.path / damaged).read_bytes())
+    damaged = rng.choice(files(target, pattern))
+    content = bytearray((target.path / damaged).read_bytes())
     content[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
-    victim.survives(tmp_path / "w", damaged, bytes(content))
+    target.survives(tmp_path / "w", damaged, bytes(content))
 
 
 @pytest.mark.parametrize("pattern", ["*.sst", "raft.db/MANIFEST-*", "CURRENT", "synced"])
-def test_a_file_that_is_gone_or_empty_stops_the_start(
-    victim: Victim, tmp_path: Path, pattern: str
+def test_missing_or_empty_file_prevents_the_start(
+    target: Target, tmp_path: Path, pattern: str
 ) -> None:
     """Each one of them."""
-    for damaged in files(victim, pattern):
-        assert not victim.survives(tmp_path / "w", damaged, None)
-        assert not victim.survives(tmp_path / "w", damaged, b"")
+    for damaged in files(target, pattern):
+        assert not target.survives(tmp_path / "w", damaged, None)
+        assert not target.survives(tmp_path / "w", damaged, b"")
 
 
 @pytest.mark.parametrize("pattern", ["*.sst", "MANIFEST-*"])
-def test_a_file_cut_short_is_never_served_and_never_skipped(
-    victim: Victim, tmp_path: Path, pattern: str
+def test_truncated_file_is_rejected_or_harmless(
+    target: Target, tmp_path: Path, pattern: str
 ) -> None:
     """A manifest without its end forgets tables; what they held must not go missing unseen."""
     rng = random.Random(pattern)
-    for damaged in files(victim, pattern):
-        content = (victim.path / damaged).read_bytes()
+    for damaged in files(target, pattern):
+        content = (target.path / damaged).read_bytes()
         for end in {0, len(content) - 1, *(rng.randrange(len(content)) for _ in range(6))}:
-            survived = victim.survives(tmp_path / "w", damaged, content[:end])
+            survived = target.survives(tmp_path / "w", damaged, content[:end])
             assert not (survived and pattern == "*.sst")
 
 
 @pytest.mark.parametrize("wrong", [b"%b%b", b"%b\n", b"../%b", b"\n%b", b"%b\0"])
-def test_a_current_file_that_names_no_manifest_is_refused_in_one_line(
-    victim: Victim, tmp_path: Path, wrong: bytes
+def test_invalid_current_file_gives_a_one_line_error_without_its_content(
+    target: Target, tmp_path: Path, wrong: bytes
 ) -> None:
     """Whatever it names: that is not repeated."""
-    shutil.copytree(victim.path, tmp_path / "w")
+    shutil.copytree(target.path, tmp_path / "w")
     current = tmp_path / "w" / "raft.db" / "CURRENT"
     current.write_bytes(wrong % ((current.read_bytes(),) * wrong.count(b"%b")))
     with pytest.raises(CorruptionError, match=r"CURRENT: does not name a manifest;[^\n]+$"):
         DataDirectory.open(tmp_path / "w", NODE_ID)
 
 
-def test_what_rocksdb_keeps_for_itself_does_not_matter(victim: Victim, tmp_path: Path) -> None:
+def test_rocksdbs_options_and_identity_files_do_not_matter(target: Target, tmp_path: Path) -> None:
     """Its notes of options and identity, and the binding's configuration, decide nothing."""
     for pattern in ("OPTIONS-*", "IDENTITY", "rocksdict-config.json"):
         for content in (None, b"", b"\xff" * 99):
-            assert victim.survives(tmp_path / "w", files(victim, pattern)[0], content)
+            assert target.survives(tmp_path / "w", files(target, pattern)[0], content)
 
 
 @pytest.mark.parametrize("pattern", ["raft.db/MANIFEST-*", "raft.db/*.log", "state/*/MANIFEST-*"])
-def test_a_record_of_another_kind_does_not_hang_the_start(
-    victim: Victim, tmp_path: Path, pattern: str
+def test_record_with_a_recycled_type_does_not_hang_the_start(
+    target: Target, tmp_path: Path, pattern: str
 ) -> None:
     """One flipped bit makes it one of a recycled log, at which RocksDB never ends."""
-    shutil.copytree(victim.path, tmp_path / "w")
-    (path,) = (found for found in (tmp_path / "w").glob(pattern) if found.stat().st_size)
+    shutil.copytree(target.path, tmp_path / "w")
+    (path,) = (matches for matches in (tmp_path / "w").glob(pattern) if matches.stat().st_size)
     content = bytearray(path.read_bytes())
     second = 7 + int.from_bytes(content[4:6], "little")
     content[second + 6] ^= 4
@@ -182,11 +182,11 @@ def test_a_record_of_another_kind_does_not_hang_the_start(
         pass
 
 
-def test_a_damaged_table_is_named(victim: Victim, tmp_path: Path) -> None:
+def test_error_names_the_damaged_table(target: Target, tmp_path: Path) -> None:
     """At the start, or by whatever reads the damaged block."""
-    for damaged in files(victim, "*.sst"):
+    for damaged in files(target, "*.sst"):
         work = tmp_path / "w"
-        shutil.copytree(victim.path, work)
+        shutil.copytree(target.path, work)
         content = bytearray((work / damaged).read_bytes())
         content[20] ^= 0xFF
         (work / damaged).write_bytes(content)

@@ -25,7 +25,7 @@ from anchor.storage import (
     UnsupportedFormatError,
 )
 from anchor.storage import directory as module
-from anchor.storage.raft_database import Changes, RaftDatabase, WriteCounts
+from anchor.storage.raft_database import RaftBatch, RaftDatabase, WriteCounts
 from anchor.storage.sync_mark import SyncMark
 from tests.storage.building import (
     NODE_ID,
@@ -54,7 +54,7 @@ def path(tmp_path: Path) -> Path:
     return path
 
 
-def refusal(path: Path, kind: type[StorageError] = StorageError, node_id: str = NODE_ID) -> str:
+def open_error(path: Path, kind: type[StorageError] = StorageError, node_id: str = NODE_ID) -> str:
     """Give the one line with which an opening is refused."""
     with pytest.raises(kind) as caught:
         DataDirectory.open(path, node_id)
@@ -63,7 +63,7 @@ def refusal(path: Path, kind: type[StorageError] = StorageError, node_id: str = 
     return message
 
 
-def test_a_new_directory_is_private_and_belongs_to_no_cluster(tmp_path: Path) -> None:
+def test_new_directory_is_private_and_has_an_incarnation_but_no_cluster(tmp_path: Path) -> None:
     """Nobody else may look into it; the incarnation is drawn."""
     path = tmp_path / "a" / "b"
     with opened(path) as directory:
@@ -74,17 +74,17 @@ def test_a_new_directory_is_private_and_belongs_to_no_cluster(tmp_path: Path) ->
     assert path.stat().st_mode & 0o777 == 0o700
 
 
-def test_no_two_directories_have_one_incarnation(tmp_path: Path) -> None:
+def test_each_directory_gets_its_own_incarnation(tmp_path: Path) -> None:
     """A wiped disk under an old id is somebody else."""
-    drawn = set()
+    incarnations = set()
     for name in "abc":
         directory = DataDirectory.open(tmp_path / name, NODE_ID)
-        drawn.add(directory.identity.incarnation)
+        incarnations.add(directory.identity.incarnation)
         directory.close()
-    assert len(drawn) == 3
+    assert len(incarnations) == 3
 
 
-def test_an_identity_stays(tmp_path: Path) -> None:
+def test_identity_survives_a_stop_and_a_crash(tmp_path: Path) -> None:
     """Node id, incarnation and cluster are as they were, after a stop and after a crash."""
     path, copy = tmp_path / "d", tmp_path / "copy"
     with opened(path) as directory:
@@ -92,14 +92,14 @@ def test_an_identity_stays(tmp_path: Path) -> None:
     with as_after_a_crash(path, copy) as directory:
         assert directory.identity == before
         directory.set_cluster_id("c")
-    for one in (path, copy):
-        with opened(one) as directory:
+    for location in (path, copy):
+        with opened(location) as directory:
             assert directory.identity.incarnation == before.incarnation
             assert directory.identity.cluster_id == "c"
             assert not directory.is_new
 
 
-def test_a_directory_belongs_to_one_cluster_for_ever(path: Path) -> None:
+def test_cluster_id_cannot_be_changed(path: Path) -> None:
     """Naming the same cluster again is fine, another is not."""
     with opened(path) as directory:
         directory.set_cluster_id("cluster")
@@ -107,7 +107,7 @@ def test_a_directory_belongs_to_one_cluster_for_ever(path: Path) -> None:
             directory.set_cluster_id("other")
 
 
-def test_founding_a_cluster_survives_a_crash(tmp_path: Path) -> None:
+def test_bootstrap_survives_a_crash(tmp_path: Path) -> None:
     """Entry 1 is the configuration, in term 1."""
     with as_after_a_crash(tmp_path / "d", tmp_path / "copy") as directory:
         directory.bootstrap("c", configuration())
@@ -120,9 +120,7 @@ def test_founding_a_cluster_survives_a_crash(tmp_path: Path) -> None:
             directory.bootstrap("c", configuration())
 
 
-def test_founding_a_cluster_is_done_whole_or_not_at_all(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_bootstrap_is_atomic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A crash before its write leaves a new directory, one before its sync may leave a cluster."""
     path = tmp_path / "d"
     with opened(path) as directory:
@@ -139,7 +137,7 @@ def test_founding_a_cluster_is_done_whole_or_not_at_all(
         assert directory.log.last_index() == 1
 
 
-def test_a_directory_is_open_in_one_process_at_a_time(path: Path) -> None:
+def test_directory_is_locked_while_another_process_has_it_open(path: Path) -> None:
     """The message names the other process; when that is gone, so is its lock."""
     program = (
         "import sys; from pathlib import Path; from anchor.storage import DataDirectory\n"
@@ -151,60 +149,60 @@ def test_a_directory_is_open_in_one_process_at_a_time(path: Path) -> None:
         assert other.stdout is not None
         assert other.stdout.readline() == b"open\n"
         holder = f"in use by process {other.pid} on {os.uname().nodename};"
-        assert holder in refusal(path, LockedError)
+        assert holder in open_error(path, LockedError)
         other.kill()
     with opened(path):
-        assert f"in use by process {os.getpid()}" in refusal(path, LockedError)
+        assert f"in use by process {os.getpid()}" in open_error(path, LockedError)
 
 
-def test_another_nodes_directory_is_refused(path: Path) -> None:
+def test_another_nodes_directory_is_rejected(path: Path) -> None:
     """The message names both, and what to change."""
-    message = refusal(path, ForeignDirectoryError, "node2")
+    message = open_error(path, ForeignDirectoryError, "node2")
     assert f"{path}/raft.db: belongs to node 'node1', not to 'node2'" in message
 
 
-def test_a_newer_format_is_refused(path: Path) -> None:
+def test_newer_format_is_rejected(path: Path) -> None:
     """Whatever else its identity says."""
     with opened(path) as directory:
-        changes = Changes(directory._database)
+        changes = RaftBatch(directory._database)
         changes.put(b"identity", json.dumps({"format": 99, "more": []}).encode())
         directory._database.write(changes)
-    assert "use what wrote it, or newer" in refusal(path, UnsupportedFormatError)
+    assert "use what wrote it, or newer" in open_error(path, UnsupportedFormatError)
 
 
 @pytest.mark.parametrize("identity", [b"", b"{}", b"[1]", b"\xff", b'{"format":"x"}'])
-def test_an_identity_that_is_none_is_refused(path: Path, identity: bytes) -> None:
+def test_malformed_identity_is_rejected(path: Path, identity: bytes) -> None:
     """Damaged in whatever way."""
     with opened(path) as directory:
-        changes = Changes(directory._database)
+        changes = RaftBatch(directory._database)
         changes.put(b"identity", identity)
         directory._database.write(changes)
-    assert f"{path}/raft.db: " in refusal(path, CorruptionError)
+    assert f"{path}/raft.db: " in open_error(path, CorruptionError)
 
 
-def test_somebody_elses_files_are_not_touched(tmp_path: Path) -> None:
+def test_directory_with_only_foreign_files_is_rejected_and_unchanged(tmp_path: Path) -> None:
     """A directory with files, none of them ours, stays as it is."""
     (tmp_path / "thesis.tex").write_text("\\section{}")
     tmp_path.chmod(0o755)
-    message = refusal(tmp_path, ForeignDirectoryError)
+    message = open_error(tmp_path, ForeignDirectoryError)
     assert message == (
         f"{tmp_path}: holds 'thesis.tex' and nothing of anchor's; choose an empty directory"
     )
-    assert [found.name for found in tmp_path.iterdir()] == ["thesis.tex"]
+    assert [file.name for file in tmp_path.iterdir()] == ["thesis.tex"]
     assert tmp_path.stat().st_mode & 0o777 == 0o755
 
 
-def test_a_file_system_of_its_own_is_an_empty_directory(tmp_path: Path) -> None:
+def test_lost_and_found_does_not_make_a_directory_non_empty(tmp_path: Path) -> None:
     """Its lost+found is nobody's."""
     (tmp_path / "lost+found").mkdir()
     with opened(tmp_path) as directory:
         assert directory.is_new
 
 
-def test_a_file_is_no_directory(tmp_path: Path) -> None:
+def test_file_as_the_directory_is_rejected_with_a_hint(tmp_path: Path) -> None:
     """The message says which, and what to do."""
     (tmp_path / "d").write_text("")
-    assert f"{tmp_path / 'd'}: File exists; --dir must be" in refusal(tmp_path / "d")
+    assert f"{tmp_path / 'd'}: File exists; --dir must be" in open_error(tmp_path / "d")
 
 
 @pytest.mark.parametrize(
@@ -218,24 +216,24 @@ def test_a_file_is_no_directory(tmp_path: Path) -> None:
         ("synced", "synced"),
     ],
 )
-def test_a_missing_piece_is_named(path: Path, missing: str, named: str) -> None:
+def test_missing_component_is_named_and_not_recreated(path: Path, missing: str, named: str) -> None:
     """A directory that has lost a piece is neither opened nor made anew."""
-    gone = path / missing
-    if gone.is_dir():
-        shutil.rmtree(gone)
+    removed = path / missing
+    if removed.is_dir():
+        shutil.rmtree(removed)
     else:
-        gone.unlink()
-    message = refusal(path, CorruptionError)
+        removed.unlink()
+    message = open_error(path, CorruptionError)
     assert message.startswith(f"{path / named}: is missing; stop using this copy")
 
 
-def test_a_raft_database_that_is_gone_with_its_mark_is_not_made_anew(path: Path) -> None:
+def test_missing_raft_database_and_mark_are_detected_from_the_state(path: Path) -> None:
     """What the state has applied tells that there was one."""
     with opened(path) as directory:
         StateMachine(directory.state).apply(directory.log.entries(1, 5, 1 << 20)[:1])
     shutil.rmtree(path / "raft.db")
     (path / "synced").unlink()
-    assert f"{path}/raft.db: is missing" in refusal(path, CorruptionError)
+    assert f"{path}/raft.db: is missing" in open_error(path, CorruptionError)
 
 
 STEPS = ("SyncMark.create", "RocksState", "RaftDatabase", "Changes", "sync_directory")
@@ -246,7 +244,7 @@ class PowerCutError(Exception):
 
 
 @pytest.mark.parametrize("step", range(7))
-def test_an_interrupted_creation_starts_over(
+def test_creation_interrupted_after_any_step_starts_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: int
 ) -> None:
     """Whatever step was the last one done, the next start makes a whole directory."""
@@ -276,7 +274,7 @@ def test_an_interrupted_creation_starts_over(
         assert directory.log.last_index() == 1
 
 
-def test_a_creation_interrupted_within_a_step_starts_over(tmp_path: Path) -> None:
+def test_creation_interrupted_within_a_step_starts_over(tmp_path: Path) -> None:
     """A sync mark without content, and a database whose column families were not made yet."""
     path = tmp_path / "d"
     path.mkdir()
@@ -296,29 +294,29 @@ def applied(directory: DataDirectory, last_index: int) -> None:
     machine.apply([Entry(i, 1, EntryKind.NOOP, b"") for i in range(1, last_index + 1)])
 
 
-def test_a_state_ahead_of_its_log_is_refused(path: Path) -> None:
+def test_state_ahead_of_its_log_is_rejected(path: Path) -> None:
     """Nothing is applied before it is durable: so the log has lost its end."""
     with opened(path) as directory:
         applied(directory, 6)
-    message = refusal(path, CorruptionError)
+    message = open_error(path, CorruptionError)
     assert message.startswith(f"{path}/raft.db: ends at entry 5, but entry 6 was applied")
 
 
-def test_a_state_behind_its_log_is_refused(path: Path) -> None:
+def test_state_behind_its_log_is_rejected(path: Path) -> None:
     """What lies between is nowhere any more."""
     with opened(path) as directory:
         applied(directory, 2)
         directory.log.record_snapshot(snapshot(4))
         directory.log.drop_prefix(4)
-    message = refusal(path, CorruptionError)
+    message = open_error(path, CorruptionError)
     assert message.startswith(f"{path}/state/00000001: is as of entry 2, but the log starts at 5")
 
 
-def test_a_state_of_a_newer_version_is_refused(path: Path) -> None:
+def test_state_of_a_newer_version_is_rejected(path: Path) -> None:
     """In one line, like everything else."""
     with opened(path) as directory:
         directory.state.write({b"mapplied": b"\x02"})
-    assert f"{path}/state/00000001: the applied record" in refusal(path, CorruptionError)
+    assert f"{path}/state/00000001: the applied record" in open_error(path, CorruptionError)
 
 
 def tamper(path: Path, write: Callable[[WriteBatch, RaftDatabase], None]) -> None:
@@ -336,7 +334,7 @@ def tamper(path: Path, write: Callable[[WriteBatch, RaftDatabase], None]) -> Non
 def test_a_gap_in_the_log_is_refused(path: Path, index: int, complaint: str) -> None:
     """Indexes follow each other."""
     tamper(path, lambda batch, database: batch.delete(index.to_bytes(8), database.log_handle))
-    assert f"{path}/raft.db: {complaint}" in refusal(path, CorruptionError)
+    assert f"{path}/raft.db: {complaint}" in open_error(path, CorruptionError)
 
 
 @pytest.mark.parametrize(
@@ -357,18 +355,18 @@ def test_stable_records_that_make_no_sense_are_refused(
 ) -> None:
     """Each with what is wrong."""
     tamper(path, lambda batch, database: batch.put(key, record, database.stable_handle))
-    message = refusal(path, CorruptionError)
+    message = open_error(path, CorruptionError)
     assert message.startswith(f"{path}/raft.db: ")
     assert complaint in message
 
 
-def test_the_space_left_is_known(tmp_path: Path) -> None:
+def test_free_bytes_is_within_the_disk_size(tmp_path: Path) -> None:
     """As the disk has it."""
     with opened(tmp_path / "d") as directory:
         assert 0 < directory.free_bytes() <= shutil.disk_usage(tmp_path).total
 
 
-def test_an_entry_that_is_none_is_refused_when_read(path: Path) -> None:
+def test_malformed_entry_raises_when_read(path: Path) -> None:
     """Its bytes are whole, but do not say what they are."""
     tamper(path, lambda batch, database: batch.put((3).to_bytes(8), b"\x09", database.log_handle))
     with opened(path) as directory:
@@ -379,7 +377,7 @@ def test_an_entry_that_is_none_is_refused_when_read(path: Path) -> None:
         assert directory.log.entries(4, 5, 1 << 20) == [entry(4), entry(5)]
 
 
-def test_a_disk_that_fills_while_it_is_made_is_called_full(
+def test_full_disk_during_creation_is_reported_as_full_and_allows_a_retry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing is wrong with who may write there; and once there is room, it is made."""
@@ -388,7 +386,7 @@ def test_a_disk_that_fills_while_it_is_made_is_called_full(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), directory)
 
     with monkeypatch.context() as patch:
-        patch.setattr(module, "sync_place", fill)
+        patch.setattr(module, "sync_ancestors", fill)
         with pytest.raises(DiskFullError, match=r"no space left on the disk; free some$"):
             DataDirectory.open(tmp_path / "new", NODE_ID)
     DataDirectory.open(tmp_path / "new", NODE_ID).close()

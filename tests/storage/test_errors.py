@@ -33,7 +33,7 @@ DATABASE = Path("/d/raft.db")
         ("", StorageError, "/d/raft.db: Exception"),
     ],
 )
-def test_a_complaint_names_its_file_in_one_line(
+def test_error_names_the_most_specific_file_in_one_line(
     message: str, kind: type[StorageError], named: str
 ) -> None:
     """The most precise one that can be had."""
@@ -44,13 +44,13 @@ def test_a_complaint_names_its_file_in_one_line(
 
 
 @pytest.mark.parametrize("where", ["data/node1/state", "../my data/n:1/state", "/a  b/state"])
-def test_a_damaged_file_is_named_with_its_whole_path(where: str) -> None:
+def test_damaged_file_is_named_with_its_full_path(where: str) -> None:
     """However --dir was given."""
     error = translate(Exception(f"Corruption: bad block in {where}/live/000012.sst"), Path(where))
     assert str(error).startswith(f"{where}/live/000012.sst: ")
 
 
-def test_what_is_translated_stays_so() -> None:
+def test_storage_error_is_not_translated_again() -> None:
     """An error that has passed through here is given as it is."""
     error = DiskFullError("full")
     assert translate(error, DATABASE) is error

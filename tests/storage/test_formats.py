@@ -17,8 +17,8 @@ from anchor.storage.recovery import examine, recover
 from anchor.storage.restore import restore
 from anchor.storage.stable import DIRECTORY_FORMAT
 from tests.storage.building import NODE_ID, as_after_a_crash, configuration, opened
-from tests.storage.test_backup import FOUNDER, backup_of, drained, reader
-from tests.storage.test_snapshots import carried
+from tests.storage.test_backup import INITIAL, backup_of, drained, reader
+from tests.storage.test_snapshots import copy_snapshot
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -78,8 +78,8 @@ def test_later_changes_of_the_identity_keep_the_format(tmp_path: Path) -> None:
     with opened(tmp_path / "d") as directory:
         directory.log.append([enabling(5)], HardState(1))
         directory.set_cluster_id("c")
-        directory.disown("a vote")
-        directory.be_let_in()
+        directory.mark_stale("a vote")
+        directory.clear_stale()
         identity = directory.identity
     with opened(tmp_path / "d") as directory:
         assert directory.identity == identity
@@ -95,7 +95,7 @@ def test_installing_a_snapshot_raises_the_format(
         bootstrap(leader, protocol)
         directory.set_cluster_id("c")
         directory.log.append([], HardState(1))
-        directory.install(carried(leader.create_snapshot(), directory))
+        directory.install(copy_snapshot(leader.create_snapshot(), directory))
     assert stored_format(tmp_path / "d") == expected
 
 
@@ -109,8 +109,8 @@ def test_a_restored_directory_has_the_format_of_the_backup(
         backup = backup_of(source)
         content = drained(backup)
         backup.close()
-    restore(reader(content), tmp_path / "d", FOUNDER)
-    assert stored_format(tmp_path / "d", FOUNDER.node_id) == expected
+    restore(reader(content), tmp_path / "d", INITIAL)
+    assert stored_format(tmp_path / "d", INITIAL.node_id) == expected
 
 
 @pytest.mark.parametrize(

@@ -28,12 +28,12 @@ def log(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[MemoryLog | 
             yield resources.enter_context(opened(tmp_path / "d")).log
 
 
-def indexes(found: list[Entry]) -> list[int]:
+def indexes(read: list[Entry]) -> list[int]:
     """Give the entries' indexes."""
-    return [one.index for one in found]
+    return [item.index for item in read]
 
 
-def test_a_new_log_is_empty(log: MemoryLog | RocksLog) -> None:
+def test_new_log_is_empty(log: MemoryLog | RocksLog) -> None:
     """It starts at 1 and ends before; term 0 stands before its first entry."""
     storage: LogStorage = log
     assert (storage.first_index(), storage.last_index(), storage.term(0)) == (1, 0, 0)
@@ -42,7 +42,7 @@ def test_a_new_log_is_empty(log: MemoryLog | RocksLog) -> None:
     assert storage.configuration_entries() == []
 
 
-def test_appended_entries_are_read_as_they_were(log: MemoryLog | RocksLog) -> None:
+def test_appended_entries_are_read_back_unchanged(log: MemoryLog | RocksLog) -> None:
     """Index, term, kind and payload, also an empty one."""
     written = [*entries(1, 3), Entry(4, 2, EntryKind.NOOP, b""), entry(5, 2)]
     log.append(written[:2])
@@ -52,7 +52,9 @@ def test_appended_entries_are_read_as_they_were(log: MemoryLog | RocksLog) -> No
     assert [log.term(index) for index in range(6)] == [0, 1, 1, 1, 2, 2]
 
 
-def test_reading_gives_as_much_as_fits_but_one_at_least(log: MemoryLog | RocksLog) -> None:
+def test_read_is_limited_by_max_bytes_but_returns_at_least_one_entry(
+    log: MemoryLog | RocksLog,
+) -> None:
     """``max_bytes`` bounds the sum of the entries' sizes, except for the first."""
     written = entries(1, 5)
     log.append(written)
@@ -63,7 +65,7 @@ def test_reading_gives_as_much_as_fits_but_one_at_least(log: MemoryLog | RocksLo
     assert indexes(log.entries(2, 3, ALL)) == [2, 3]
 
 
-def test_reading_beyond_the_log_says_which_side(log: MemoryLog | RocksLog) -> None:
+def test_read_outside_the_log_raises_compacted_or_unavailable(log: MemoryLog | RocksLog) -> None:
     """Compacted before it, Unavailable behind it."""
     log.append(entries(1, 9))
     log.record_snapshot(snapshot(5))
@@ -80,7 +82,7 @@ def test_reading_beyond_the_log_says_which_side(log: MemoryLog | RocksLog) -> No
 
 
 @pytest.mark.parametrize("start", [1, 3, 5])
-def test_appending_replaces_all_from_its_first_entry_on(
+def test_append_replaces_all_entries_from_its_first_index(
     log: MemoryLog | RocksLog, start: int
 ) -> None:
     """What was there before stays; what was there after goes, however much."""
@@ -90,7 +92,7 @@ def test_appending_replaces_all_from_its_first_entry_on(
     assert log.entries(1, start, ALL) == [*entries(1, start - 1), entry(start, 2)]
 
 
-def test_a_long_tail_is_replaced_like_a_short_one(log: MemoryLog | RocksLog) -> None:
+def test_long_tail_is_replaced_like_a_short_one(log: MemoryLog | RocksLog) -> None:
     """Thousands of entries give way, and come back different."""
     log.append(entries(1, 3000))
     log.append(entries(3, 4, term=2))
@@ -110,7 +112,7 @@ def test_a_long_tail_is_replaced_like_a_short_one(log: MemoryLog | RocksLog) -> 
         pytest.param([entry(3, 2), entry(4, 1)], id="a term that falls"),
     ],
 )
-def test_entries_that_do_not_follow_are_refused(
+def test_non_consecutive_entries_are_rejected_and_nothing_is_written(
     log: MemoryLog | RocksLog, wrong: list[Entry]
 ) -> None:
     """And nothing of them is written, the hard state neither."""
@@ -122,7 +124,7 @@ def test_entries_that_do_not_follow_are_refused(
 
 
 @pytest.mark.parametrize("vote", [None, "node2", "", "ü"])
-def test_the_hard_state_is_kept_with_and_without_entries(
+def test_hard_state_is_stored_with_and_without_entries(
     log: MemoryLog | RocksLog, vote: str | None
 ) -> None:
     """A vote for nobody is not a vote for an empty name."""
@@ -134,7 +136,9 @@ def test_the_hard_state_is_kept_with_and_without_entries(
     assert log.hard_state() == HardState(8, None)
 
 
-def test_configuration_entries_come_and_go_with_the_log(log: MemoryLog | RocksLog) -> None:
+def test_configuration_entries_follow_truncation_replacement_and_compaction(
+    log: MemoryLog | RocksLog,
+) -> None:
     """Truncated (trap 9), replaced or dropped, they are gone."""
     first, second, third = (entry(index, 1, EntryKind.CONFIGURATION) for index in (1, 3, 5))
     log.append([first, entry(2), second, entry(4), third])
@@ -148,7 +152,7 @@ def test_configuration_entries_come_and_go_with_the_log(log: MemoryLog | RocksLo
     assert log.configuration_entries() == [entry(4, 3, EntryKind.CONFIGURATION)]
 
 
-def test_a_prefix_is_dropped_and_its_last_term_stays(log: MemoryLog | RocksLog) -> None:
+def test_dropping_a_prefix_keeps_its_last_term(log: MemoryLog | RocksLog) -> None:
     """The term before the first entry is what an append after it is compared with."""
     log.append([*entries(1, 4), *entries(5, 9, term=2)])
     log.record_snapshot(snapshot(6, 2))
@@ -161,7 +165,7 @@ def test_a_prefix_is_dropped_and_its_last_term_stays(log: MemoryLog | RocksLog) 
     assert log.last_index() == 7
 
 
-def test_all_may_be_dropped(log: MemoryLog | RocksLog) -> None:
+def test_all_entries_can_be_dropped(log: MemoryLog | RocksLog) -> None:
     """The log goes on where the snapshot ended."""
     log.append(entries(1, 4))
     log.record_snapshot(snapshot(4))
@@ -172,7 +176,9 @@ def test_all_may_be_dropped(log: MemoryLog | RocksLog) -> None:
 
 
 @pytest.mark.parametrize("index", [0, 2, 6, 7, 10])
-def test_only_what_a_snapshot_includes_is_dropped(log: MemoryLog | RocksLog, index: int) -> None:
+def test_only_existing_entries_that_a_snapshot_includes_can_be_dropped(
+    log: MemoryLog | RocksLog, index: int
+) -> None:
     """Not more, not again, and not what is not there."""
     log.append(entries(1, 9))
     with pytest.raises(ValueError, match="cannot be dropped"):
@@ -184,7 +190,7 @@ def test_only_what_a_snapshot_includes_is_dropped(log: MemoryLog | RocksLog, ind
     assert (log.first_index(), log.last_index()) == (3, 9)
 
 
-def test_the_newest_snapshot_is_known(log: MemoryLog | RocksLog) -> None:
+def test_newest_snapshot_is_recorded(log: MemoryLog | RocksLog) -> None:
     """With its configuration, and its last term even where the log has none."""
     log.append(entries(1, 9))
     log.record_snapshot(snapshot(5))
@@ -193,7 +199,7 @@ def test_the_newest_snapshot_is_known(log: MemoryLog | RocksLog) -> None:
     assert log.term(7) == 1
 
 
-def test_an_installed_snapshot_takes_the_place_of_a_log_that_differs(
+def test_installed_snapshot_replaces_a_shorter_or_conflicting_log(
     log: MemoryLog | RocksLog,
 ) -> None:
     """Nothing of the log stays when it is shorter, or has another entry there."""
@@ -208,7 +214,7 @@ def test_an_installed_snapshot_takes_the_place_of_a_log_that_differs(
         log.term(11)
 
 
-def test_an_installed_snapshot_leaves_nothing_of_the_log(log: MemoryLog | RocksLog) -> None:
+def test_installed_snapshot_also_discards_a_matching_log(log: MemoryLog | RocksLog) -> None:
     """As the core has it: of a log that agrees it keeps all, and installs nothing (§7)."""
     log.append([*entries(1, 5), entry(6, 1, EntryKind.CONFIGURATION), *entries(7, 9)])
     log.install(snapshot(5, 1), 2)
@@ -218,7 +224,7 @@ def test_an_installed_snapshot_leaves_nothing_of_the_log(log: MemoryLog | RocksL
         log.term(6)
 
 
-def test_a_term_is_installed_together_with_the_log_that_needs_it(
+def test_hard_state_is_installed_with_the_snapshot(
     log: MemoryLog | RocksLog,
 ) -> None:
     """A log whose last entry is of a later term than the current one is damage."""
@@ -229,14 +235,14 @@ def test_a_term_is_installed_together_with_the_log_that_needs_it(
     assert log.hard_state() == HardState(3, "other")
 
 
-def test_an_installed_snapshot_cannot_go_back(log: MemoryLog | RocksLog) -> None:
+def test_snapshot_older_than_the_compacted_index_is_rejected(log: MemoryLog | RocksLog) -> None:
     """Behind what is compacted there is nothing to continue with."""
     log.install(snapshot(8), 2)
     with pytest.raises(ValueError, match="snapshot up to 7"):
         log.install(snapshot(7), 3)
 
 
-def test_writing_nothing_is_allowed(log: MemoryLog | RocksLog) -> None:
+def test_empty_append_and_sync_are_allowed(log: MemoryLog | RocksLog) -> None:
     """And a sync of nothing."""
     log.append([])
     log.sync()

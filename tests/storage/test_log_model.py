@@ -33,7 +33,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.root = Path(tempfile.mkdtemp(prefix="anchor-log-model-"))
-        self.lives = 0
+        self.crashes = 0
         self.entries: dict[int, Entry] = {}
         self.compacted = (0, 0)
         self.hard_state = HardState()
@@ -72,8 +72,8 @@ class RocksLogAgainstList(RuleBasedStateMachine):
             self.hard_state = hard_state
         self.log.append(written, hard_state)
         if written:
-            self.entries = {i: one for i, one in self.entries.items() if i < start}
-            self.entries.update((one.index, one) for one in written)
+            self.entries = {i: item for i, item in self.entries.items() if i < start}
+            self.entries.update((item.index, item) for item in written)
 
     @rule()
     def sync(self) -> None:
@@ -92,7 +92,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
         last = data.draw(st.integers(self.compacted[0] + 1, included), label="last dropped")
         self.log.drop_prefix(last)
         self.compacted = (last, self.term(last))
-        self.entries = {i: one for i, one in self.entries.items() if i > last}
+        self.entries = {i: item for i, item in self.entries.items() if i > last}
 
     @rule(ahead=st.integers(0, 3))
     def reclaim(self, ahead: int) -> None:  # noqa: ARG002 - makes it rarer
@@ -108,8 +108,8 @@ class RocksLogAgainstList(RuleBasedStateMachine):
     @rule()
     def crash(self) -> None:
         """Die, and start again with what was written."""
-        self.lives += 1
-        copy = self.root / str(self.lives)
+        self.crashes += 1
+        copy = self.root / str(self.crashes)
         copy_at_rest(self.path, copy)
         self._close()
         self.path = copy
@@ -129,7 +129,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
         self.mark.close()
 
     @invariant()
-    def try_upgrade(self) -> None:
+    def matches_model(self) -> None:
         """The log is the list."""
         log = self.log
         assert log.first_index() == self.compacted[0] + 1
@@ -142,7 +142,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
             assert log.entries(expected[0].index, self.last_index, ALL) == expected
             assert log.term(self.last_index) == expected[-1].term
         assert log.configuration_entries() == [
-            one for one in expected if one.kind is EntryKind.CONFIGURATION
+            item for item in expected if item.kind is EntryKind.CONFIGURATION
         ]
 
     def teardown(self) -> None:

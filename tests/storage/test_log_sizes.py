@@ -21,7 +21,7 @@ def filled(entries: list[int]) -> LogSizes:
 
 
 @given(sizes, st.data())
-def test_bytes_after_an_entry_are_at_most_a_mark_too_many(
+def test_bytes_after_overestimates_by_less_than_one_mark(
     entries: list[int], data: st.DataObject
 ) -> None:
     """Whatever the sizes of the entries; also when a prefix is dropped."""
@@ -29,12 +29,12 @@ def test_bytes_after_an_entry_are_at_most_a_mark_too_many(
     dropped = data.draw(st.integers(0, len(entries)))
     log.dropped(dropped)
     for index in range(dropped, len(entries) + 1):
-        found, true = log.bytes_after(index), sum(entries[index:])
-        assert true <= found < true + MARK_BYTES
+        estimate, actual = log.bytes_after(index), sum(entries[index:])
+        assert actual <= estimate < actual + MARK_BYTES
 
 
 @given(sizes, st.integers(0, 1 << 20), st.data())
-def test_a_tail_is_no_larger_than_it_may_be(
+def test_tail_is_within_its_limit_and_not_needlessly_short(
     entries: list[int], size_bytes: int, data: st.DataObject
 ) -> None:
     """And it is not empty while there is room for more than two marks and an entry."""
@@ -49,7 +49,7 @@ def test_a_tail_is_no_larger_than_it_may_be(
 
 
 @given(sizes, sizes, st.data())
-def test_entries_that_were_overruled_do_not_count(
+def test_overwritten_entries_do_not_count(
     old: list[int], new: list[int], data: st.DataObject
 ) -> None:
     """What is appended in their place does, to within a mark."""
@@ -57,14 +57,14 @@ def test_entries_that_were_overruled_do_not_count(
     start = data.draw(st.integers(1, len(old)))
     for index, size_bytes in enumerate(new, start):
         log.appended(index, index, size_bytes)
-    true = sum(old[: start - 1]) + sum(new)
-    assert true - MARK_BYTES < log.bytes_after(0) <= true
+    actual = sum(old[: start - 1]) + sum(new)
+    assert actual - MARK_BYTES < log.bytes_after(0) <= actual
 
 
-def test_a_log_that_a_snapshot_replaced_is_empty() -> None:
+def test_reset_starts_counting_from_zero() -> None:
     """It counts from nothing again."""
     log = filled([100_000] * 5)
-    log.restarted()
+    log.reset()
     assert log.bytes_after(5) == 0
     log.appended(9, 9, 70_000)
     assert log.bytes_after(8) == 70_000

@@ -7,7 +7,7 @@ from anchor.storage import MemoryLog
 from tests.storage.building import entries, snapshot
 
 
-def test_a_crash_loses_what_was_not_synced() -> None:
+def test_crash_loses_unsynced_entries_hard_state_and_snapshot() -> None:
     """Entries, hard state and snapshot are as of the last sync."""
     log = MemoryLog()
     log.append(entries(1, 4), HardState(1, "a"))
@@ -22,7 +22,7 @@ def test_a_crash_loses_what_was_not_synced() -> None:
     assert log.snapshot() == snapshot(3)
 
 
-def test_what_was_synced_is_not_changed_by_what_comes_after() -> None:
+def test_synced_contents_are_not_changed_by_later_writes() -> None:
     """Two crashes in a row lead to the same place."""
     log = MemoryLog()
     log.append(entries(1, 2))

@@ -12,7 +12,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.storage import DataDirectory, LockedError, directory_lock, network_volume
-from anchor.storage.network_volume import HOLDER_FILE, Presence, file_systems_of, is_on_network
+from anchor.storage.network_volume import (
+    HOLDER_FILE,
+    VolumeHeartbeat,
+    file_systems_of,
+    is_on_network,
+)
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -23,12 +28,12 @@ def volume(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whose files are seen everywhere, and whose locks nowhere. All happens faster than in life."""
     monkeypatch.setattr(fcntl, "flock", lambda *_: None)
     monkeypatch.setattr(directory_lock, "is_on_network", lambda _: True)
-    monkeypatch.setattr(network_volume, "SIGN_SECONDS", 0.02)
-    monkeypatch.setattr(network_volume, "LOOK_SECONDS", 0.05)
+    monkeypatch.setattr(network_volume, "HEARTBEAT_SECONDS", 0.02)
+    monkeypatch.setattr(network_volume, "POLL_SECONDS", 0.05)
     monkeypatch.setattr(network_volume, "WATCH_SECONDS", 0.5)
 
 
-def test_nobody_opens_what_a_node_on_another_host_has(tmp_path: Path) -> None:
+def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(tmp_path: Path) -> None:
     """Not even to look into it; once it has ended, the next one need not wait."""
     with closing(DataDirectory.open(tmp_path, "n1")) as first:
         with pytest.raises(LockedError, match=r"is in use by a node on .* a volume of its own"):
@@ -39,40 +44,40 @@ def test_nobody_opens_what_a_node_on_another_host_has(tmp_path: Path) -> None:
         assert second.identity.cluster_id == "c"
 
 
-def test_who_was_killed_keeps_nobody_out_for_long(tmp_path: Path) -> None:
+def test_killed_holder_is_taken_over_after_its_heartbeats_stop(tmp_path: Path) -> None:
     """It gives no signs any more."""
     script = "import sys, os, pathlib; from anchor.storage.network_volume import Presence;"
     script += "Presence(pathlib.Path(sys.argv[1])); os._exit(1)"
     subprocess.run([sys.executable, "-c", script, str(tmp_path)], check=False)
     assert (tmp_path / HOLDER_FILE).read_bytes()
-    Presence(tmp_path).release()
+    VolumeHeartbeat(tmp_path).release()
 
 
-def test_who_was_stopped_for_too_long_writes_no_more(tmp_path: Path) -> None:
+def test_paused_holder_stops_writing_after_a_takeover(tmp_path: Path) -> None:
     """Another has the directory by now."""
     with closing(DataDirectory.open(tmp_path, "n1")) as stopped:
         stopped.set_cluster_id("c")
         (tmp_path / HOLDER_FILE).write_text("another elsewhere 1")
-        presence = stopped._lock.presence
-        assert presence is not None
-        presence._signed_at = 0.0  # it has not looked since
+        heartbeat = stopped._lock.heartbeat
+        assert heartbeat is not None
+        heartbeat._written_at = 0.0  # it has not looked since
         with pytest.raises(LockedError, match="in use by a node on elsewhere"):
-            stopped.be_let_in()
+            stopped.clear_stale()
     assert (tmp_path / HOLDER_FILE).read_text() == "another elsewhere 1"
 
 
-def test_a_disk_of_this_machine_is_not_on_the_network(tmp_path: Path) -> None:
+def test_local_disk_is_not_a_network_volume(tmp_path: Path) -> None:
     """No file, no thread and no waiting there."""
     assert not is_on_network(tmp_path)
 
 
-def test_a_volume_is_known_by_its_file_system() -> None:
+def test_file_system_type_is_parsed_despite_optional_mount_fields() -> None:
     """Mounts have fields that others have not."""
     mounts = (
         "36 35 8:1 / / rw,noatime shared:1 - ext4 /dev/sda1 rw\n"
         "90 36 0:52 /pvc-1 /var/lib/anchor rw shared:7 master:2 - nfs4 host:/pvc-1 rw,vers=4.1\n"
         "91 36 0:53 / /mnt/a\\040b rw - fuse.sshfs host:/ rw\n"
     )
-    found = [file_systems_of(os.makedev(*each), mounts) for each in ((8, 1), (0, 52), (0, 53))]
-    assert found == [{"ext4"}, {"nfs4"}, {"fuse.sshfs"}]
+    types = [file_systems_of(os.makedev(*device), mounts) for device in ((8, 1), (0, 52), (0, 53))]
+    assert types == [{"ext4"}, {"nfs4"}, {"fuse.sshfs"}]
     assert not file_systems_of(os.makedev(0, 99), mounts)  # btrfs has numbers of its own

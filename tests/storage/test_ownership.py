@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.storage import ForeignDirectoryError
-from anchor.storage.ownership import why_denied
+from anchor.storage.ownership import permission_denied_message
 from anchor.storage.restore import check_empty
 from tests.storage.as_user import as_root, run_as
 from tests.storage.building import opened
@@ -48,7 +48,7 @@ def files_of_anchor(volume: Path) -> list[Path]:
 
 
 @as_root
-def test_a_volume_that_is_lent_to_a_group_is_worked_on(volume: Path) -> None:
+def test_group_writable_volume_works_with_a_warning_and_private_files(volume: Path) -> None:
     """At each start. It warns that others can look into it; what it makes is private."""
     for last_index in (10, 20):
         (warning,) = run_as(USER, GROUP, volume, last_index)
@@ -60,14 +60,14 @@ def test_a_volume_that_is_lent_to_a_group_is_worked_on(volume: Path) -> None:
 
 
 @as_root
-def test_a_volume_for_its_group_alone_is_nothing_to_warn_of(volume: Path) -> None:
+def test_volume_closed_to_other_users_causes_no_warning(volume: Path) -> None:
     """Whoever lent it so has seen to that."""
     volume.chmod(0o2770)
     assert run_as(USER, GROUP, volume, 10) == []
 
 
 @as_root
-def test_files_of_whoever_ran_here_before_are_worked_with(volume: Path) -> None:
+def test_files_of_a_previous_user_work_through_group_permissions(volume: Path) -> None:
     """Where the group may: Kubernetes gives it the rights anew whenever it mounts a volume."""
     run_as(USER, GROUP, volume, 10)
     for path in files_of_anchor(volume):
@@ -77,23 +77,23 @@ def test_files_of_whoever_ran_here_before_are_worked_with(volume: Path) -> None:
 
 
 @as_root
-def test_who_may_not_start_is_told_whose_it_is(volume: Path) -> None:
+def test_permission_error_names_the_owner(volume: Path) -> None:
     """As where root has looked whether it starts; root was warned of that."""
     run_as(USER, GROUP, volume, 10)
     with opened(volume) as directory:
         assert any(f"belongs to user {USER}, and root works in it" in w for w in directory.warnings)
     denied = volume / "raft.db" / "CURRENT"
     os.chown(denied, USER, GROUP)
-    assert why_denied(denied, volume) == (
+    assert permission_denied_message(denied, volume) == (
         f"{denied}: permission denied: it belongs to user {USER}, and this is root; give all of "
         f"{volume} to root (chown -R), or do this as {USER}"
     )
     os.chown(denied, 0, 0)
-    assert "let its owner root read and write it" in why_denied(denied, volume)
+    assert "let its owner root read and write it" in permission_denied_message(denied, volume)
 
 
 @as_root
-def test_a_directory_is_made_where_one_may_write_and_not_look(volume: Path) -> None:
+def test_directory_is_created_below_a_writable_but_unlistable_parent(volume: Path) -> None:
     """As in a letter box."""
     volume.chmod(0o1733)
     assert run_as(USER, ANOTHER, volume / "a" / "b", 10) == []
@@ -101,24 +101,24 @@ def test_a_directory_is_made_where_one_may_write_and_not_look(volume: Path) -> N
 
 
 @as_root
-def test_root_leaves_no_files_of_its_own_on_a_volume_that_a_user_works_on(volume: Path) -> None:
+def test_root_cannot_restore_to_a_root_owned_volume_that_a_user_has_used(volume: Path) -> None:
     """Although the volume itself is root's."""
     run_as(USER, GROUP, volume, 10)
     with pytest.raises(ForeignDirectoryError, match=f"belongs to user {USER}, and you are root"):
         check_empty(volume)
 
 
-def test_what_others_could_read_is_made_private(tmp_path: Path) -> None:
+def test_opening_makes_all_files_private(tmp_path: Path) -> None:
     """Directories and files, at each opening."""
     path = tmp_path / "d"
     with opened(path):
         pass
-    for one in (path, *path.rglob("*")):
-        one.chmod(0o755)
+    for file in (path, *path.rglob("*")):
+        file.chmod(0o755)
     umask = os.umask(0o077)  # as a node has it
     try:
         with opened(path) as directory:
-            assert {one.stat().st_mode & 0o077 for one in (path, *path.rglob("*"))} == {0}
+            assert {file.stat().st_mode & 0o077 for file in (path, *path.rglob("*"))} == {0}
             assert not directory.warnings
     finally:
         os.umask(umask)

@@ -22,7 +22,7 @@ from anchor.storage import (
     StorageError,
     restore,
 )
-from anchor.storage.recovery import examine, mistakes_in, recover
+from anchor.storage.recovery import examine, recover, validate_members
 from tests.fsm.entries import command, entry_of, put
 from tests.storage.building import copy_at_rest, opened
 
@@ -61,12 +61,12 @@ def follower(path: Path, node_id: str = "node1", last_index: int = 20) -> None:
         StateMachine(directory.state).apply(written[:10])
 
 
-def speak(path: Path, protocol_version: int) -> None:
+def set_protocol(path: Path, protocol_version: int) -> None:
     """Let the cluster of :func:`follower` have agreed on a protocol, with its newest entry."""
     with opened(path) as directory:
-        agreed = replace(three_members(directory), protocol_version=protocol_version)
+        upgraded = replace(three_members(directory), protocol_version=protocol_version)
         index = directory.log.last_index() + 1
-        directory.log.append([Entry(index, 4, EntryKind.CONFIGURATION, agreed.encode())])
+        directory.log.append([Entry(index, 4, EntryKind.CONFIGURATION, upgraded.encode())])
         directory.log.sync()
 
 
@@ -91,7 +91,7 @@ def elected(directory: DataDirectory) -> tuple[Raft, StateMachine]:
     return raft, machine
 
 
-def test_who_may_do_what_stays_with_a_node_that_is_recovered(tmp_path: Path) -> None:
+def test_permissions_survive_recovery(tmp_path: Path) -> None:
     """It goes on alone, and not open to everybody."""
     follower(tmp_path / "d", last_index=10)
     with opened(tmp_path / "d") as directory:
@@ -103,28 +103,28 @@ def test_who_may_do_what_stays_with_a_node_that_is_recovered(tmp_path: Path) -> 
         assert elected(directory)[1].access() == {b"user": b"rights"}
 
 
-def test_what_is_there_is_shown_and_not_changed(tmp_path: Path) -> None:
+def test_examine_reports_the_directory_without_changing_it(tmp_path: Path) -> None:
     """Last entry, term, what is certainly committed, and the members; looked at twice."""
     follower(tmp_path / "d")
     for _ in range(2):
-        remains = examine(tmp_path / "d")
-        assert remains.identity.node_id == "node1"
-        assert remains.identity.cluster_id == "old"
-        assert (remains.term, remains.last_term, remains.last_index) == (4, 1, 20)
-        assert (remains.first_index, remains.applied_index) == (1, 10)
-        assert remains.configuration.voters == set(ADDRESSES)
-        assert remains.configuration_index == 1
+        survivor = examine(tmp_path / "d")
+        assert survivor.identity.node_id == "node1"
+        assert survivor.identity.cluster_id == "old"
+        assert (survivor.term, survivor.last_term, survivor.last_index) == (4, 1, 20)
+        assert (survivor.first_index, survivor.applied_index) == (1, 10)
+        assert survivor.configuration.voters == set(ADDRESSES)
+        assert survivor.configuration_index == 1
 
 
-def test_a_node_recovered_alone_leads_and_has_all_it_had(tmp_path: Path) -> None:
+def test_node_recovered_alone_leads_a_new_cluster_and_commits_its_whole_log(tmp_path: Path) -> None:
     """It wins its election, commits its whole log, and is in a cluster of its own."""
     follower(tmp_path / "d")
-    remains = examine(tmp_path / "d")
-    after = recover(remains, ALONE, "new")
+    survivor = examine(tmp_path / "d")
+    after = recover(survivor, ALONE, "new")
     assert after.identity.cluster_id == "new"
-    assert after.identity.incarnation == remains.identity.incarnation
+    assert after.identity.incarnation == survivor.identity.incarnation
     assert after.configuration.voters == {"node1"}
-    assert after.configuration.members["node1"] == remains.configuration.members["node1"]
+    assert after.configuration.members["node1"] == survivor.configuration.members["node1"]
     assert (after.last_index, after.configuration_index) == (22, 21)
     assert after.last_term == after.term > 4
     assert after.applied_index == 10
@@ -133,13 +133,13 @@ def test_a_node_recovered_alone_leads_and_has_all_it_had(tmp_path: Path) -> None
         raft, machine = elected(directory)
         assert raft.role is Role.LEADER
         assert raft.commit_index == machine.applied_index == 23
-        found = machine.get(b"k")
-        assert found is not None
-        assert (found.value, found.mod_index) == (b"20", 20)
+        item = machine.get(b"k")
+        assert item is not None
+        assert (item.value, item.mod_index) == (b"20", 20)
         assert raft.committed_configuration.members.keys() == {"node1"}
 
 
-def test_a_recovered_node_moves_to_the_address_it_is_given(tmp_path: Path) -> None:
+def test_recovered_node_takes_the_new_address_and_keeps_its_client_port(tmp_path: Path) -> None:
     """Its clients' port stays, and the host goes along."""
     follower(tmp_path / "d")
     after = recover(examine(tmp_path / "d"), {"node1": "10.0.0.9:7009"}, "new")
@@ -147,14 +147,16 @@ def test_a_recovered_node_moves_to_the_address_it_is_given(tmp_path: Path) -> No
     assert (member.address, member.http_address) == ("10.0.0.9:7009", "10.0.0.9:8001")
 
 
-def test_several_members_keep_the_cluster_for_the_others_to_follow(tmp_path: Path) -> None:
+def test_recovery_with_several_members_keeps_the_cluster_id_and_incarnations(
+    tmp_path: Path,
+) -> None:
     """They know it by its id, and it knows them by their incarnations."""
     follower(tmp_path / "d")
-    remains = examine(tmp_path / "d")
-    after = recover(remains, {"node1": ADDRESSES["node1"], "node3": ADDRESSES["node3"]}, "new")
+    survivor = examine(tmp_path / "d")
+    after = recover(survivor, {"node1": ADDRESSES["node1"], "node3": ADDRESSES["node3"]}, "new")
     assert after.identity.cluster_id == "old"
     assert after.configuration.voters == {"node1", "node3"}
-    assert after.configuration.members["node3"] == remains.configuration.members["node3"]
+    assert after.configuration.members["node3"] == survivor.configuration.members["node3"]
 
 
 def test_two_nodes_recovered_by_mistake_have_different_terms(tmp_path: Path) -> None:
@@ -168,7 +170,7 @@ def test_two_nodes_recovered_by_mistake_have_different_terms(tmp_path: Path) -> 
     assert min(terms) > 4
 
 
-def test_a_node_can_be_recovered_twice(tmp_path: Path) -> None:
+def test_node_can_be_recovered_twice(tmp_path: Path) -> None:
     """The newest configuration counts, in a newer term."""
     follower(tmp_path / "d")
     first = recover(examine(tmp_path / "d"), {"node1": "a:1"}, "new1")
@@ -179,7 +181,7 @@ def test_a_node_can_be_recovered_twice(tmp_path: Path) -> None:
     assert second.identity.cluster_id == "new2"
 
 
-def test_a_node_that_was_let_out_is_not_left_out(tmp_path: Path) -> None:
+def test_removed_node_can_be_recovered_as_the_only_voter(tmp_path: Path) -> None:
     """Who is no member any more, or a learner, becomes the voter there is."""
     follower(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
@@ -187,14 +189,14 @@ def test_a_node_that_was_let_out_is_not_left_out(tmp_path: Path) -> None:
         entry = Entry(21, 4, EntryKind.CONFIGURATION, others.encode())
         directory.log.append([entry])
         directory.log.sync()
-    remains = examine(tmp_path / "d")
-    after = recover(remains, ALONE, "new")
+    survivor = examine(tmp_path / "d")
+    after = recover(survivor, ALONE, "new")
     (member,) = after.configuration.members.values()
-    assert member.incarnation == remains.identity.incarnation
+    assert member.incarnation == survivor.identity.incarnation
     assert after.configuration.voters == {"node1"}
 
 
-def test_snapshots_of_the_old_cluster_make_place_for_one_of_the_new(tmp_path: Path) -> None:
+def test_old_clusters_snapshots_are_replaced_by_a_new_one(tmp_path: Path) -> None:
     """A log that does not begin at the beginning needs one for whoever joins."""
     follower(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
@@ -210,44 +212,44 @@ def test_snapshots_of_the_old_cluster_make_place_for_one_of_the_new(tmp_path: Pa
         assert machine.applied_index == 23
 
 
-def test_all_mistakes_in_the_members_are_told(tmp_path: Path) -> None:
+def test_all_errors_in_the_member_list_are_reported(tmp_path: Path) -> None:
     """And nothing is done with them."""
     follower(tmp_path / "d")
-    remains = examine(tmp_path / "d")
+    survivor = examine(tmp_path / "d")
     members = {"node2": "h:1", "node9": "h:1"}
-    assert mistakes_in(remains, members) == [
+    assert validate_members(survivor, members) == [
         f"node1 itself is missing: {tmp_path / 'd'} is its directory",
         "node9 is no member of this cluster: let it join when node1 runs again",
         "node2 and node9 have one address, h:1",
     ]
     with pytest.raises(ValueError, match="node1 itself is missing"):
-        recover(remains, members, "new")
-    assert examine(tmp_path / "d") == remains
+        recover(survivor, members, "new")
+    assert examine(tmp_path / "d") == survivor
 
 
-def test_a_recovered_cluster_goes_on_speaking_the_protocol_it_spoke(tmp_path: Path) -> None:
+def test_recovered_cluster_keeps_its_protocol(tmp_path: Path) -> None:
     """It never falls: the log may hold what an older protocol does not know."""
     follower(tmp_path / "d")
-    speak(tmp_path / "d", 2)
-    remains = examine(tmp_path / "d")
-    assert remains.configuration.protocol_version == 2
-    after = recover(remains, ALONE, "new")
+    set_protocol(tmp_path / "d", 2)
+    survivor = examine(tmp_path / "d")
+    assert survivor.configuration.protocol_version == 2
+    after = recover(survivor, ALONE, "new")
     assert after.configuration.protocol_version == 2
 
 
-def test_a_cluster_of_a_newer_protocol_is_not_recovered_by_an_old_version(tmp_path: Path) -> None:
+def test_cluster_with_a_newer_protocol_is_not_recovered(tmp_path: Path) -> None:
     """It could not run the node afterwards; nothing has changed."""
     follower(tmp_path / "d")
-    speak(tmp_path / "d", NEWEST_PROTOCOL + 1)
-    remains = examine(tmp_path / "d")
-    (mistake,) = mistakes_in(remains, ALONE)
-    assert f"speaks protocol {NEWEST_PROTOCOL + 1}" in mistake
+    set_protocol(tmp_path / "d", NEWEST_PROTOCOL + 1)
+    survivor = examine(tmp_path / "d")
+    (error,) = validate_members(survivor, ALONE)
+    assert f"speaks protocol {NEWEST_PROTOCOL + 1}" in error
     with pytest.raises(ValueError, match="speaks protocol"):
-        recover(remains, ALONE, "new")
-    assert examine(tmp_path / "d") == remains
+        recover(survivor, ALONE, "new")
+    assert examine(tmp_path / "d") == survivor
 
 
-def test_what_fails_after_the_recovery_says_that_it_is_done(
+def test_error_after_the_recovery_says_that_it_is_complete(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who takes it for undone would recover another node too."""
@@ -267,31 +269,31 @@ def test_what_fails_after_the_recovery_says_that_it_is_done(
     assert examine(tmp_path / "d").configuration.voters == {"node1"}
 
 
-def test_a_running_node_is_neither_looked_at_nor_changed(tmp_path: Path) -> None:
+def test_running_node_is_neither_examined_nor_recovered(tmp_path: Path) -> None:
     """Its lock says which process has it."""
     follower(tmp_path / "d")
-    remains = examine(tmp_path / "d")
+    survivor = examine(tmp_path / "d")
     with opened(tmp_path / "d"):
         with pytest.raises(LockedError, match="is in use by process"):
             examine(tmp_path / "d")
         with pytest.raises(LockedError, match="is in use by process"):
-            recover(remains, ALONE, "new")
-    assert examine(tmp_path / "d") == remains
+            recover(survivor, ALONE, "new")
+    assert examine(tmp_path / "d") == survivor
 
 
-def test_what_has_gone_on_since_it_was_looked_at_is_not_changed(tmp_path: Path) -> None:
+def test_directory_that_changed_since_it_was_examined_is_not_recovered(tmp_path: Path) -> None:
     """The person confirmed something else."""
     follower(tmp_path / "d")
-    remains = examine(tmp_path / "d")
+    survivor = examine(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
         directory.log.append([command(21, put(b"k", b"21"))])
         directory.log.sync()
     with pytest.raises(StorageError, match="has changed since"):
-        recover(remains, ALONE, "new")
+        recover(survivor, ALONE, "new")
     assert examine(tmp_path / "d").identity.cluster_id == "old"
 
 
-def test_what_is_no_node_is_refused_and_left_alone(tmp_path: Path) -> None:
+def test_missing_empty_or_never_joined_directory_is_rejected(tmp_path: Path) -> None:
     """Nothing there, something else there, or a node that was never in a cluster."""
     for name in ("missing", "empty"):
         if name == "empty":
@@ -306,7 +308,7 @@ def test_what_is_no_node_is_refused_and_left_alone(tmp_path: Path) -> None:
         examine(tmp_path / "new")
 
 
-def test_a_damaged_directory_is_not_recovered(tmp_path: Path) -> None:
+def test_damaged_directory_is_not_recovered(tmp_path: Path) -> None:
     """Whose log may have lost its end says so first."""
     follower(tmp_path / "d")
     mark = tmp_path / "d" / "synced"
@@ -315,7 +317,7 @@ def test_a_damaged_directory_is_not_recovered(tmp_path: Path) -> None:
         examine(tmp_path / "d")
 
 
-def test_a_crash_in_the_middle_leaves_the_old_or_the_new(
+def test_crash_during_recovery_leaves_the_old_or_the_new_configuration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Before the one write nothing has changed; after it, everything that matters has."""
@@ -324,20 +326,20 @@ def test_a_crash_in_the_middle_leaves_the_old_or_the_new(
         directory.log.record_snapshot(directory.create_snapshot().metadata)
         directory.log.drop_prefix(8)
         directory.log.sync()
-    remains = examine(tmp_path / "d")
-    continue_as = DataDirectory.continue_as
+    survivor = examine(tmp_path / "d")
+    force_cluster = DataDirectory.force_cluster
 
     def crash_around(directory: DataDirectory, *arguments: object) -> None:
         copy_at_rest(tmp_path / "d", tmp_path / "before")
-        continue_as(directory, *arguments)  # type: ignore[arg-type]
+        force_cluster(directory, *arguments)  # type: ignore[arg-type]
         copy_at_rest(tmp_path / "d", tmp_path / "after")
 
-    monkeypatch.setattr(DataDirectory, "continue_as", crash_around)
-    recover(remains, ALONE, "new")
+    monkeypatch.setattr(DataDirectory, "force_cluster", crash_around)
+    recover(survivor, ALONE, "new")
     before = examine(tmp_path / "before")
-    assert before.identity == remains.identity
-    assert (before.term, before.last_index) == (remains.term, remains.last_index)
-    assert before.configuration == remains.configuration
+    assert before.identity == survivor.identity
+    assert (before.term, before.last_index) == (survivor.term, survivor.last_index)
+    assert before.configuration == survivor.configuration
     after = examine(tmp_path / "after")
     assert after.identity.cluster_id == "new"
     assert after.configuration.voters == {"node1"}
@@ -348,9 +350,7 @@ def test_a_crash_in_the_middle_leaves_the_old_or_the_new(
         assert raft.role is Role.LEADER
 
 
-def test_the_write_is_synced_before_it_is_reported(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_sync_fails_the_recovery(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A disk that cannot sync is an error, not a recovery."""
     follower(tmp_path / "d")
 
@@ -363,18 +363,18 @@ def test_the_write_is_synced_before_it_is_reported(
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can leave files that others cannot use")
-def test_root_leaves_no_files_of_its_own_in_a_directory_of_another_user(tmp_path: Path) -> None:
+def test_root_cannot_recover_or_restore_another_users_directory(tmp_path: Path) -> None:
     """The node could not open them afterwards."""
     follower(tmp_path / "d")
-    for found in (tmp_path / "d", *(tmp_path / "d").rglob("*")):
-        os.chown(found, 65534, 65534)
+    for item in (tmp_path / "d", *(tmp_path / "d").rglob("*")):
+        os.chown(item, 65534, 65534)
     with pytest.raises(ForeignDirectoryError, match=r"belongs to user .*, and you are root"):
         examine(tmp_path / "d")
     with pytest.raises(ForeignDirectoryError, match="and you are root"):
         restore.check_empty(tmp_path / "d")
 
 
-def test_a_damaged_snapshot_of_the_old_cluster_stops_nothing(tmp_path: Path) -> None:
+def test_damaged_snapshot_of_the_old_cluster_does_not_prevent_recovery(tmp_path: Path) -> None:
     """Nothing is lost with it; whoever wants it is told."""
     follower(tmp_path / "d")
     with opened(tmp_path / "d") as directory:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.storage import Room, rocks
+from anchor.storage import DiskSpace, rocks
 from anchor.storage.disk_space import (
     BALLAST_BYTES,
     BALLAST_FILE,
@@ -27,27 +27,27 @@ if TYPE_CHECKING:
 MIB = 1 << 20
 
 
-def test_the_ballast_takes_real_room_and_gives_it_back(tmp_path: Path) -> None:
+def test_ballast_allocates_real_blocks_and_can_be_released(tmp_path: Path) -> None:
     """A file with holes would take none."""
-    room = Room(tmp_path)
-    assert not room.ballast_left
-    room.hold()
-    found = (tmp_path / BALLAST_FILE).stat()
-    assert found.st_size == room.ballast_bytes <= BALLAST_BYTES
-    assert found.st_blocks * 512 >= room.ballast_bytes
-    room.hold()
-    assert room.ballast_left == room.ballast_bytes
-    room.give_up()
-    room.give_up()
-    assert not room.ballast_left
+    disk = DiskSpace(tmp_path)
+    assert not disk.ballast_left
+    disk.fill_ballast()
+    status = (tmp_path / BALLAST_FILE).stat()
+    assert status.st_size == disk.ballast_bytes <= BALLAST_BYTES
+    assert status.st_blocks * 512 >= disk.ballast_bytes
+    disk.fill_ballast()
+    assert disk.ballast_left == disk.ballast_bytes
+    disk.release_ballast()
+    disk.release_ballast()
+    assert not disk.ballast_left
 
 
-def test_a_ballast_that_does_not_fit_is_not_half_there(tmp_path: Path) -> None:
+def test_ballast_that_does_not_fit_is_removed(tmp_path: Path) -> None:
     """It would only be in the way."""
-    room = Room(tmp_path)
-    room._scale = 1e9
-    room.hold()
-    assert not room.ballast_left
+    disk = DiskSpace(tmp_path)
+    disk._scale = 1e9
+    disk.fill_ballast()
+    assert not disk.ballast_left
 
 
 @pytest.mark.parametrize("why", ["macOS has no such call", "the file system cannot"])
@@ -63,42 +63,44 @@ def test_where_the_system_cannot_allocate_the_ballast_is_written(
         monkeypatch.delattr(os, "posix_fallocate")
     else:
         monkeypatch.setattr(os, "posix_fallocate", fail)
-    room = Room(tmp_path)
-    for left in (0, room.ballast_bytes // 3):
+    disk = DiskSpace(tmp_path)
+    for left in (0, disk.ballast_bytes // 3):
         if left:
             os.truncate(tmp_path / BALLAST_FILE, left)
-        room.hold()
-        found = (tmp_path / BALLAST_FILE).stat()
-        assert found.st_size == room.ballast_bytes
-        assert found.st_blocks * 512 >= room.ballast_bytes
-    room._scale = 1e9
-    room.hold()
-    assert not room.ballast_left
+        disk.fill_ballast()
+        status = (tmp_path / BALLAST_FILE).stat()
+        assert status.st_size == disk.ballast_bytes
+        assert status.st_blocks * 512 >= disk.ballast_bytes
+    disk._scale = 1e9
+    disk.fill_ballast()
+    assert not disk.ballast_left
 
 
-def test_the_reserve_grows_with_the_tables_up_to_a_bound(tmp_path: Path) -> None:
+def test_reserve_grows_with_the_tables_up_to_a_limit(tmp_path: Path) -> None:
     """A compaction writes before it removes, and never takes everything at once."""
-    room = Room(tmp_path)
-    least = room.reserve_bytes(0)
-    assert least <= RESERVE_BYTES
-    assert least < room.reserve_bytes(1 << 20) < room.reserve_bytes(1 << 60)
-    assert room.reserve_bytes(1 << 60) <= RESERVE_BYTES + COMPACTIONS_BYTES
+    disk = DiskSpace(tmp_path)
+    base = disk.reserve_bytes(0)
+    assert base <= RESERVE_BYTES
+    assert base < disk.reserve_bytes(1 << 20) < disk.reserve_bytes(1 << 60)
+    assert disk.reserve_bytes(1 << 60) <= RESERVE_BYTES + COMPACTIONS_BYTES
 
 
-def test_a_piece_of_ballast_is_given_up_before_the_write_that_needs_it(tmp_path: Path) -> None:
+def test_one_piece_of_ballast_is_released_just_before_a_write_on_a_full_disk(
+    tmp_path: Path,
+) -> None:
     """Not at the next look around, which may be too late; and no more, or somebody else has it."""
     with opened(tmp_path / "d") as directory:
-        directory.room.hold()
-        before = directory.room.ballast_left
-        directory.room.minimum_bytes = 1 << 62
+        directory.disk.fill_ballast()
+        before = directory.disk.ballast_left
+        directory.disk.minimum_bytes = 1 << 62
         directory.set_cluster_id("c")
-        assert directory.room.ballast_left == before - before // BALLAST_PIECES
+        assert directory.disk.ballast_left == before - before // BALLAST_PIECES
 
 
-def test_a_directory_with_a_ballast_is_opened_like_any_other(tmp_path: Path) -> None:
+def test_directory_with_a_ballast_opens_and_reports_its_sizes(tmp_path: Path) -> None:
     """And knows how large its tables and its data are."""
     with opened(tmp_path / "d") as directory:
-        directory.room.hold()
+        directory.disk.fill_ballast()
         directory.state.write({b"k%d" % number: bytes(1000) for number in range(1000)})
         before = directory.state.live_bytes()
         assert before >= 1_000_000
@@ -109,45 +111,43 @@ def test_a_directory_with_a_ballast_is_opened_like_any_other(tmp_path: Path) -> 
         assert directory.state.live_bytes() < before / 10
         assert directory.reserve_bytes() > 0
     with opened(tmp_path / "d") as directory:
-        assert directory.room.ballast_left
+        assert directory.disk.ballast_left
 
 
-def test_as_much_of_a_state_is_compacted_at_a_time_as_there_is_room_for(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_slice_size_follows_the_free_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So that deletions make room on a small disk too, which never has it for a large slice."""
     with opened(tmp_path / "d") as directory:
-        least = directory.room.least_bytes
+        base = directory.disk.flush_reserve_bytes
         monkeypatch.setattr(directory.state, "table_bytes", lambda: 44 * MIB)
         slices = {}
         for left in (60, 45, 42, 24, 23, -1):
-            monkeypatch.setattr(directory.room, "free_bytes", lambda left=left: least + left * MIB)
+            monkeypatch.setattr(directory.disk, "free_bytes", lambda left=left: base + left * MIB)
             slices[left] = directory.slice_bytes() / MIB
         assert slices == {60: 32, 45: 32, 42: 28, 24: 16, 23: 0, -1: 0}
         monkeypatch.setattr(directory.state, "table_bytes", lambda: 2 * MIB)
-        monkeypatch.setattr(directory.room, "free_bytes", lambda: least + 2 * MIB)
+        monkeypatch.setattr(directory.disk, "free_bytes", lambda: base + 2 * MIB)
         assert directory.slice_bytes()
 
 
-def test_what_is_left_of_a_state_is_compacted_where_there_is_room_for_no_slice(
+def test_full_compaction_fits_after_deletions_when_no_slice_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It takes no more than that, however much was deleted."""
     with opened(tmp_path / "d") as directory:
-        free = directory.room.least_bytes + 8 * MIB
-        monkeypatch.setattr(directory.room, "free_bytes", lambda: free)
+        free = directory.disk.flush_reserve_bytes + 8 * MIB
+        monkeypatch.setattr(directory.disk, "free_bytes", lambda: free)
         state = directory.state
         state.write({b"%d" % number: os.urandom(MIB) for number in range(24)})
         state.flush()
-        assert (directory.slice_bytes(), directory.spare_for_all_bytes()) == (0, 6 * MIB)
-        assert not state.is_within(directory.spare_for_all_bytes())
+        assert (directory.slice_bytes(), directory.full_compaction_limit_bytes()) == (0, 6 * MIB)
+        assert not state.is_within(directory.full_compaction_limit_bytes())
         state.write({b"%d" % number: None for number in range(5, 24)})
-        assert state.is_within(directory.spare_for_all_bytes())
+        assert state.is_within(directory.full_compaction_limit_bytes())
         state.compact()
         assert state.table_bytes() < 6 * MIB
 
 
-def test_a_state_that_has_run_out_of_room_is_compacted_once_it_is_opened_anew(
+def test_compactions_resume_after_reopening_a_state_that_ran_out_of_space(
     tmp_path: Path,
 ) -> None:
     """RocksDB gives up after that, and says nothing."""
@@ -159,30 +159,30 @@ def test_a_state_that_has_run_out_of_room_is_compacted_once_it_is_opened_anew(
         with (disk / "filling").open("wb", buffering=0) as filling:
             while shutil.disk_usage(disk).free > 8 * MIB:
                 filling.write(bytes(MIB))
-        assert not state.has_given_up()
+        assert not state.has_stopped_compacting()
         state.write({b"%02d+" % number: b"" for number in range(24)})
         state.compact()  # this writes all of it once more
         state.write({b"%02d" % number: None for number in range(24)})
         state.compact()
-        assert state.has_given_up()
+        assert state.has_stopped_compacting()
         assert state.table_bytes() > 20 * MIB
         state.reopen()
         state.compact()
-        assert not state.has_given_up()
+        assert not state.has_stopped_compacting()
         assert state.table_bytes() < MIB
         assert state.get(b"07+") == b""
         state.close()
 
 
-def test_on_a_small_disk_a_state_is_written_in_small_pieces(
+def test_small_disk_uses_small_tables_and_slices(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A compaction takes room before it makes any: as much as all that it merges."""
     monkeypatch.setattr(rocks, "is_small", lambda _: True)
     with opened(tmp_path / "d") as directory:
         monkeypatch.setattr(directory.state, "table_bytes", lambda: 44 * MIB)
-        free = directory.room.least_bytes + 6 * MIB
-        monkeypatch.setattr(directory.room, "free_bytes", lambda: free)
+        free = directory.disk.flush_reserve_bytes + 6 * MIB
+        monkeypatch.setattr(directory.disk, "free_bytes", lambda: free)
         assert directory.slice_bytes() == 4 * MIB
         for number in range(40):
             directory.state.write({b"%d" % number: os.urandom(MIB // 4)})

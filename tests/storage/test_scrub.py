@@ -41,7 +41,7 @@ def steps_of_a_pass(directory: DataDirectory, seconds: float) -> int:
     return steps
 
 
-def test_a_pass_over_what_is_whole_ends(path: Path) -> None:
+def test_pass_over_intact_data_ends_and_restarts_with_any_step_length(path: Path) -> None:
     """In few steps or in many, however short; and it begins again."""
     with opened(path) as directory:
         assert steps_of_a_pass(directory, 60) == 3
@@ -51,7 +51,7 @@ def test_a_pass_over_what_is_whole_ends(path: Path) -> None:
         scrub.close()
 
 
-def test_a_pass_goes_on_while_others_write(path: Path) -> None:
+def test_pass_is_not_disturbed_by_concurrent_writes(path: Path) -> None:
     """What is written or deleted meanwhile does not disturb it."""
     with opened(path) as directory:
         scrub = directory.scrub()
@@ -63,7 +63,9 @@ def test_a_pass_goes_on_while_others_write(path: Path) -> None:
 
 
 @pytest.mark.parametrize("database", ["raft.db", "state/00000001"])
-def test_rot_under_an_open_database_is_found(path: Path, database: str) -> None:
+def test_bit_rot_in_an_open_database_is_found_and_its_table_named(
+    path: Path, database: str
+) -> None:
     """In whatever table it is; the error names that table."""
     tables = sorted((path / database).glob("*.sst"), key=lambda table: table.stat().st_size)
     with opened(path) as directory:
@@ -80,7 +82,7 @@ def test_rot_under_an_open_database_is_found(path: Path, database: str) -> None:
     assert "checksum mismatch" in caught.value.detail
 
 
-def test_a_closed_scrub_lets_the_directory_go(path: Path) -> None:
+def test_closed_scrub_releases_the_databases(path: Path) -> None:
     """Nothing keeps the databases' locks."""
     directory = DataDirectory.open(path, NODE_ID)
     scrub = directory.scrub()

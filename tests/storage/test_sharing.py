@@ -10,9 +10,9 @@ import pytest
 
 from anchor.fsm import StateMachine
 from anchor.storage import DiskFullError
-from anchor.storage.hard_links import Sharing
-from tests.storage.building import opened, sharing
-from tests.storage.test_snapshots import carried, grow, join
+from anchor.storage.hard_links import TableLinker
+from tests.storage.building import opened, table_linker
+from tests.storage.test_snapshots import copy_snapshot, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,20 +24,20 @@ def tables(tmp_path: Path) -> list[Path]:
     """Give three files, and an empty directory ``there`` beside theirs."""
     (tmp_path / "here").mkdir()
     (tmp_path / "there").mkdir()
-    made = [tmp_path / "here" / f"{number}.sst" for number in range(3)]
-    for table in made:
+    files = [tmp_path / "here" / f"{number}.sst" for number in range(3)]
+    for table in files:
         table.write_text(table.name)
-    return made
+    return files
 
 
 def names_in(directory: Path) -> list[str]:
     """Say what is there."""
-    return sorted(found.name for found in directory.iterdir())
+    return sorted(item.name for item in directory.iterdir())
 
 
-def test_tables_are_linked(tables: list[Path], tmp_path: Path) -> None:
+def test_tables_are_linked_without_space_or_warning(tables: list[Path], tmp_path: Path) -> None:
     """They take no room twice, and there is nothing to say."""
-    links = sharing(spare_bytes=0)
+    links = table_linker(spare_bytes=0)
     links.share(tables, tmp_path / "there")
     assert all(table.samefile(tmp_path / "there" / table.name) for table in tables)
     assert not links._warnings
@@ -46,16 +46,16 @@ def test_tables_are_linked(tables: list[Path], tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "number", [errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EXDEV, errno.EMLINK]
 )
-def test_where_there_are_no_links_tables_are_copied(
+def test_tables_are_copied_with_one_warning_whatever_the_link_error(
     tables: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     """Whatever word the file system has for it. It is said once."""
 
-    def refuse(*_: object) -> None:
+    def fail(*_: object) -> None:
         raise OSError(number, os.strerror(number))
 
-    monkeypatch.setattr(os, "link", refuse)
-    copies = sharing()
+    monkeypatch.setattr(os, "link", fail)
+    copies = table_linker()
     copies.share(tables[:2], tmp_path / "there")
     copies.share(tables, tmp_path / "there")
     for table in tables:
@@ -68,17 +68,17 @@ def test_where_there_are_no_links_tables_are_copied(
     )
 
 
-def test_copies_that_would_fill_the_disk_are_not_begun(tables: list[Path], tmp_path: Path) -> None:
+def test_copies_that_do_not_fit_are_not_started(tables: list[Path], tmp_path: Path) -> None:
     """What is left of it is for the log, and for votes."""
     with pytest.raises(DiskFullError, match="copies of all tables take"):
-        sharing(spare_bytes=14, copying=True).share(tables, tmp_path / "there")
+        table_linker(spare_bytes=14, copying=True).share(tables, tmp_path / "there")
     assert names_in(tmp_path / "there") == []
-    sharing(spare_bytes=15, copying=True).share(tables, tmp_path / "there")
+    table_linker(spare_bytes=15, copying=True).share(tables, tmp_path / "there")
     assert names_in(tmp_path / "there") == ["0.sst", "1.sst", "2.sst"]
 
 
 @pytest.mark.parametrize("copying", [False, True])
-def test_a_table_that_is_gone_is_missed(
+def test_deleted_table_raises_file_not_found(
     tables: list[Path],
     tmp_path: Path,
     copying: bool,  # noqa: FBT001 - a parameter of the test
@@ -86,31 +86,33 @@ def test_a_table_that_is_gone_is_missed(
     """A compaction has replaced it: whoever wanted it looks again."""
     tables[1].unlink()
     with pytest.raises(FileNotFoundError, match=tables[1].name):
-        sharing(copying=copying).share(tables, tmp_path / "there")
+        table_linker(copying=copying).share(tables, tmp_path / "there")
 
 
-def test_of_two_copies_one_goes_before_there_is_another(
+def test_without_links_one_of_two_snapshots_is_deleted_before_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """So all of it takes no more than where there are links, at worst."""
     present: list[int] = []
-    share = Sharing.share
+    share = TableLinker.share
 
-    def look_and_share(sharing: Sharing, tables: Iterable[Path], there: Path) -> None:
+    def count_and_share(linker: TableLinker, tables: Iterable[Path], target: Path) -> None:
         present.append(len(directory.snapshots.all()))
-        share(sharing, tables, there)
+        share(linker, tables, target)
 
-    monkeypatch.setattr(Sharing, "share", look_and_share)
+    monkeypatch.setattr(TableLinker, "share", count_and_share)
     with opened(tmp_path / "d") as directory:
-        monkeypatch.setattr(directory._sharing, "is_copying", True)
+        monkeypatch.setattr(directory._linker, "is_copying", True)
         for index in (5, 10, 15, 20):
             grow(directory, index)
             directory.create_snapshot().verify()
-        assert [one.metadata.last_included_index for one in directory.snapshots.all()] == [20, 15]
+        assert [
+            snapshot.metadata.last_included_index for snapshot in directory.snapshots.all()
+        ] == [20, 15]
     assert present == [0, 1, 1, 1]
 
 
-def test_a_snapshot_is_installed_by_copying(
+def test_snapshot_installed_by_copying_is_independent_of_the_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The state it becomes is its own, and goes on after the snapshot is gone."""
@@ -118,14 +120,14 @@ def test_a_snapshot_is_installed_by_copying(
         grow(directory, 30)
         snapshot = directory.create_snapshot()
     with opened(tmp_path / "d") as directory:
-        monkeypatch.setattr(directory._sharing, "is_copying", True)
+        monkeypatch.setattr(directory._linker, "is_copying", True)
         join(directory)
-        arrived = carried(snapshot, directory)
-        directory.install(arrived)
+        received = copy_snapshot(snapshot, directory)
+        directory.install(received)
         assert {path.stat().st_nlink for path in directory.path.rglob("*.sst")} == {1}
-        directory.snapshots.discard(arrived.metadata)
+        directory.snapshots.discard(received.metadata)
         grow(directory, 40)
     with opened(tmp_path / "d") as directory:
-        found = StateMachine(directory.state).get(b"k")
-        assert found is not None
-        assert found.value == b"40"
+        item = StateMachine(directory.state).get(b"k")
+        assert item is not None
+        assert item.value == b"40"

@@ -46,7 +46,7 @@ def grow(directory: DataDirectory, last_index: int) -> StateMachine:
     return machine
 
 
-def carried(snapshot: Snapshot, directory: DataDirectory) -> Snapshot:
+def copy_snapshot(snapshot: Snapshot, directory: DataDirectory) -> Snapshot:
     """Copy a snapshot into another directory, as a transfer would."""
     path = directory.path / "snapshots" / snapshot.path.name
     shutil.copytree(snapshot.path, path)
@@ -70,7 +70,7 @@ def join(directory: DataDirectory) -> None:
     directory.log.sync()
 
 
-def test_a_snapshot_stands_for_what_was_applied(source: Snapshot) -> None:
+def test_snapshot_metadata_matches_the_applied_state(source: Snapshot) -> None:
     """Its manifest says up to which entry, with which configuration; its files are whole."""
     assert source.metadata == SnapshotMetadata(30, 1, configuration(), 1)
     assert source.manifest.cluster_id == "c"
@@ -78,22 +78,22 @@ def test_a_snapshot_stands_for_what_was_applied(source: Snapshot) -> None:
     source.verify()
 
 
-def test_the_newest_two_snapshots_stay(tmp_path: Path) -> None:
+def test_newest_two_snapshots_are_kept(tmp_path: Path) -> None:
     """Making a third removes the first; making the same again changes nothing."""
     with opened(tmp_path / "d") as directory:
         for index in (5, 10, 15, 15):
             grow(directory, index)
             directory.create_snapshot()
-        found = directory.snapshots.all()
-        assert [one.metadata.last_included_index for one in found] == [15, 10]
-        assert directory.snapshots.newest("c") == found[0]
+        stored = directory.snapshots.all()
+        assert [item.metadata.last_included_index for item in stored] == [15, 10]
+        assert directory.snapshots.newest("c") == stored[0]
         with pytest.raises(ForeignDirectoryError, match="belongs to cluster c, not other"):
             directory.snapshots.newest("other")
-        for one in found:
-            one.verify()
+        for item in stored:
+            item.verify()
 
 
-def test_a_snapshot_that_is_held_stays(tmp_path: Path) -> None:
+def test_held_snapshot_is_kept_until_every_hold_is_released(tmp_path: Path) -> None:
     """Until as many have let go of it as took hold of it."""
     with opened(tmp_path / "d") as directory:
         grow(directory, 5)
@@ -113,37 +113,37 @@ def test_a_snapshot_that_is_held_stays(tmp_path: Path) -> None:
         assert directory.snapshots.find(held.metadata) is None
 
 
-def test_what_only_snapshots_have_can_be_had_back(tmp_path: Path) -> None:
+def test_pinned_bytes_counts_replaced_tables_of_unheld_snapshots_once(tmp_path: Path) -> None:
     """Tables that a compaction has replaced, each once; but for those that somebody holds."""
     with opened(tmp_path / "d") as directory:
         grow(directory, 10)
         directory.create_snapshot()
         store, state = directory.snapshots, directory.state
-        assert store.own_bytes(state.path) == 0
+        assert store.pinned_bytes(state.path) == 0
         grow(directory, 20)
         newest = directory.create_snapshot()  # shares a table with the other
         replaced_bytes = state.table_bytes()
         state.compact()
-        assert store.own_bytes(state.path) == replaced_bytes
-        assert directory.untidied_bytes() >= replaced_bytes
+        assert store.pinned_bytes(state.path) == replaced_bytes
+        assert directory.reclaimable_bytes() >= replaced_bytes
         store.hold(newest)
-        assert 0 < store.own_bytes(state.path) < replaced_bytes
+        assert 0 < store.pinned_bytes(state.path) < replaced_bytes
         grow(directory, 30)
-        making = directory.create_snapshot()
+        later = directory.create_snapshot()
         assert len(store.set_aside(newest.metadata)) == 0
-        assert [found.metadata for found in store.all()] == [making.metadata, newest.metadata]
+        assert [stored.metadata for stored in store.all()] == [later.metadata, newest.metadata]
         store.release(newest)
-        for path in store.set_aside(making.metadata):
+        for path in store.set_aside(later.metadata):
             shutil.rmtree(path)
-        assert store.own_bytes(state.path) == 0
+        assert store.pinned_bytes(state.path) == 0
 
 
-def test_a_table_is_measured_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_table_is_hashed_only_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rot that a later snapshot shares with an earlier one is not vouched for."""
     measured: list[str] = []
     describe = snapshot_manifest.describe_file
 
-    def note(path: Path) -> snapshot_manifest.SnapshotFile:
+    def recording_describe(path: Path) -> snapshot_manifest.SnapshotFile:
         measured.append(path.name)
         return describe(path)
 
@@ -152,7 +152,7 @@ def test_a_table_is_measured_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         first = directory.create_snapshot()
         (table,) = (file for file in first.manifest.files if file.name.endswith(".sst"))
         grow(directory, 10)
-        monkeypatch.setattr(snapshots_module, "describe_file", note)
+        monkeypatch.setattr(snapshots_module, "describe_file", recording_describe)
         second = directory.create_snapshot()
         assert table in second.manifest.files
         assert table.name not in measured
@@ -160,7 +160,7 @@ def test_a_table_is_measured_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         second.verify()
 
 
-def test_a_snapshot_loses_its_name_before_its_files(
+def test_interrupted_deletion_leaves_no_snapshot_that_looks_complete(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A crash in the middle of a removal leaves none that looks whole."""
@@ -176,25 +176,23 @@ def test_a_snapshot_loses_its_name_before_its_files(
         assert list((directory.path / "snapshots").iterdir()) == []
 
 
-def test_what_was_prepared_and_is_not_wanted_leaves_nothing(
-    source: Snapshot, tmp_path: Path
-) -> None:
+def test_abandoned_installation_leaves_no_files(source: Snapshot, tmp_path: Path) -> None:
     """The node goes on with what it has, and the next installation gets another place."""
     with opened(tmp_path / "d") as directory:
         join(directory)
-        snapshot = carried(source, directory)
+        snapshot = copy_snapshot(source, directory)
         directory.abandon(directory.prepare(snapshot))
-        assert [found.name for found in (directory.path / "state").iterdir()] == ["00000001"]
+        assert [stored.name for stored in (directory.path / "state").iterdir()] == ["00000001"]
         directory.install(snapshot)
         assert directory.state.path.name == "00000003"
 
 
-def test_the_old_state_is_readable_until_it_is_retired(source: Snapshot, tmp_path: Path) -> None:
+def test_old_state_is_readable_until_it_is_retired(source: Snapshot, tmp_path: Path) -> None:
     """Whoever reads it in a native thread at the moment of the switch is not cut off."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         old = directory.state
-        directory.switch(directory.prepare(carried(source, directory)))
+        directory.switch(directory.prepare(copy_snapshot(source, directory)))
         assert old.get(b"kk") is None
         assert directory.state is not old
         directory.log.sync()
@@ -203,7 +201,7 @@ def test_the_old_state_is_readable_until_it_is_retired(source: Snapshot, tmp_pat
         assert not old.path.exists()
 
 
-def test_a_full_disk_leaves_no_half_made_snapshot(
+def test_full_disk_leaves_no_partial_snapshot_and_allows_a_retry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It is told from other failures, and the next attempt succeeds."""
@@ -221,14 +219,14 @@ def test_a_full_disk_leaves_no_half_made_snapshot(
         directory.create_snapshot().verify()
 
 
-def test_a_node_without_snapshots_has_none(tmp_path: Path) -> None:
+def test_new_directory_has_no_snapshots(tmp_path: Path) -> None:
     """Not even an old one."""
     with opened(tmp_path / "d") as directory:
         assert directory.snapshots.newest("c") is None
         assert directory.snapshots.all() == []
 
 
-def test_the_log_is_compacted_with_a_snapshot(tmp_path: Path) -> None:
+def test_node_restarts_with_a_log_truncated_at_a_snapshot(tmp_path: Path) -> None:
     """Flush, snapshot, drop: afterwards the node starts without the beginning of its log."""
     path = tmp_path / "d"
     with opened(path) as directory:
@@ -244,38 +242,44 @@ def test_the_log_is_compacted_with_a_snapshot(tmp_path: Path) -> None:
         assert StateMachine(directory.state).applied_index == 35
 
 
-def test_a_snapshot_is_installed_in_an_empty_node(source: Snapshot, tmp_path: Path) -> None:
+def test_snapshot_installed_in_an_empty_node_survives_a_restart(
+    source: Snapshot, tmp_path: Path
+) -> None:
     """State and log are the snapshot's, before and after a restart, and go on from there."""
     path = tmp_path / "d"
     with opened(path) as directory:
         join(directory)
-        directory.install(carried(source, directory))
+        directory.install(copy_snapshot(source, directory))
         assert StateMachine(directory.state).get(b"k") == KeyValue(b"30", 2, 30, 29, 2, 30)
         grow(directory, 33)
     with opened(path) as directory:
         assert (directory.log.first_index(), directory.log.last_index()) == (31, 33)
         assert directory.log.snapshot() == source.metadata
         assert StateMachine(directory.state).applied_index == 33
-        assert [found.name for found in (path / "state").iterdir()] == ["00000002"]
+        assert [stored.name for stored in (path / "state").iterdir()] == ["00000002"]
 
 
-def test_an_installed_state_does_not_change_the_snapshot(source: Snapshot, tmp_path: Path) -> None:
+def test_writes_to_an_installed_state_do_not_change_the_snapshot(
+    source: Snapshot, tmp_path: Path
+) -> None:
     """They share tables, and nothing that is written to."""
     with opened(tmp_path / "d") as directory:
         join(directory)
-        snapshot = carried(source, directory)
+        snapshot = copy_snapshot(source, directory)
         directory.install(snapshot)
         grow(directory, 90)
         directory.state.flush()
         snapshot.verify()
 
 
-def test_a_damaged_snapshot_is_not_installed(source: Snapshot, tmp_path: Path) -> None:
+def test_damaged_snapshot_is_not_installed_and_its_file_is_named(
+    source: Snapshot, tmp_path: Path
+) -> None:
     """A flipped byte, a missing or a longer file: named, and the node is as it was."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         for file in source.manifest.files:
-            snapshot = carried(source, directory)
+            snapshot = copy_snapshot(source, directory)
             path = snapshot.path / "state" / file.name
             content = path.read_bytes()
             flipped = bytearray(content)
@@ -293,10 +297,10 @@ def test_a_damaged_snapshot_is_not_installed(source: Snapshot, tmp_path: Path) -
         assert StateMachine(directory.state).applied_index == 0
 
 
-def test_a_damaged_manifest_is_refused(source: Snapshot, tmp_path: Path) -> None:
+def test_damaged_or_missing_manifest_is_rejected(source: Snapshot, tmp_path: Path) -> None:
     """Whatever byte is flipped; also none at all, and none of it."""
     with opened(tmp_path / "d") as directory:
-        path = carried(source, directory).path / "manifest.json"
+        path = copy_snapshot(source, directory).path / "manifest.json"
         content = path.read_bytes()
         for position in range(0, len(content) - 1, 7):
             flipped = bytearray(content)
@@ -313,7 +317,7 @@ def test_a_damaged_manifest_is_refused(source: Snapshot, tmp_path: Path) -> None
             directory.snapshots.all()
 
 
-def rewritten(path: Path, **changes: object) -> None:
+def rewrite_manifest(path: Path, **changes: object) -> None:
     """Change a manifest, checksum and all."""
     fields = json.loads(path.read_bytes())
     del fields["checksum"]
@@ -323,26 +327,28 @@ def rewritten(path: Path, **changes: object) -> None:
 
 
 @pytest.mark.parametrize("name", ["../../lock", "", ".", "..", "/etc/passwd", "a\0b", 5])
-def test_a_manifest_names_files_and_no_paths(
+def test_manifest_with_a_path_as_a_file_name_is_rejected(
     source: Snapshot, tmp_path: Path, name: object
 ) -> None:
     """A hostile sender cannot reach out of the snapshot."""
     with opened(tmp_path / "d") as directory:
-        snapshot = carried(source, directory)
-        rewritten(snapshot.path / "manifest.json", files=[[name, 1, "00"]])
+        snapshot = copy_snapshot(source, directory)
+        rewrite_manifest(snapshot.path / "manifest.json", files=[[name, 1, "00"]])
         with pytest.raises(CorruptionError, match="is not a file's name"):
             directory.snapshots.all()
 
 
 @pytest.mark.parametrize("encoded", [b"", b"[]", b"[" * 100_000, b'{"format": 1e999}', b"\xff"])
-def test_what_is_no_manifest_is_called_damaged(encoded: bytes) -> None:
+def test_malformed_manifest_is_reported_as_corruption(encoded: bytes) -> None:
     """However little it looks like one."""
     with pytest.raises(CorruptionError, match="is no snapshot's manifest"):
         snapshot_manifest.decode_manifest(Path("m"), encoded)
 
 
 @pytest.mark.parametrize("name", ["cluster_id", "files", "configuration", "last_included_term"])
-def test_a_manifest_that_lacks_something_is_called_damaged(source: Snapshot, name: str) -> None:
+def test_manifest_without_a_required_field_is_reported_as_corruption(
+    source: Snapshot, name: str
+) -> None:
     """Even if its checksum is right."""
     fields = json.loads(source.manifest.encode())
     del fields["checksum"], fields[name]
@@ -351,11 +357,11 @@ def test_a_manifest_that_lacks_something_is_called_damaged(source: Snapshot, nam
         snapshot_manifest.decode_manifest(Path("m"), json.dumps(fields).encode())
 
 
-def test_a_newer_snapshot_format_is_refused(source: Snapshot, tmp_path: Path) -> None:
+def test_newer_snapshot_format_is_rejected(source: Snapshot, tmp_path: Path) -> None:
     """Not guessed at."""
     with opened(tmp_path / "d") as directory:
-        snapshot = carried(source, directory)
-        rewritten(snapshot.path / "manifest.json", format=2)
+        snapshot = copy_snapshot(source, directory)
+        rewrite_manifest(snapshot.path / "manifest.json", format=2)
         with pytest.raises(UnsupportedFormatError, match="is of format 2"):
             directory.snapshots.all()
 
@@ -369,19 +375,19 @@ def test_a_newer_snapshot_format_is_refused(source: Snapshot, tmp_path: Path) ->
         ({"configuration_index": 31}, CorruptionError),
     ],
 )
-def test_a_snapshot_of_something_else_is_not_installed(
+def test_snapshot_of_another_cluster_or_entry_is_not_installed(
     source: Snapshot, tmp_path: Path, changes: dict[str, object], kind: type[Exception]
 ) -> None:
     """Of another cluster, or of another entry than it says; the node is as it was."""
     with opened(tmp_path / "d") as directory:
         join(directory)
-        rewritten(carried(source, directory).path / "manifest.json", **changes)
+        rewrite_manifest(copy_snapshot(source, directory).path / "manifest.json", **changes)
         with pytest.raises(kind):
             directory.install(directory.snapshots.all()[0])
         assert directory.log.last_index() == 0
         assert directory.state.get(b"kk") is None
     with opened(tmp_path / "d") as directory:
-        assert [found.name for found in (directory.path / "state").iterdir()] == ["00000001"]
+        assert [stored.name for stored in (directory.path / "state").iterdir()] == ["00000001"]
 
 
 @pytest.mark.parametrize(
@@ -398,24 +404,24 @@ def test_a_state_that_cannot_be_read_is_not_installed(
     """However right its checksums are, nobody here can read it."""
     with opened(tmp_path / "d") as directory:
         join(directory)
-        snapshot = carried(source, directory)
+        snapshot = copy_snapshot(source, directory)
         state = RocksState(snapshot.path / "state")
         state.write({key: record})
         state.close()
         files = [path for path in (snapshot.path / "state").iterdir() if path.is_file()]
         described = [astuple(snapshot_manifest.describe_file(path)) for path in files]
-        rewritten(snapshot.path / "manifest.json", files=described)
+        rewrite_manifest(snapshot.path / "manifest.json", files=described)
         with pytest.raises(CorruptionError, match=why):
             directory.install(directory.snapshots.all()[0])
         assert StateMachine(directory.state).applied_index == 0
 
 
-class Camera:
+class CrashRecorder:
     """Takes a picture of a directory before each step: what a crash there would leave."""
 
-    def __init__(self, path: Path, pictures: Path, patch: pytest.MonkeyPatch) -> None:
+    def __init__(self, path: Path, copies: Path, patch: pytest.MonkeyPatch) -> None:
         self.path = path
-        self.pictures = pictures
+        self.copies = copies
         self.taken = 0
         self._patch = patch
 
@@ -433,54 +439,54 @@ class Camera:
 
     def take(self) -> None:
         """Take a picture."""
-        copy_at_rest(self.path, self.pictures / str(self.taken))
+        copy_at_rest(self.path, self.copies / str(self.taken))
         self.taken += 1
 
 
-def watched(camera: Camera, *, log: object = None) -> None:
+def watch_all_steps(recorder: CrashRecorder, *, log: object = None) -> None:
     """Watch every step of making and installing snapshots."""
     for name in ("sync_file", "sync_directory", "describe_file"):
-        camera.watch(snapshots_module, name)
-    camera.watch(RocksState, "checkpoint")
-    camera.watch(RocksState, "close")
-    camera.watch(snapshots_module.Snapshot, "place")
+        recorder.watch(snapshots_module, name)
+    recorder.watch(RocksState, "checkpoint")
+    recorder.watch(RocksState, "close")
+    recorder.watch(snapshots_module.Snapshot, "place")
     if log is not None:
-        camera.watch(log, "install")
-        camera.watch(log, "sync")
+        recorder.watch(log, "install")
+        recorder.watch(log, "sync")
 
 
-def test_a_crash_while_making_a_snapshot_leaves_a_whole_one_or_none(
+def test_crash_while_creating_a_snapshot_leaves_a_complete_one_or_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At each step: what is listed is whole, and what is not whole is gone after the start."""
-    path, pictures = tmp_path / "d", tmp_path / "pictures"
+    path, copies = tmp_path / "d", tmp_path / "pictures"
     seen = set()
     with opened(path) as directory:
         grow(directory, 10)
         directory.create_snapshot()
         grow(directory, 20)
         with monkeypatch.context() as patch:
-            camera = Camera(path, pictures, patch)
-            watched(camera)
+            recorder = CrashRecorder(path, copies, patch)
+            watch_all_steps(recorder)
             directory.create_snapshot()
-            camera.take()
-    for number in range(camera.taken):
-        with opened(pictures / str(number)) as directory:
-            found = directory.snapshots.all()
-            for one in found:
-                one.verify()
-            seen.add(tuple(one.metadata.last_included_index for one in found))
-            names = {one.name for one in (directory.path / "snapshots").iterdir()}
-            assert names == {one.path.name for one in found}
+            recorder.take()
+    for number in range(recorder.taken):
+        with opened(copies / str(number)) as directory:
+            stored = directory.snapshots.all()
+            for item in stored:
+                item.verify()
+            seen.add(tuple(item.metadata.last_included_index for item in stored))
+            names = {item.name for item in (directory.path / "snapshots").iterdir()}
+            assert names == {item.path.name for item in stored}
             assert StateMachine(directory.state).applied_index in (10, 20)
     assert seen == {(10,), (20, 10)}
 
 
-def test_a_crash_while_installing_leaves_all_of_the_old_or_all_of_the_new(
+def test_crash_while_installing_leaves_either_all_old_or_all_new_data(
     source: Snapshot, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At each step: state and log fit each other, and nothing else is left over."""
-    path, pictures = tmp_path / "d", tmp_path / "pictures"
+    path, copies = tmp_path / "d", tmp_path / "pictures"
     seen = set()
     with opened(path) as directory:
         join(directory)
@@ -489,14 +495,14 @@ def test_a_crash_while_installing_leaves_all_of_the_old_or_all_of_the_new(
         directory.log.sync()
         StateMachine(directory.state).apply([noop])
         directory.state.flush()
-        snapshot = carried(source, directory)
+        snapshot = copy_snapshot(source, directory)
         with monkeypatch.context() as patch:
-            camera = Camera(path, pictures, patch)
-            watched(camera, log=directory.log)
+            recorder = CrashRecorder(path, copies, patch)
+            watch_all_steps(recorder, log=directory.log)
             directory.install(snapshot)
-            camera.take()
-    for number in range(camera.taken):
-        with opened(pictures / str(number)) as directory:
+            recorder.take()
+    for number in range(recorder.taken):
+        with opened(copies / str(number)) as directory:
             applied_index = StateMachine(directory.state).applied_index
             seen.add((applied_index, directory.log.first_index(), directory.log.last_index()))
             (state,) = (directory.path / "state").iterdir()
@@ -505,7 +511,7 @@ def test_a_crash_while_installing_leaves_all_of_the_old_or_all_of_the_new(
 
 
 @pytest.mark.parametrize("call", ["mkdir", "rename"])
-def test_a_full_disk_is_told_as_such_wherever_it_is_met(
+def test_full_disk_is_reported_as_such_during_creation_and_deletion(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     """Before anything is made as well as while old ones are removed: the node waits for room."""

@@ -17,7 +17,7 @@ from anchor.storage.rocksdb_files import manifest
 from anchor.system import cgroup_limits
 from tests.cluster.processes import eventually
 from tests.fsm.entries import command, entry_of, put
-from tests.storage.building import copy_at_rest, sharing
+from tests.storage.building import copy_at_rest, table_linker
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,14 +32,14 @@ def state(tmp_path: Path) -> Iterator[RocksState]:
     state.close()
 
 
-def test_changes_are_made_together(state: RocksState) -> None:
+def test_write_applies_puts_and_deletions_together(state: RocksState) -> None:
     """Writes and deletions, of what was there or not."""
     state.write({b"a": b"1", b"b": b"", b"c": b"3"})
     state.write({b"a": None, b"d": None, b"c": b"4"})
     assert [state.get(key) for key in (b"a", b"b", b"c", b"d")] == [None, b"", b"4", None]
 
 
-def test_many_records_are_found_as_one_is(state: RocksState) -> None:
+def test_get_many_matches_get_in_request_order(state: RocksState) -> None:
     """In the order they were asked for, whether there or not, in memory or on the disk."""
     state.write({b"a": b"1", b"b": b"", b"c": b"3"})
     state.flush()
@@ -58,7 +58,7 @@ def test_iteration_is_in_order_and_ends_with_the_prefix(state: RocksState) -> No
     assert len(list(state.iterate(b""))) == 6
 
 
-def test_a_crash_goes_back_to_the_last_flush_whole(tmp_path: Path) -> None:
+def test_crash_rolls_data_and_applied_index_back_to_the_last_flush(tmp_path: Path) -> None:
     """Data and applied index go back together, never one without the other."""
     state = RocksState(tmp_path / "state", create=True)
     machine = StateMachine(state)
@@ -69,33 +69,35 @@ def test_a_crash_goes_back_to_the_last_flush_whole(tmp_path: Path) -> None:
     copy_at_rest(tmp_path / "state", tmp_path / "copy")
     state.close()
     for path, index in ((tmp_path / "copy", 12), (tmp_path / "state", 19)):
-        again = RocksState(path)
-        machine = StateMachine(again)
-        found = machine.get(b"k")
-        again.close()
-        assert found is not None
-        assert (machine.applied_index, found.value, found.mod_index) == (
+        reopened = RocksState(path)
+        machine = StateMachine(reopened)
+        result = machine.get(b"k")
+        reopened.close()
+        assert result is not None
+        assert (machine.applied_index, result.value, result.mod_index) == (
             index,
             b"%d" % index,
             index,
         )
 
 
-def test_a_checkpoint_is_a_state_of_its_own(state: RocksState, tmp_path: Path) -> None:
+def test_checkpoint_holds_the_flushed_data_and_is_independent(
+    state: RocksState, tmp_path: Path
+) -> None:
     """It holds what was flushed, and does not follow the original."""
     state.write({b"k": b"1"})
     state.flush()
-    state.checkpoint(tmp_path / "checkpoint", sharing())
+    state.checkpoint(tmp_path / "checkpoint", table_linker())
     state.write({b"k": b"2"})
     copy = RocksState(tmp_path / "checkpoint")
     assert copy.get(b"k") == b"1"
     copy.close()
     with pytest.raises(StorageError):
-        state.checkpoint(tmp_path / "checkpoint", sharing())
+        state.checkpoint(tmp_path / "checkpoint", table_linker())
 
 
 @pytest.mark.parametrize("copying", [False, True], ids=["links", "copies"])
-def test_a_checkpoint_is_whole_whatever_is_written_meanwhile(
+def test_checkpoint_is_complete_despite_concurrent_flushes_and_compactions(
     state: RocksState,
     tmp_path: Path,
     copying: bool,  # noqa: FBT001 - a parameter of the test
@@ -118,21 +120,21 @@ def test_a_checkpoint_is_whole_whatever_is_written_meanwhile(
         try:
             for number in range(100):
                 state.flush()
-                least = int(state.get(b"count") or 0)
+                min_count = int(state.get(b"count") or 0)
                 state.flush()
-                state.checkpoint(tmp_path / str(number), sharing(copying=copying))
+                state.checkpoint(tmp_path / str(number), table_linker(copying=copying))
                 copy = RocksState(tmp_path / str(number), read_only=True)
                 count = int(copy.get(b"count") or 0)
                 keys = sum(1 for _ in copy.iterate(b""))
                 copy.close()
-                assert count >= least
+                assert count >= min_count
                 assert keys == min(count, 50) + bool(count)
         finally:
             stop.set()
         writing.result()
 
 
-def test_a_checkpoint_begins_anew_if_a_table_is_gone_by_then(
+def test_checkpoint_retries_if_a_table_was_replaced_and_names_a_lost_one(
     state: RocksState, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A compaction has replaced it; what is missing for good is named."""
@@ -142,13 +144,13 @@ def test_a_checkpoint_begins_anew_if_a_table_is_gone_by_then(
 
     def read_and_compact(path: Path) -> object:
         monkeypatch.setattr(checkpoint, "read_manifest", manifest.read_manifest)
-        known = manifest.read_manifest(path)
+        parsed = manifest.read_manifest(path)
         state.compact()
         eventually("the old tables are gone", lambda: len(list(state.path.glob("*.sst"))) == 1)
-        return known
+        return parsed
 
     monkeypatch.setattr(checkpoint, "read_manifest", read_and_compact)
-    state.checkpoint(tmp_path / "checkpoint", sharing())
+    state.checkpoint(tmp_path / "checkpoint", table_linker())
     copy = RocksState(tmp_path / "checkpoint", read_only=True)
     assert list(copy.iterate(b"")) == [(b"a", b"2"), (b"b", b"2")]
     copy.close()
@@ -157,10 +159,10 @@ def test_a_checkpoint_begins_anew_if_a_table_is_gone_by_then(
     (table,) = state.path.glob("*.sst")
     table.unlink()
     with pytest.raises(CorruptionError, match=f"{table.name}: is missing"):
-        state.checkpoint(tmp_path / "another", sharing())
+        state.checkpoint(tmp_path / "another", table_linker())
 
 
-def test_a_state_that_is_opened_again_is_no_slower(tmp_path: Path) -> None:
+def test_reopened_state_still_writes_bloom_filters(tmp_path: Path) -> None:
     """The tables that it writes have filters, as before."""
     for tables_written, create in enumerate((True, False), start=1):
         state = RocksState(tmp_path / "state", create=create)
@@ -168,14 +170,14 @@ def test_a_state_that_is_opened_again_is_no_slower(tmp_path: Path) -> None:
         state.flush()
         rocks = state.family()
         tables = rocks.property_value("rocksdb.aggregated-table-properties") or ""
-        found = re.search("# entries for filter=(\\d+)", tables)
-        assert found
-        assert int(found[1]) == tables_written
+        result = re.search("# entries for filter=(\\d+)", tables)
+        assert result
+        assert int(result[1]) == tables_written
         del rocks
         state.close()
 
 
-def test_filters_stay_in_memory_beside_the_cache(state: RocksState) -> None:
+def test_filters_stay_in_memory_outside_the_block_cache(state: RocksState) -> None:
     """Ten bits a key: a lookup need not find them among the data, which would push them out."""
     state.write({b"%d" % number: b"" for number in range(10_000)})
     state.flush()
@@ -184,18 +186,18 @@ def test_filters_stay_in_memory_beside_the_cache(state: RocksState) -> None:
     assert 12_500 <= held_bytes < 20_000
 
 
-def test_what_is_not_there_is_not_opened(tmp_path: Path) -> None:
+def test_missing_state_is_not_created_by_opening(tmp_path: Path) -> None:
     """Only a creation creates."""
     with pytest.raises(StorageError):
         RocksState(tmp_path / "state")
     assert not (tmp_path / "state" / "CURRENT").exists()
 
 
-def test_the_cache_has_room_for_as_many_records_as_there_are(
+def test_cache_capacity_follows_the_record_count_and_not_their_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Not for their size: a few large ones, read again and again, would take gigabytes."""
-    monkeypatch.setattr(state_cache, "_LEAST_BYTES", 1000)
+    monkeypatch.setattr(state_cache, "_MIN_BYTES", 1000)
     state = RocksState(tmp_path / "state", create=True)
     assert _cache_capacity(state) == 1000
     state.write({b"%d" % number: bytes(10_000) for number in range(100)})
@@ -210,7 +212,7 @@ def test_the_cache_has_room_for_as_many_records_as_there_are(
 @pytest.mark.parametrize(
     ("limit", "cached_mib"), [("max", 1024), ("1073741824", 64), ("1000000", 16), (None, 1024)]
 )
-def test_a_state_takes_a_modest_part_of_the_memory(
+def test_cache_is_limited_to_a_sixteenth_of_the_containers_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str | None, cached_mib: int
 ) -> None:
     """Of that of its container, where there is one; however many records it has."""
@@ -231,7 +233,7 @@ def _cache_capacity(state: RocksState) -> int | None:
 
 @pytest.mark.parametrize("keys_at_once", [1, 100])
 @pytest.mark.parametrize("is_queue", [False, True])
-def test_many_deletions_are_merged_away(
+def test_tables_with_many_tombstones_are_compacted(
     state: RocksState, keys_at_once: int, *, is_queue: bool
 ) -> None:
     """Else whoever lists the keys that are left would pass over them, each time anew.
@@ -243,9 +245,9 @@ def test_many_deletions_are_merged_away(
     groups = [keys[at : at + keys_at_once] for at in range(0, len(keys), keys_at_once)]
     writes = [[Write(key, b"1") for key in group] for group in groups]
     deletions = [[Write(key, None) for key in group] for group in groups]
-    in_turn = [each for both in zip(writes, deletions, strict=True) for each in both]
-    half = len(in_turn) // 2  # alone, the first table would stay as it is
-    for entries in (in_turn[:half], in_turn[half:]) if is_queue else (writes, deletions):
+    interleaved = [commands for both in zip(writes, deletions, strict=True) for commands in both]
+    half = len(interleaved) // 2  # alone, the first table would stay as it is
+    for entries in (interleaved[:half], interleaved[half:]) if is_queue else (writes, deletions):
         for commands in entries:
             machine.apply([entry_of(machine.applied_index + 1, *commands, has_revisions=True)])
         machine.flush()
@@ -259,7 +261,7 @@ def test_many_deletions_are_merged_away(
     assert machine.get(keys[0]) is None
 
 
-def test_slices_of_a_state_hold_all_keys_and_about_what_is_asked(state: RocksState) -> None:
+def test_slices_cover_all_keys_and_have_about_the_requested_size(state: RocksState) -> None:
     """Compacted one after the other they give back what a deletion frees anywhere."""
     for part in range(8):  # 8 tables, one after the other
         state.write({b"%d-%d" % (part, number): os.urandom(1000) for number in range(100)})

@@ -19,20 +19,20 @@ if TYPE_CHECKING:
     import pytest
 
 
-def test_a_sync_asks_the_disk(tmp_path: Path) -> None:
+def test_sync_calls_fsync_and_reports_its_failure(tmp_path: Path) -> None:
     """What is in the page cache is not durable; so a disk that fails is heard of."""
     faults = {
         "LD_PRELOAD": str(compile_shim("fsync_faults", tmp_path)),
         "FSYNC_FAULT": str(tmp_path / "fault"),
     }
     command = [sys.executable, "-m", "tests.storage.syncing", str(tmp_path / "d")]
-    said = subprocess.run(
+    result = subprocess.run(
         command, env=os.environ | faults, capture_output=True, text=True, check=True
     )
-    assert "an fsync failed" in said.stdout
+    assert "an fsync failed" in result.stdout
 
 
-def test_a_sync_vouches_for_nothing_written_meanwhile(
+def test_sync_mark_excludes_writes_made_during_the_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a power cut that may be gone, and its directory has to open all the same."""

@@ -116,7 +116,7 @@ def crashed(tmp_path_factory: pytest.TempPathFactory) -> Crashed:
     return Crashed(tmp_path_factory.mktemp("torn"))
 
 
-def assert_refused_unchanged(path: Path, match: str) -> None:
+def assert_rejected_unchanged(path: Path, match: str) -> None:
     """Assert that opening reports corruption and changes no file."""
     before = contents(path)
     with pytest.raises(CorruptionError, match=match) as caught, opened(path):
@@ -157,25 +157,27 @@ def test_the_tail_begins_at_the_record_with_the_unwritten_sector(
 
 
 @pytest.mark.parametrize("stale_mark", [False, True], ids=["by the mark", "by a receipt"])
-def test_a_hole_in_any_synced_page_is_refused(
+def test_a_hole_in_any_synced_page_is_rejected(
     crashed: Crashed, tmp_path: Path, *, stale_mark: bool
 ) -> None:
     """Receipts take over when the power cut also lost the updates of the mark."""
     for start in range(0, crashed.synced_bytes, PAGE_BYTES):
         path = crashed.copy(tmp_path / "d", (start, start + PAGE_BYTES), stale_mark=stale_mark)
-        assert_refused_unchanged(path, rf"^{newest_log(path)}: ")
+        assert_rejected_unchanged(path, rf"^{newest_log(path)}: ")
 
 
-def test_a_hole_in_the_last_acknowledged_write_is_refused(crashed: Crashed, tmp_path: Path) -> None:
+def test_a_hole_in_the_last_acknowledged_write_is_rejected(
+    crashed: Crashed, tmp_path: Path
+) -> None:
     """No receipt follows that write, so the mark has to cover it."""
     start = crashed.synced_bytes - crashed.synced_bytes % PAGE_BYTES - PAGE_BYTES
     assert crashed.last_index_before(start) == LAST_SYNCED - 1
     path = crashed.copy(tmp_path / "d", (start, start + PAGE_BYTES))
     os.truncate(newest_log(path), crashed.synced_bytes)
-    assert_refused_unchanged(path, "writes that were synced")
+    assert_rejected_unchanged(path, "writes that were synced")
 
 
-def test_a_flipped_bit_is_refused_without_evidence_of_a_sync(
+def test_a_flipped_bit_is_rejected_without_evidence_of_a_sync(
     crashed: Crashed, tmp_path: Path
 ) -> None:
     """A power cut does not flip bits, and the evidence may have been lost with the power."""
@@ -183,10 +185,10 @@ def test_a_flipped_bit_is_refused_without_evidence_of_a_sync(
     content = bytearray(newest_log(path).read_bytes())
     content[crashed.synced_bytes + 100] ^= 1
     newest_log(path).write_bytes(content)
-    assert_refused_unchanged(path, "checksum mismatch")
+    assert_rejected_unchanged(path, "checksum mismatch")
 
 
-def test_a_hole_in_an_applied_entry_is_refused(tmp_path: Path) -> None:
+def test_a_hole_in_an_applied_entry_is_rejected(tmp_path: Path) -> None:
     """The state is the only evidence here: the mark is stale and no receipt follows."""
     path = tmp_path / "crashed"
     with as_after_a_crash(tmp_path / "live", path) as directory:
@@ -197,7 +199,7 @@ def test_a_hole_in_an_applied_entry_is_refused(tmp_path: Path) -> None:
         directory.state.flush()
     SyncMark.create(path / "synced", STALE_MARK)
     zero(newest_log(path), PAGE_BYTES, 2 * PAGE_BYTES)
-    assert_refused_unchanged(path, "entry 2 was applied")
+    assert_rejected_unchanged(path, "entry 2 was applied")
 
 
 def test_values_are_mistaken_neither_for_holes_nor_for_receipts(tmp_path: Path) -> None:
@@ -246,10 +248,10 @@ def test_the_offline_tools_read_past_a_torn_tail(crashed: Crashed, tmp_path: Pat
     before = contents(path)
     with pytest.raises(ForeignDirectoryError, match="holds the data of node"):
         check_empty(path)
-    remains = examine(path)
-    assert remains.last_index == LAST_SYNCED
+    survivor = examine(path)
+    assert survivor.last_index == LAST_SYNCED
     assert contents(path) == before
-    assert recover(remains, {NODE_ID: "localhost:1"}, "new").last_index > LAST_SYNCED
+    assert recover(survivor, {NODE_ID: "localhost:1"}, "new").last_index > LAST_SYNCED
     with pytest.raises(CorruptionError, match="writes that were synced"):
         examine(crashed.copy(path, (PAGE_BYTES, 2 * PAGE_BYTES), stale_mark=True))
 
@@ -298,7 +300,7 @@ def test_a_receipt_in_the_newer_log_protects_the_older_log(
 ) -> None:
     """The same losses are refused in synced data, although the mark is stale."""
     LOSSES[loss](with_two_logs(crashed, tmp_path / "d", LAST_SYNCED), crashed.ends[LAST_SYNCED - 1])
-    assert_refused_unchanged(tmp_path / "d", "writes that were synced")
+    assert_rejected_unchanged(tmp_path / "d", "writes that were synced")
 
 
 def test_an_interrupted_repair_is_repeated(crashed: Crashed, tmp_path: Path) -> None:
@@ -310,10 +312,10 @@ def test_an_interrupted_repair_is_repeated(crashed: Crashed, tmp_path: Path) -> 
         "DataDirectory.open(pathlib.Path(sys.argv[1]), sys.argv[2])"
     )
     environment = os.environ | {"ANCHOR_CRASH_AT": "repair.before:2"}
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program, path, NODE_ID], env=environment, check=False
     )
-    assert done.returncode == -signal.SIGKILL
+    assert result.returncode == -signal.SIGKILL
     shutil.copytree(path / "raft.db", path / "raft.db.trial")  # As an earlier crash may leave it.
     crashed.assert_opens_with_entries_before(path, crashed.synced_bytes)
     assert not list(path.rglob("*.trial"))
@@ -366,7 +368,7 @@ def test_a_torn_manifest_edit_and_a_half_written_table_are_discarded(
 
 
 @pytest.mark.parametrize("database", ["raft.db", "state/00000001"])
-def test_a_hole_in_synced_manifest_edits_is_refused(tmp_path: Path, database: str) -> None:
+def test_a_hole_in_synced_manifest_edits_is_rejected(tmp_path: Path, database: str) -> None:
     """The files that those edits replaced are gone."""
     path = tmp_path / "crashed"
     with as_after_a_crash(tmp_path / "live", path) as directory:
@@ -385,7 +387,7 @@ def test_a_hole_in_synced_manifest_edits_is_refused(tmp_path: Path, database: st
     for start in range(0, len(intact) - 16, SECTOR_BYTES):
         manifest.write_bytes(intact)
         zero(manifest, start, start + SECTOR_BYTES)
-        assert_refused_unchanged(path, f"^{path / database}")
+        assert_rejected_unchanged(path, f"^{path / database}")
 
 
 def test_a_background_sync_is_covered_by_the_mark_and_by_a_receipt(tmp_path: Path) -> None:

@@ -26,7 +26,9 @@ STORED = {1: (1, "742e070d4ac1587563c272c5d8a134af"), 2: (5, "0d7205b36b0e45b909
 
 
 @pytest.mark.parametrize("format_version", range(1, DIRECTORY_FORMAT + 1))
-def test_a_directory_of_every_format_so_far_is_read(tmp_path: Path, format_version: int) -> None:
+def test_directory_of_every_past_format_is_read_completely(
+    tmp_path: Path, format_version: int
+) -> None:
     """All of it: whose it is, the vote, the log, the snapshot, and a state that goes on."""
     protocol_version, digest = STORED[format_version]
     members = configuration("node1", "node2", "node3")
@@ -50,20 +52,20 @@ def test_a_directory_of_every_format_so_far_is_read(tmp_path: Path, format_versi
         machine = StateMachine(directory.state)
         assert machine.applied_index >= 30
         machine.apply(log.entries(machine.applied_index + 1, log.last_index(), 1 << 20))
-        found = machine.get(b"key3")
-        assert found is not None
-        assert (found.value, found.mod_index) == (b"value38", 38)
+        record = machine.get(b"key3")
+        assert record is not None
+        assert (record.value, record.mod_index) == (b"value38", 38)
         assert machine.get(b"key5") is None  # entry 40 deleted it
         assert machine.digest.hex() == digest
 
 
-def test_todays_format_is_among_those_that_are_kept(tmp_path: Path) -> None:
+def test_current_format_has_an_archive(tmp_path: Path) -> None:
     """Whoever raises the number keeps a directory of it, made by ``old_formats``."""
     assert old_formats.archive(DIRECTORY_FORMAT).exists()
     old_formats.build(tmp_path / NODE_ID)  # what makes it still works
 
 
-def test_a_directory_of_a_newer_format_is_refused_with_the_version_it_needs(
+def test_newer_directory_format_is_rejected_with_the_version_it_needs(
     tmp_path: Path,
 ) -> None:
     """One line, and not a byte of it is changed."""
@@ -71,9 +73,9 @@ def test_a_directory_of_a_newer_format_is_refused_with_the_version_it_needs(
         newer = replace(directory.identity, format_version=DIRECTORY_FORMAT + 1, needs="9.8.7")
         directory.log.append([], None, {stable.IDENTITY: stable.encode_identity(newer)})
         directory.log.sync()
-    with pytest.raises(UnsupportedFormatError) as refused:
+    with pytest.raises(UnsupportedFormatError) as caught:
         DataDirectory.open(tmp_path / "d", NODE_ID)
-    line = str(refused.value)
+    line = str(caught.value)
     assert f"is of format {DIRECTORY_FORMAT + 1}" in line
     assert f"this is anchor {VERSION} and knows {DIRECTORY_FORMAT}" in line
     assert "use anchor 9.8.7 or newer" in line
@@ -81,13 +83,13 @@ def test_a_directory_of_a_newer_format_is_refused_with_the_version_it_needs(
 
 
 @pytest.mark.parametrize("record", [b"", b"5", b"{}", b"[" * 100_000, b'{"format": 1e999}'])
-def test_what_is_no_identity_is_a_value_error(record: bytes) -> None:
+def test_malformed_identity_raises_only_value_error(record: bytes) -> None:
     """Which opening the directory turns into one line; nothing else gets past it."""
     with pytest.raises(ValueError, match=r"\S"):
         stable.decode_identity(record)
 
 
-def test_a_sync_mark_of_a_newer_format_is_no_damage(tmp_path: Path) -> None:
+def test_sync_mark_of_a_newer_format_is_not_reported_as_damage(tmp_path: Path) -> None:
     """Its layout is anybody's guess, but it says what it is."""
     with opened(tmp_path / "d"):
         pass
@@ -97,7 +99,7 @@ def test_a_sync_mark_of_a_newer_format_is_no_damage(tmp_path: Path) -> None:
         DataDirectory.open(tmp_path / "d", NODE_ID)
 
 
-def test_the_bytes_of_format_1_are_these() -> None:
+def test_format_1_encodings_are_unchanged() -> None:
     """An entry, a vote, a position and a configuration, as they lie on disks by now."""
     entry = Entry(9, 258, EntryKind.COMMAND, b"payload")
     assert entry.encode() == b"\x01\0\0\0\0\0\0\x01\x02payload"

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, NamedTuple, Self
 if TYPE_CHECKING:
     from pathlib import Path
 
-HEAR_SECONDS = 60.0
+RECEIVE_SECONDS = 60.0
 _CREDENTIALS = struct.Struct("3i")  # struct ucred: process, user, group
 
 
-class Heard(NamedTuple):
+class Notification(NamedTuple):
     """A notification, and the sender's PID as reported by the kernel."""
 
     process_id: int
     lines: list[str]
 
 
-class Listening:
+class FakeServiceManager:
     """The socket, and the environment variables that point a service to it."""
 
     def __init__(
@@ -29,7 +29,7 @@ class Listening:
         self.watchdog_seconds = watchdog_seconds
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        self._socket.settimeout(HEAR_SECONDS)
+        self._socket.settimeout(RECEIVE_SECONDS)
         self._socket.bind(f"\0{path}" if abstract else str(path))
         self.variables = {
             "NOTIFY_SOCKET": f"@{path}" if abstract else str(path),
@@ -42,14 +42,14 @@ class Listening:
     def __exit__(self, *_: object) -> None:
         self._socket.close()
 
-    def hear(self) -> Heard:
+    def receive(self) -> Notification:
         """Wait for the next notification."""
         content, ancillary, _, _ = self._socket.recvmsg(4096, socket.CMSG_SPACE(_CREDENTIALS.size))
         process_id, _, _ = _CREDENTIALS.unpack(ancillary[0][2])
-        return Heard(process_id, content.decode().split("\n"))
+        return Notification(process_id, content.decode().split("\n"))
 
-    def hear_of(self, line: str) -> Heard:
+    def wait_for(self, line: str) -> Notification:
         """Wait for a notification that contains this line."""
-        while line not in (heard := self.hear()).lines:
+        while line not in (notification := self.receive()).lines:
             pass
-        return heard
+        return notification

@@ -17,7 +17,7 @@ from anchor.system import failpoints
 SOURCES = Path(failpoints.__file__).parents[1]
 
 
-def test_every_point_is_passed_at_one_place_and_has_a_meaning() -> None:
+def test_every_documented_failpoint_occurs_once_in_the_source() -> None:
     passed = [
         name
         for path in sorted(SOURCES.rglob("*.py"))
@@ -26,8 +26,8 @@ def test_every_point_is_passed_at_one_place_and_has_a_meaning() -> None:
     assert sorted(passed) == sorted(failpoints.POINTS)
 
 
-@pytest.mark.parametrize(("wanted", "passes"), [("sync.after", 0), ("sync.after:3", 2)])
-def test_a_process_dies_at_the_point_it_was_told(wanted: str, passes: int) -> None:
+@pytest.mark.parametrize(("value", "passes"), [("sync.after", 0), ("sync.after:3", 2)])
+def test_process_is_killed_the_nth_time_it_reaches_the_failpoint(value: str, passes: int) -> None:
     program = (
         "from anchor.system.failpoints import point\n"
         "while True:\n"
@@ -35,35 +35,35 @@ def test_a_process_dies_at_the_point_it_was_told(wanted: str, passes: int) -> No
         "    point('sync.after')\n"
         "    print('passed', flush=True)\n"
     )
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program],
-        env=os.environ | {failpoints.VARIABLE: wanted},
+        env=os.environ | {failpoints.VARIABLE: value},
         capture_output=True,
         timeout=20,
         check=False,
     )
-    assert ended.returncode == -signal.SIGKILL
-    assert ended.stdout == b"passed\n" * passes
+    assert result.returncode == -signal.SIGKILL
+    assert result.stdout == b"passed\n" * passes
 
 
-def test_without_the_variable_a_point_is_nothing() -> None:
-    assert failpoints._resolve({}) is failpoints._nothing
+def test_failpoints_are_no_ops_without_the_variable() -> None:
+    assert failpoints._resolve({}) is failpoints._no_op
 
 
-def test_what_was_built_ignores_the_variable_and_says_so() -> None:
-    line = failpoints.complaint({failpoints.VARIABLE: "sync.after"}, available=False)
+def test_built_program_ignores_the_variable_with_a_warning() -> None:
+    line = failpoints.ignored_warning({failpoints.VARIABLE: "sync.after"}, available=False)
     assert line == "ANCHOR_CRASH_AT: ignored: failpoints work only in a source checkout"
-    assert failpoints.complaint({}, available=False) is None
-    assert failpoints.complaint({failpoints.VARIABLE: "sync.after"}) is None
+    assert failpoints.ignored_warning({}, available=False) is None
+    assert failpoints.ignored_warning({failpoints.VARIABLE: "sync.after"}) is None
 
 
-def test_an_installed_package_has_no_points(tmp_path: Path) -> None:
+def test_installed_package_has_no_failpoints(tmp_path: Path) -> None:
     assert failpoints.is_available()
     assert not failpoints.is_available(tmp_path / "site-packages" / "anchor")
 
 
-@pytest.mark.parametrize("wanted", ["sync", "sync.after:0", "sync.after:x", "no.such"])
-def test_a_name_that_is_none_is_said_to_be_ignored(wanted: str) -> None:
-    (line,) = unknown_variables({failpoints.VARIABLE: wanted})
+@pytest.mark.parametrize("value", ["sync", "sync.after:0", "sync.after:x", "no.such"])
+def test_invalid_failpoint_name_is_ignored_with_a_warning(value: str) -> None:
+    (line,) = unknown_variables({failpoints.VARIABLE: value})
     assert "expected a failpoint's NAME" in line
-    assert failpoints._resolve({failpoints.VARIABLE: wanted}) is failpoints._nothing
+    assert failpoints._resolve({failpoints.VARIABLE: value}) is failpoints._no_op

@@ -28,7 +28,7 @@ def groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_without_limits_it_is_what_the_machine_has(groups: Path) -> None:
+def test_without_limits_the_whole_machine_is_available(groups: Path) -> None:
     assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (8, 8 << 30)
     (groups / "cpu.max").write_text("max 100000\n")
     (groups / "memory.max").write_text("max\n")
@@ -37,14 +37,14 @@ def test_without_limits_it_is_what_the_machine_has(groups: Path) -> None:
 
 
 @pytest.mark.parametrize("where", ["", "system.slice", "system.slice/anchor.service"])
-def test_the_tightest_limit_counts(groups: Path, where: str) -> None:
+def test_tightest_limit_of_any_ancestor_applies(groups: Path, where: str) -> None:
     (groups / "cpu.max").write_text("700000 100000\n")
     (groups / where / "cpu.max").write_text("350000 100000\n")
     (groups / where / "memory.max").write_text("1000000\n")
     assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (3, 1_000_000)
 
 
-def test_there_is_always_one_core(groups: Path) -> None:
+def test_core_count_is_at_least_one(groups: Path) -> None:
     (groups / "cpu.max").write_text("50000 100000\n")
     assert cgroup_limits.core_count() == 1
 

@@ -13,56 +13,56 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.tla import clusters, worlds
-from tests.tla.checker import explain, strays
+from tests.tla.checker import explain, invalid_traces
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from tests.tla.lines import Lines
+    from tests.tla.lines import Trace
 
-LINES_AT_ONCE = 40_000  # TLC needs a few kilobytes per step
+MAX_STEPS_PER_RUN = 40_000  # TLC needs a few kilobytes per step
 
 
-def together(named: Iterable[tuple[str, Lines]]) -> Iterable[dict[str, Lines]]:
+def batches(named: Iterable[tuple[str, Trace]]) -> Iterable[dict[str, Trace]]:
     """Group traces into batches of a size that TLC can handle."""
-    some: dict[str, Lines] = {}
-    for name, lines in named:
-        some[name] = lines
-        if sum(map(len, some.values())) >= LINES_AT_ONCE:
-            yield some
-            some = {}
-    if some:
-        yield some
+    batch: dict[str, Trace] = {}
+    for name, trace in named:
+        batch[name] = trace
+        if sum(map(len, batch.values())) >= MAX_STEPS_PER_RUN:
+            yield batch
+            batch = {}
+    if batch:
+        yield batch
 
 
-def recorded(seeds: range, clusters_: int, rounds: int) -> Iterable[tuple[str, Lines]]:
+def record_all(seeds: range, clusters_: int, rounds: int) -> Iterable[tuple[str, Trace]]:
     """Run and record the clusters and simulations, one at a time."""
     for number in range(clusters_):
         with tempfile.TemporaryDirectory(prefix="anchor-tla-") as directory:
             yield f"cluster {number + 1}", clusters.record(Path(directory), rounds, writes=20)
-    for seed, plan in worlds.drawn(seeds).items():
+    for seed, plan in worlds.covered_plans(seeds).items():
         yield f"seed {seed}", worlds.record(plan)
 
 
-def main(words: Sequence[str] | None = None) -> int:
+def main(argv: Sequence[str] | None = None) -> int:
     """Run the command line. Return 1 if any trace is invalid."""
     parser = argparse.ArgumentParser(prog="python -m tests.tla", description=__doc__)
     parser.add_argument("--seeds", default="0:100", help="simulation seeds, END not included")
     parser.add_argument("--clusters", type=int, default=1, help="three-node clusters")
     parser.add_argument("--rounds", type=int, default=5, help="leader kills and pauses per cluster")
     parser.add_argument("--workers", type=int, default=1, help="TLC threads")
-    arguments = parser.parse_args(words)
+    arguments = parser.parse_args(argv)
     seeds = range(*map(int, arguments.seeds.split(":")))
-    steps = done = astray = 0
-    for some in together(recorded(seeds, arguments.clusters, arguments.rounds)):
-        names = list(some)
-        for number in strays(list(some.values()), workers=arguments.workers):
-            astray += 1
-            print(f"{names[number]}:\n{explain(some[names[number]])}\n")
-        done += len(some)
-        steps += sum(map(len, some.values()))
-        print(f"{done} traces, {steps} steps, {astray} invalid", flush=True)
-    return 1 if astray else 0
+    steps = done = invalid = 0
+    for batch in batches(record_all(seeds, arguments.clusters, arguments.rounds)):
+        names = list(batch)
+        for number in invalid_traces(list(batch.values()), workers=arguments.workers):
+            invalid += 1
+            print(f"{names[number]}:\n{explain(batch[names[number]])}\n")
+        done += len(batch)
+        steps += sum(map(len, batch.values()))
+        print(f"{done} traces, {steps} steps, {invalid} invalid", flush=True)
+    return 1 if invalid else 0
 
 
 if __name__ == "__main__":

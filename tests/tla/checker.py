@@ -15,46 +15,46 @@ from typing import TYPE_CHECKING
 
 from build_zipapp import LOCKS, BuildError, create_environment, install
 from tests.debian import CACHE, locked
-from tests.tla.lines import Line, Translator
+from tests.tla.lines import Step, Translator
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 MODULES = Path(__file__).parent
-BEFORE = 12  # steps shown before the invalid one
+CONTEXT_STEPS = 12  # steps shown before the invalid one
 
 
 class NoCheckerError(LookupError):
     """TLC cannot be installed or run here."""
 
 
-def strays(worlds: Sequence[Sequence[Line]], *, workers: int = 1) -> list[int]:
+def invalid_traces(traces: Sequence[Sequence[Step]], *, workers: int = 1) -> list[int]:
     """Return the indexes of the traces that violate the specification. Raises NoCheckerError."""
-    said = _run(worlds, workers=workers)
-    followed = {int(number) - 1 for number in re.findall(r'<<"valid", (\d+)>>', said)}
-    return [number for number, lines in enumerate(worlds) if lines and number not in followed]
+    output = _run(traces, workers=workers)
+    followed = {int(number) - 1 for number in re.findall(r'<<"valid", (\d+)>>', output)}
+    return [number for number, trace in enumerate(traces) if trace and number not in followed]
 
 
-def explain(lines: Sequence[Line]) -> str:
+def explain(trace: Sequence[Step]) -> str:
     """Replay an invalid trace verbosely, and describe the invalid step and its context."""
-    said = _run([lines], verbose=True)
-    if '"valid"' in said:
+    output = _run([trace], verbose=True)
+    if '"valid"' in output:
         raise AssertionError("TLC accepts a trace that it rejected before")
-    *_, number, rest = re.split(r'^<< *"before step",\s*(\d+),', said, flags=re.MULTILINE)
+    *_, number, rest = re.split(r'^<< *"before step",\s*(\d+),', output, flags=re.MULTILINE)
     position = int(number) - 1
-    before = "\n".join(f"  {line}" for line in lines[max(0, position - BEFORE) : position])
-    known = rest.partition("Model checking")[0].rstrip()
+    before = "\n".join(f"  {line}" for line in trace[max(0, position - CONTEXT_STEPS) : position])
+    state = rest.partition("Model checking")[0].rstrip()
     return (
-        f"{before}\nThe specification does not allow step {number} of {len(lines)}:\n"
-        f"  {lines[position]}\n"
-        f"The server's state, its disk, its pending messages and all sent messages:{known}"
+        f"{before}\nThe specification does not allow step {number} of {len(trace)}:\n"
+        f"  {trace[position]}\n"
+        f"The server's state, its disk, its pending messages and all sent messages:{state}"
     )
 
 
-def _run(worlds: Sequence[Sequence[Line]], *, verbose: bool = False, workers: int = 1) -> str:
+def _run(traces: Sequence[Sequence[Step]], *, verbose: bool = False, workers: int = 1) -> str:
     with tempfile.TemporaryDirectory(prefix="anchor-tla-") as name:
         directory = Path(name)
-        (directory / "Steps.tla").write_text(Translator(worlds).module())
+        (directory / "Steps.tla").write_text(Translator(traces).module())
         settings = (MODULES / "Trace.cfg").read_text()
         if verbose:
             settings = settings.replace("Verbose = FALSE", "Verbose = TRUE")
@@ -67,7 +67,7 @@ def _run(worlds: Sequence[Sequence[Line]], *, verbose: bool = False, workers: in
 def check(module: str, directory: Path, *arguments: str, workers: int = 1) -> str:
     """Run TLC on a module with its configuration, and return the output."""
     java, tlc = programs()
-    ran = subprocess.run(
+    result = subprocess.run(
         [
             java,
             "-XX:+UseSerialGC" if workers == 1 else "-XX:+UseParallelGC",
@@ -83,9 +83,9 @@ def check(module: str, directory: Path, *arguments: str, workers: int = 1) -> st
         text=True,
         check=False,
     )
-    if ran.returncode or "Model checking completed. No error" not in ran.stdout:
-        raise AssertionError(f"TLC failed:\n{ran.stdout[-6000:]}{ran.stderr[-2000:]}")
-    return ran.stdout
+    if result.returncode or "Model checking completed. No error" not in result.stdout:
+        raise AssertionError(f"TLC failed:\n{result.stdout[-6000:]}{result.stderr[-2000:]}")
+    return result.stdout
 
 
 @cache

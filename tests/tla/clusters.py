@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from unittest import mock
 
 from tests.cluster.processes import running_cluster
-from tests.tla.lines import Line, Lines, with_beginnings
+from tests.tla.lines import Step, Trace, with_bootstrap_steps
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -25,7 +25,7 @@ CLIENTS = 3
 TIMEOUT_SECONDS = 6.0
 
 
-def record(directory: Path, rounds: int, writes: int) -> Lines:
+def record(directory: Path, rounds: int, writes: int) -> Trace:
     """Kill and pause the leader of three nodes ``rounds`` times while clients write."""
     journals = directory / "journals"
     journals.mkdir()
@@ -61,9 +61,9 @@ def write(nodes: Sequence[NodeProcess], prefix: str, writes: int) -> None:
 
 
 def _write_some(nodes: Sequence[NodeProcess], writes: int, name: str) -> None:
-    in_turn = itertools.cycle(nodes)
+    rotation = itertools.cycle(nodes)
     for number in range(writes):
-        while not _is_written(next(in_turn), f"/kv/{name}-{number}"):
+        while not _is_written(next(rotation), f"/kv/{name}-{number}"):
             pass  # that node had no leader; try the next
 
 
@@ -74,10 +74,10 @@ def _is_written(node: NodeProcess, path: str) -> bool:
         return False
 
 
-def read(journals: Path) -> Lines:
+def read(journals: Path) -> Trace:
     """Merge the journals of all processes by their shared monotonic clock."""
     written = [
         json.loads(line) for path in journals.iterdir() for line in path.read_text().splitlines()
     ]
     written.sort(key=lambda line: line[0])  # stable: each process's own order stays
-    return with_beginnings(Line(by, does, facts) for _, by, does, facts in written)
+    return with_bootstrap_steps(Step(by, action, fields) for _, by, action, fields in written)

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from tests.mutants.mutant import Simulated
 from tests.mutants.table import MUTANTS
-from tests.tla.worlds import watch
+from tests.tla.worlds import record_with_failure
 
 
 def main(name: str, runs: str) -> int:
@@ -20,9 +20,9 @@ def main(name: str, runs: str) -> int:
     check = MUTANTS[name].check
     assert isinstance(check, Simulated)
     for seed in range(int(runs)):
-        lines, failure = watch(replace(check.plan, seed=check.plan.seed + seed))
+        trace, failure = record_with_failure(replace(check.plan, seed=check.plan.seed + seed))
         if failure is not None and check.claim in failure.claim:
-            print(json.dumps(lines))
+            print(json.dumps(trace))
             return 0
     return 1
 

@@ -10,73 +10,73 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 
-class Line(NamedTuple):
+class Step(NamedTuple):
     """One step of the server ``by``."""
 
     by: str
-    does: str
-    facts: dict[str, object]
+    action: str
+    fields: dict[str, object]
 
     def __str__(self) -> str:
-        told = ", ".join(f"{name} {json.dumps(fact)}" for name, fact in self.facts.items())
-        return f"{self.by} {self.does}" + (f": {told}" if told else "")
+        text = ", ".join(f"{name} {json.dumps(value)}" for name, value in self.fields.items())
+        return f"{self.by} {self.action}" + (f": {text}" if text else "")
 
 
-class Lines(list[Line]):
+class Trace(list[Step]):
     """A journal in memory."""
 
-    def __call__(self, by: str, does: str, **facts: object) -> None:
+    def __call__(self, by: str, action: str, **fields: object) -> None:
         """Append a step."""
-        self.append(Line(by, does, facts))
+        self.append(Step(by, action, fields))
 
 
-def with_beginnings(lines: Iterable[Line]) -> Lines:
+def with_bootstrap_steps(steps: Iterable[Step]) -> Trace:
     """Insert bootstrap steps for servers that already had an entry when they first started."""
-    found, known = Lines(), set()
-    for line in lines:
-        if line.by not in known and line.does == "start" and line.facts["entries"]:
-            found(line.by, "bootstrap", entries=line.facts["entries"])
-            found(line.by, "write", **line.facts)
-            found(line.by, "persist", count=1)
-        known.add(line.by)
-        found.append(line)
-    return found
+    trace, known = Trace(), set()
+    for step in steps:
+        if step.by not in known and step.action == "start" and step.fields["entries"]:
+            trace(step.by, "bootstrap", entries=step.fields["entries"])
+            trace(step.by, "write", **step.fields)
+            trace(step.by, "persist", count=1)
+        known.add(step.by)
+        trace.append(step)
+    return trace
 
 
 class Translator:
-    """Writes traces as the ``Steps`` module that ``Trace.tla`` reads."""
+    """Writes traces as the ``StepRecorder`` module that ``Trace.tla`` reads."""
 
-    def __init__(self, worlds: Sequence[Sequence[Line]]) -> None:
-        self._worlds = worlds
+    def __init__(self, traces: Sequence[Sequence[Step]]) -> None:
+        self._traces = traces
         self._names: dict[str, str] = {}
         self._entries: dict[str, int] = {}  # entry numbers by TLA+ expression
         disks: defaultdict[str, int] = defaultdict(int)
-        for disk in dict.fromkeys(line.by for lines in worlds for line in lines):
+        for disk in dict.fromkeys(step.by for steps in traces for step in steps):
             member_id = disk.partition("/")[0]
             self._names[disk] = member_id + "'" * disks[member_id]  # n1, then n1' for its next disk
             disks[member_id] += 1
 
     def module(self) -> str:
         """Return the module's text."""
-        worlds = [f"<<{_rows(map(self._record, lines))}>>" for lines in self._worlds]
+        traces = [f"<<{_rows(map(self._record, steps))}>>" for steps in self._traces]
         parts = {
             "Servers": f"{{{', '.join(map(self._name, self._names))}}}",
             "Entries": f"<<{_rows(self._entries)}>>",
-            "Traces": f"<<{_rows(worlds)}>>",
+            "Traces": f"<<{_rows(traces)}>>",
         }
         definitions = (f"{name} ==\n{value}\n" for name, value in parts.items())
         return f"---- MODULE Steps ----\n{''.join(definitions)}====\n"
 
-    def _record(self, line: Line) -> str:
-        facts = {"action": line.does, "by": line.by, **line.facts}
-        return f"[{', '.join(f'{name} |-> {self._fact(name, facts[name])}' for name in facts)}]"
+    def _record(self, step: Step) -> str:
+        fields = {"action": step.action, "by": step.by, **step.fields}
+        return f"[{', '.join(f'{name} |-> {self._field(name, fields[name])}' for name in fields)}]"
 
-    def _fact(self, name: str, fact: object) -> str:
+    def _field(self, name: str, value: object) -> str:
         if name in {"by", "for", "of"}:
-            return self._name(str(fact))
+            return self._name(str(value))
         if name == "entries":
-            return f"<<{', '.join(map(self._entry, cast('list[list[object]]', fact)))}>>"
-        return json.dumps(fact).upper() if isinstance(fact, bool) else json.dumps(fact)
+            return f"<<{', '.join(map(self._entry, cast('list[list[object]]', value)))}>>"
+        return json.dumps(value).upper() if isinstance(value, bool) else json.dumps(value)
 
     def _name(self, disk: str) -> str:
         return f'"{self._names.get(disk, disk)}"'

@@ -16,19 +16,19 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
-class File:
+class FileJournal:
     """A journal that survives ``kill -9``: each step is written before it has any effect."""
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
         self._file = -1
 
-    def __call__(self, by: str, does: str, **facts: object) -> None:
+    def __call__(self, by: str, action: str, **fields: object) -> None:
         """Append a step. The file is opened lazily, because the node runs in a forked process."""
         if self._file < 0:
             path = f"{self._directory}/{os.getpid()}.jsonl"
             self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-        os.write(self._file, json.dumps([time.monotonic_ns(), by, does, facts]).encode() + b"\n")
+        os.write(self._file, json.dumps([time.monotonic_ns(), by, action, fields]).encode() + b"\n")
 
 
 def main() -> int:
@@ -38,7 +38,7 @@ def main() -> int:
     from anchor.replica import replica  # noqa: PLC0415 - the same
     from tests.tla.recording import RecordedCore, RecordedReplica  # noqa: PLC0415 - the same
 
-    RecordedCore.journal = File(os.environ["RECORD_INTO"])
+    RecordedCore.journal = FileJournal(os.environ["RECORD_INTO"])
     anchor.raft.Raft = RecordedCore  # type: ignore[misc]  # replaced on purpose
     replica.Replica = RecordedReplica  # type: ignore[misc]  # the same
     from anchor.__main__ import main as start  # noqa: PLC0415 - must see the substitutes

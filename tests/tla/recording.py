@@ -45,7 +45,7 @@ ROLES = {Role.PRE_CANDIDATE: Role.FOLLOWER}  # a pre-vote changes no state
 class Journal(Protocol):
     """Receives the recorded steps."""
 
-    def __call__(self, by: str, does: str, **facts: object) -> None:
+    def __call__(self, by: str, action: str, **fields: object) -> None:
         """Record a step of server ``by``, before any of its effects on other servers."""
 
 
@@ -82,26 +82,26 @@ class RecordedCore(Raft):
             incarnation=incarnation,
         )
         self._name = disk_name(member_id, incarnation)
-        self._heard: Message | None = None
-        self._last = self._end()
-        self._writing: deque[int] = deque()
-        self._agreed = (0, 0)  # a term, and how far the log matches that term's leader
-        self._told: set[tuple[object, ...]] = set()  # vote messages already recorded
-        self._told_match = (0, 0)
+        self._received: Message | None = None
+        self._last = self._last_entry()
+        self._pending_writes: deque[int] = deque()
+        self._matched = (0, 0)  # a term, and how far the log matches that term's leader
+        self._recorded_sends: set[tuple[object, ...]] = set()  # vote messages already recorded
+        self._recorded_match = (0, 0)
         self._voted: dict[int, str] = {}  # by term
         self._matches: dict[str, int] = {}
-        alone = self.log.entries(1, 1) if self.log.last_index == 1 else ()
-        self._note("start", **self._facts(), entries=self._described(alone))
+        only_entry = self.log.entries(1, 1) if self.log.last_index == 1 else ()
+        self._record("start", **self._state(), entries=self._describe(only_entry))
 
     # ----------------------------------------------------------------- recording
 
-    def _note(self, does: str, **facts: object) -> None:
-        self.journal(self._name, does, **facts)
+    def _record(self, action: str, **fields: object) -> None:
+        self.journal(self._name, action, **fields)
 
-    def _end(self) -> tuple[int, int]:
+    def _last_entry(self) -> tuple[int, int]:
         return self.log.last_index, self.log.last_term
 
-    def _facts(self) -> dict[str, object]:
+    def _state(self) -> dict[str, object]:
         """Return the state that the specification compares with its own."""
         voted_for = self.voted_for
         return {
@@ -113,7 +113,7 @@ class RecordedCore(Raft):
             "commit": self.log.commit_index,
         }
 
-    def _described(self, entries: Iterable[Entry]) -> list[list[object]]:
+    def _describe(self, entries: Iterable[Entry]) -> list[list[object]]:
         return [
             [entry.term, crc32(entry.payload, entry.kind) >> 1, self._voters(entry)]
             for entry in entries
@@ -131,71 +131,71 @@ class RecordedCore(Raft):
             if voters
         ]
 
-    def _note_entries(self) -> None:
+    def _record_proposals(self) -> None:
         """Record the entries that a leader has appended since the last step."""
-        if self.role is Role.LEADER and self._end() != self._last:
-            before, self._last = self._last[0], self._end()
+        if self.role is Role.LEADER and self._last_entry() != self._last:
+            before, self._last = self._last[0], self._last_entry()
             grown = self.log.entries(before + 1, 1 << 40)
             # Each configuration is a separate step, checked against the previous one.
-            for is_configuration, some in groupby(grown, _is_configuration):
-                entries = self._described(some)
+            for is_configuration, group in groupby(grown, _is_configuration):
+                entries = self._describe(group)
                 for step in [[each] for each in entries] if is_configuration else [entries]:
-                    self._note("propose", entries=step)
+                    self._record("propose", entries=step)
 
     # ----------------------------------------------------------------- roles and votes
 
     def become_follower(self, term: int, leader_id: str | None) -> None:
-        self._note_entries()
-        is_news = term > self.term or self.role in {Role.CANDIDATE, Role.LEADER}
+        self._record_proposals()
+        is_change = term > self.term or self.role in {Role.CANDIDATE, Role.LEADER}
         super().become_follower(term, leader_id)
-        if is_news:
-            self._note("become follower", term=term)
+        if is_change:
+            self._record("become follower", term=term)
 
     def become_pre_candidate(self) -> None:
         """Start a pre-vote. For a candidate this means abandoning its election."""
         was_candidate = self.role is Role.CANDIDATE
         super().become_pre_candidate()
         if was_candidate:
-            self._note("become follower", term=self.term)
+            self._record("become follower", term=self.term)
 
     def become_candidate(self) -> None:
-        self._note_entries()
+        self._record_proposals()
         super().become_candidate()
         self._voted[self.term] = self._name
-        self._note("become candidate", term=self.term)
+        self._record("become candidate", term=self.term)
 
     def become_leader(self) -> None:
         self._matches.clear()
-        self._note("become leader", term=self.term)
+        self._record("become leader", term=self.term)
         super().become_leader()
 
     def vote_for(self, candidate: str) -> None:
         super().vote_for(candidate)
-        asked = self._heard
-        assert isinstance(asked, RequestVote)
-        self._voted[self.term] = disk_name(candidate, asked.incarnation)
-        self._note("vote", **self._asked(asked, self._voted[self.term]))
+        request = self._received
+        assert isinstance(request, RequestVote)
+        self._voted[self.term] = disk_name(candidate, request.incarnation)
+        self._record("vote", **self._request_fields(request, self._voted[self.term]))
 
     @staticmethod
-    def _asked(asked: RequestVote, candidate: str) -> dict[str, object]:
+    def _request_fields(request: RequestVote, candidate: str) -> dict[str, object]:
         return {
             "for": candidate,
-            "term": asked.term,
-            "index": asked.last_log_index,
-            "last": asked.last_log_term,
+            "term": request.term,
+            "index": request.last_log_index,
+            "last": request.last_log_term,
         }
 
     # ----------------------------------------------------------------- received messages
 
     def step(self, message: Message) -> None:
-        before, self._heard = self._heard, message
+        before, self._received = self._received, message
         try:
-            self._hear(message)
+            self._record_received(message)
             super().step(message)
         finally:
-            self._heard = before
+            self._received = before
 
-    def _hear(self, message: Message) -> None:
+    def _record_received(self, message: Message) -> None:
         if message.term != self.term:
             return
         match message:
@@ -204,8 +204,8 @@ class RecordedCore(Raft):
                     voter = disk_name(message.sender, message.incarnation)
                     if message.sender == self.id:
                         voter = self._name
-                        self._say_vote(self.term, self._name)
-                    self._note("receive vote", of=voter)
+                        self._record_vote_sent(self.term, self._name)
+                    self._record("receive vote", of=voter)
             case (
                 AppendEntriesResponse(success=True, match_index=index)
                 | InstallSnapshotResponse(success=True, match_index=index)
@@ -217,26 +217,26 @@ class RecordedCore(Raft):
                 disk = disk_name(member.id, member.incarnation)
                 if index > self._matches.get(disk, 0):
                     self._matches[disk] = index
-                    self._note("receive ack", of=disk, index=index)
+                    self._record("receive ack", of=disk, index=index)
 
     # ----------------------------------------------------------------- the log
 
     def send_after_persist(self, message: Message) -> None:
-        self._accepted(message)
+        self._record_if_success(message)
         super().send_after_persist(message)
 
     def send(self, message: Message) -> None:
-        self._accepted(message)
+        self._record_if_success(message)
         super().send(message)
 
-    def _accepted(self, message: Message) -> None:
+    def _record_if_success(self, message: Message) -> None:
         """Record the leader's entries as accepted if this is a success response."""
         is_success = isinstance(message, AppendEntriesResponse | InstallSnapshotResponse)
         if is_success and message.success:  # type: ignore[attr-defined]  # both have it
-            self._note_accepted()
+            self._record_accepted()
 
-    def _note_accepted(self) -> None:
-        match self._heard:
+    def _record_accepted(self) -> None:
+        match self._received:
             case AppendEntries(prev_log_index=before, prev_log_term=term, entries=entries):
                 last = before + len(entries)
                 while last > max(before, self.log.commit_index) and not self.log.matches(
@@ -248,15 +248,15 @@ class RecordedCore(Raft):
                 last = snapshot.last_included_index
             case _:
                 return
-        end, known = self._end(), self._agreed
+        end, known = self._last_entry(), self._matched
         if end == self._last and known[0] == self.term and known[1] >= last:
             return
-        self._last, self._agreed = end, (self.term, last)
-        self._note(
+        self._last, self._matched = end, (self.term, last)
+        self._record(
             "accept",
             before=before,
             term=term,
-            entries=self._described(entries),
+            entries=self._describe(entries),
             until=last,
             index=end[0],
             last=end[1],
@@ -265,82 +265,82 @@ class RecordedCore(Raft):
     def commit_to(self, index: int) -> None:
         if index > self.log.commit_index:
             if self.role is Role.LEADER:
-                self._note_entries()
+                self._record_proposals()
             else:
-                self._note_accepted()
-            self._note("commit", index=index)
+                self._record_accepted()
+            self._record("commit", index=index)
         super().commit_to(index)
 
     def install_snapshot(self, message: InstallSnapshot) -> None:
         super().install_snapshot(message)
-        self._note_accepted()
-        self._note("commit", index=message.snapshot.last_included_index)
+        self._record_accepted()
+        self._record("commit", index=message.snapshot.last_included_index)
 
     def bootstrap(self, configuration: Configuration) -> Proposed:
         if not self.term and not self.log.last_index:
             first = Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())
             self._last = (1, 1)
-            self._note("bootstrap", entries=self._described([first]))
+            self._record("bootstrap", entries=self._describe([first]))
         return super().bootstrap(configuration)
 
     # ----------------------------------------------------------------- the disk
 
     def ready(self) -> Ready:
-        self._note_entries()
+        self._record_proposals()
         ready = super().ready()
         if ready.must_persist:
-            self._writing.append(ready.number)
-            self._note("write", **self._facts())
+            self._pending_writes.append(ready.number)
+            self._record("write", **self._state())
         return ready
 
     def persisted(self, number: int) -> None:
         count = 0
-        while self._writing and self._writing[0] <= number:
-            self._writing.popleft()
+        while self._pending_writes and self._pending_writes[0] <= number:
+            self._pending_writes.popleft()
             count += 1
         if count:
-            self._note("persist", count=count)
+            self._record("persist", count=count)
         super().persisted(number)
 
     # ----------------------------------------------------------------- sent messages
 
-    def leave(self, messages: Sequence[Message]) -> None:
+    def record_sent(self, messages: Sequence[Message]) -> None:
         """Record messages that are about to be sent."""
         for message in messages:
             match message:
                 case RequestVote(pre_vote=False):
-                    self._say("request vote", **self._asked(message, self._name))
+                    self._record_once("request vote", **self._request_fields(message, self._name))
                 case RequestVoteResponse(vote_granted=True, pre_vote=False):
-                    self._say_vote(message.term, self._voted[message.term])
+                    self._record_vote_sent(message.term, self._voted[message.term])
                 case (
                     AppendEntriesResponse(success=True, match_index=index)
                     | InstallSnapshotResponse(success=True, match_index=index)
                 ):
-                    if index and (message.term, index) > self._told_match:
-                        self._told_match = (message.term, index)
-                        self._note("send ack", term=message.term, index=index)
+                    if index and (message.term, index) > self._recorded_match:
+                        self._recorded_match = (message.term, index)
+                        self._record("send ack", term=message.term, index=index)
 
-    def _say_vote(self, term: int, candidate: str) -> None:
-        self._say("send vote", term=term, **{"for": candidate})
+    def _record_vote_sent(self, term: int, candidate: str) -> None:
+        self._record_once("send vote", term=term, **{"for": candidate})
 
-    def _say(self, does: str, **facts: object) -> None:
-        if (does, *facts.values()) not in self._told:
-            self._told.add((does, *facts.values()))
-            self._note(does, **facts)
+    def _record_once(self, action: str, **fields: object) -> None:
+        if (action, *fields.values()) not in self._recorded_sends:
+            self._recorded_sends.add((action, *fields.values()))
+            self._record(action, **fields)
 
 
 class RecordedReplica(Replica):
     """A replica that reports messages to its core at the moment they are sent."""
 
     def __init__(
-        self, raft: Raft, log: Log, machine: StateMachine, outside: ReplicaHost, **facts: object
+        self, raft: Raft, log: Log, machine: StateMachine, outside: ReplicaHost, **fields: object
     ) -> None:
         assert isinstance(raft, RecordedCore)
-        door = cast("ReplicaHost", _Door(raft, outside))
-        super().__init__(raft, log, machine, door, **facts)  # type: ignore[arg-type]  # as given
+        observed = cast("ReplicaHost", _SendObserver(raft, outside))
+        super().__init__(raft, log, machine, observed, **fields)  # type: ignore[arg-type]  # as given
 
 
-class _Door:
+class _SendObserver:
     """Wraps the replica's environment to observe outgoing messages."""
 
     def __init__(self, core: RecordedCore, outside: ReplicaHost) -> None:
@@ -348,7 +348,7 @@ class _Door:
         self._outside = outside
 
     def send(self, messages: Sequence[Message]) -> None:
-        self._core.leave(messages)
+        self._core.record_sent(messages)
         self._outside.send(messages)
 
     def __getattr__(self, name: str) -> object:

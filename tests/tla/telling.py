@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tests.tla.lines import Lines
+from tests.tla.lines import Trace
 
 SERVERS = ("n1", "n2", "n3")
 
 
-class Telling(Lines):
+class TraceBuilder(Trace):
     """A trace of three servers, with methods that append steps and track the servers' state."""
 
     def __init__(self) -> None:

@@ -11,132 +11,132 @@ import pytest
 
 from tests.mutants.sources import copy_sources
 from tests.mutants.table import MUTANTS
-from tests.tla.checker import NoCheckerError, programs, strays
-from tests.tla.lines import Line
-from tests.tla.telling import Telling
+from tests.tla.checker import NoCheckerError, invalid_traces, programs
+from tests.tla.lines import Step
+from tests.tla.telling import TraceBuilder
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
 
-def two_votes_in_a_term() -> Telling:
+def two_votes_in_a_term() -> TraceBuilder:
     """§5.2: one vote per term."""
-    told = Telling()
-    told.campaign("n1")
-    told.campaign("n2")
-    told.follow("n3", "n1")
-    told.vote("n3", "n1")
-    told.vote("n3", "n2")
-    return told
+    trace = TraceBuilder()
+    trace.campaign("n1")
+    trace.campaign("n2")
+    trace.follow("n3", "n1")
+    trace.vote("n3", "n1")
+    trace.vote("n3", "n2")
+    return trace
 
 
-def vote_for_who_lacks_entries() -> Telling:
+def vote_for_an_outdated_log() -> TraceBuilder:
     """§5.4.1: the candidate's log has to be at least as up-to-date."""
-    told = Telling()
-    told.elect("n1", "n2")
-    told.propose("n1", 1)
-    told.campaign("n3")
-    told.campaign("n3")
-    told.follow("n1", "n3")
-    told.vote("n1", "n3")
-    return told
+    trace = TraceBuilder()
+    trace.elect("n1", "n2")
+    trace.propose("n1", 1)
+    trace.campaign("n3")
+    trace.campaign("n3")
+    trace.follow("n1", "n3")
+    trace.vote("n1", "n3")
+    return trace
 
 
-def vote_said_before_it_is_durable() -> Telling:
+def vote_sent_before_it_is_durable() -> TraceBuilder:
     """Figure 2: a crash could lose the vote and allow a second one."""
-    told = Telling()
-    told.campaign("n1")
-    told.follow("n2", "n1")
-    told.vote("n2", "n1")
-    told("n2", "send vote", term=2, **{"for": "n1"})
-    return told
+    trace = TraceBuilder()
+    trace.campaign("n1")
+    trace.follow("n2", "n1")
+    trace.vote("n2", "n1")
+    trace("n2", "send vote", term=2, **{"for": "n1"})
+    return trace
 
 
-def leader_without_a_majority() -> Telling:
+def leader_without_a_majority() -> TraceBuilder:
     """§5.2: its own vote is one of three."""
-    told = Telling()
-    told.campaign("n1")
-    told("n1", "become leader", term=2)
-    return told
+    trace = TraceBuilder()
+    trace.campaign("n1")
+    trace("n1", "become leader", term=2)
+    return trace
 
 
-def entry_acknowledged_before_it_is_durable() -> Telling:
+def entry_acknowledged_before_it_is_durable() -> TraceBuilder:
     """Figure 2: the leader would count an entry that a crash could lose."""
-    told = Telling()
-    told.elect("n1", "n2")
-    told.propose("n1", 1)
-    told.replicate("n1", "n2", 1)
-    told("n2", "send ack", term=2, index=2)
-    return told
+    trace = TraceBuilder()
+    trace.elect("n1", "n2")
+    trace.propose("n1", 1)
+    trace.replicate("n1", "n2", 1)
+    trace("n2", "send ack", term=2, index=2)
+    return trace
 
 
-def commit_without_a_majority() -> Telling:
+def commit_without_a_majority() -> TraceBuilder:
     """§5.3: it is on one disk of three."""
-    told = Telling()
-    told.elect("n1", "n2")
-    told.propose("n1", 1)
-    told.commit("n1", 2)
-    return told
+    trace = TraceBuilder()
+    trace.elect("n1", "n2")
+    trace.propose("n1", 1)
+    trace.commit("n1", 2)
+    return trace
 
 
-def old_entry_committed_by_counting() -> Telling:
+def old_entry_committed_by_counting() -> TraceBuilder:
     """§5.4.2, Figure 8: two of three have the entry, but a server without it can still win."""
-    told = Telling()
-    told.elect("n1", "n2")
-    told.propose("n1", 1)
-    told.follow("n3", "n1")
-    told.elect("n3", "n2")  # in term 3, without that entry
-    told.follow("n1", "n3")
-    told.elect("n1", "n2")
-    told.replicate("n1", "n2", 1)
-    told.save("n2")
-    told.acknowledge("n2", "n1")
-    told.commit("n1", 2)
-    return told
+    trace = TraceBuilder()
+    trace.elect("n1", "n2")
+    trace.propose("n1", 1)
+    trace.follow("n3", "n1")
+    trace.elect("n3", "n2")  # in term 3, without that entry
+    trace.follow("n1", "n3")
+    trace.elect("n1", "n2")
+    trace.replicate("n1", "n2", 1)
+    trace.save("n2")
+    trace.acknowledge("n2", "n1")
+    trace.commit("n1", 2)
+    return trace
 
 
-def committed_entry_truncated() -> Telling:
+def committed_entry_truncated() -> TraceBuilder:
     """§5.4.3: a late append that ends before the entry is no conflict and must not truncate."""
-    told = Telling()
-    told.elect("n1", "n2")
-    told.propose("n1", 1)
-    told.propose("n1", 2)
-    told.replicate("n1", "n2", 1)
-    told.save("n2")
-    told.acknowledge("n2", "n1")
-    told.commit("n1", 3)
-    entries = told.logs["n1"][1:2]
-    told("n2", "accept", before=1, term=1, entries=entries, until=2, index=2, last=2)
-    return told
+    trace = TraceBuilder()
+    trace.elect("n1", "n2")
+    trace.propose("n1", 1)
+    trace.propose("n1", 2)
+    trace.replicate("n1", "n2", 1)
+    trace.save("n2")
+    trace.acknowledge("n2", "n1")
+    trace.commit("n1", 3)
+    entries = trace.logs["n1"][1:2]
+    trace("n2", "accept", before=1, term=1, entries=entries, until=2, index=2, last=2)
+    return trace
 
 
-def entry_that_its_leader_never_had() -> Telling:
+def entry_that_its_leader_never_had() -> TraceBuilder:
     """§5.3: a term and an index identify one entry."""
-    told = Telling()
-    told.elect("n1", "n2")
-    told.propose("n1", 1)
-    told("n2", "accept", before=1, term=1, entries=[[2, 7, []]], until=2, index=2, last=2)
-    return told
+    trace = TraceBuilder()
+    trace.elect("n1", "n2")
+    trace.propose("n1", 1)
+    trace("n2", "accept", before=1, term=1, entries=[[2, 7, []]], until=2, index=2, last=2)
+    return trace
 
 
-def two_voters_changed_at_once() -> Telling:
+def two_voters_changed_at_once() -> TraceBuilder:
     """§6: without a joint configuration, two majorities may be disjoint."""
-    told = Telling()
-    told.elect("n1", "n2")
-    told.propose("n1", 1)
-    told.replicate("n1", "n2", 1)
-    told.save("n2")
-    told.acknowledge("n2", "n1")
-    told.commit("n1", 2)
-    told("n1", "propose", entries=[[2, 2, [["n1"]]]])
-    return told
+    trace = TraceBuilder()
+    trace.elect("n1", "n2")
+    trace.propose("n1", 1)
+    trace.replicate("n1", "n2", 1)
+    trace.save("n2")
+    trace.acknowledge("n2", "n1")
+    trace.commit("n1", 2)
+    trace("n1", "propose", entries=[[2, 2, [["n1"]]]])
+    return trace
 
 
-FAULTS: list[Callable[[], Telling]] = [
+FAULTS: list[Callable[[], TraceBuilder]] = [
     two_votes_in_a_term,
-    vote_for_who_lacks_entries,
-    vote_said_before_it_is_durable,
+    vote_for_an_outdated_log,
+    vote_sent_before_it_is_durable,
     leader_without_a_majority,
     entry_acknowledged_before_it_is_durable,
     commit_without_a_majority,
@@ -148,7 +148,7 @@ FAULTS: list[Callable[[], Telling]] = [
 
 
 # The mutants in tests.mutants whose faults the specification covers.
-FAULTS_OF_THE_CORE = ("figure-8", "vote-lost-on-restart", "acknowledgement-before-sync")
+CORE_MUTANTS = ("figure-8", "vote-lost-on-restart", "acknowledgement-before-sync")
 
 
 @pytest.fixture(autouse=True)
@@ -159,21 +159,21 @@ def _checker() -> None:
         pytest.skip(str(error))
 
 
-def test_each_fault_is_refused_and_nothing_before_it() -> None:
+def test_each_violation_is_rejected_at_its_last_step() -> None:
     faults = [fault() for fault in FAULTS]
-    until_then = [told[:-1] for told in faults]
-    assert strays([*faults, *until_then]) == list(range(len(faults)))
+    prefixes = [trace[:-1] for trace in faults]
+    assert invalid_traces([*faults, *prefixes]) == list(range(len(faults)))
 
 
-def test_faults_of_the_core_itself_are_refused(tmp_path: Path) -> None:
+def test_traces_of_mutated_cores_are_rejected(tmp_path: Path) -> None:
     """test_traces.py checks traces of the unmodified core."""
-    worlds = [record_fault(name, tmp_path / name) for name in FAULTS_OF_THE_CORE]
-    assert strays(worlds) == list(range(len(worlds)))
+    traces = [record_fault(name, tmp_path / name) for name in CORE_MUTANTS]
+    assert invalid_traces(traces) == list(range(len(traces)))
 
 
-def record_fault(name: str, directory: Path) -> list[Line]:
+def record_fault(name: str, directory: Path) -> list[Step]:
     """Record a simulation in a copy of the sources with this mutant applied."""
     copy_sources(directory, MUTANTS[name])
     command = [sys.executable, "-m", "tests.tla.record_mutant", name, "10"]
-    ran = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=True)
-    return [Line(*line) for line in json.loads(ran.stdout)]
+    result = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=True)
+    return [Step(*line) for line in json.loads(result.stdout)]

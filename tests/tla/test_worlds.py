@@ -8,7 +8,7 @@ import pytest
 
 from tests.simulation.plan import generate_plan
 from tests.tla import clusters, worlds
-from tests.tla.checker import NoCheckerError, explain, programs, strays
+from tests.tla.checker import NoCheckerError, explain, invalid_traces, programs
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -24,15 +24,15 @@ def _checker() -> None:
         pytest.skip(str(error))
 
 
-def test_simulated_cores_keep_to_the_rules() -> None:
-    some = [worlds.record(generate_plan(seed)) for seed in SEEDS]
-    for number in strays(some):
-        pytest.fail(f"seed {SEEDS[number]}:\n{explain(some[number])}", pytrace=False)
+def test_simulation_traces_satisfy_the_specification() -> None:
+    traces = [worlds.record(generate_plan(seed)) for seed in SEEDS]
+    for number in invalid_traces(traces):
+        pytest.fail(f"seed {SEEDS[number]}:\n{explain(traces[number])}", pytrace=False)
 
 
-def test_real_nodes_keep_to_the_rules(tmp_path: Path) -> None:
+def test_real_cluster_traces_satisfy_the_specification(tmp_path: Path) -> None:
     """The leader is killed and its successor is paused, while clients write."""
-    lines = clusters.record(tmp_path, rounds=1, writes=5)
-    assert sum(line.does == "become leader" for line in lines) >= 3, "no failover happened"
-    if strays([lines]):
-        pytest.fail(explain(lines), pytrace=False)
+    trace = clusters.record(tmp_path, rounds=1, writes=5)
+    assert sum(line.action == "become leader" for line in trace) >= 3, "no failover happened"
+    if invalid_traces([trace]):
+        pytest.fail(explain(trace), pytrace=False)

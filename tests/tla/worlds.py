@@ -9,27 +9,27 @@ from tests.simulation import node as nodes
 from tests.simulation.old_copies import DiskRollback
 from tests.simulation.plan import generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
-from tests.tla.lines import Lines, with_beginnings
+from tests.tla.lines import Trace, with_bootstrap_steps
 from tests.tla.recording import RecordedCore, RecordedReplica
 
 if TYPE_CHECKING:
     from tests.simulation.plan import Plan
 
 
-def record(plan: Plan) -> Lines:
+def record(plan: Plan) -> Trace:
     """Run a simulation and return its trace. Raises if the simulation fails."""
-    lines, failure = watch(plan)
+    trace, failure = record_with_failure(plan)
     if failure is not None:
         raise failure
-    return lines
+    return trace
 
 
-def watch(plan: Plan) -> tuple[Lines, SimulationFailed | None]:
+def record_with_failure(plan: Plan) -> tuple[Trace, SimulationFailed | None]:
     """Run a simulation and return its trace together with its failure, if any."""
-    lines = Lines()
+    trace = Trace()
 
     class Core(RecordedCore, nodes.ObservedRaft):
-        journal = lines
+        journal = trace
 
     failure = None
     with mock.patch.multiple(nodes, WatchedCore=Core, Replica=RecordedReplica):
@@ -37,15 +37,15 @@ def watch(plan: Plan) -> tuple[Lines, SimulationFailed | None]:
             Simulation(plan).run()
         except SimulationFailed as error:
             failure = error
-    return with_beginnings(lines), failure
+    return with_bootstrap_steps(trace), failure
 
 
-def is_within_the_rules(plan: Plan) -> bool:
+def is_covered_by_specification(plan: Plan) -> bool:
     """Return whether the plan never rolls back a disk, which Raft does not tolerate."""
     return not any(isinstance(fault, DiskRollback) for fault in plan.faults)
 
 
-def drawn(seeds: range) -> dict[int, Plan]:
+def covered_plans(seeds: range) -> dict[int, Plan]:
     """Return the plans of those seeds that the specification covers."""
     plans = {seed: generate_plan(seed) for seed in seeds}
-    return {seed: plan for seed, plan in plans.items() if is_within_the_rules(plan)}
+    return {seed: plan for seed, plan in plans.items() if is_covered_by_specification(plan)}

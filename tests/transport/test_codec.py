@@ -23,8 +23,8 @@ from anchor.transport.codec import Malformed
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-DISK = 2**64 - 1  # the sender's incarnation
-HEADER = codec.header("c", "a", DISK, "b", 7)
+INCARNATION = 2**64 - 1  # the sender's incarnation
+HEADER = codec.header("c", "a", INCARNATION, "b", 7)
 TERM = st.integers(1, 2**63 - 1)
 INDEX = st.integers(0, 2**62)
 ANY = st.integers(0, 2**64 - 1)
@@ -54,7 +54,7 @@ def appends(draw: st.DrawFn) -> AppendEntries:
 
 
 @given(appends())
-def test_an_append_survives_the_wire(message: AppendEntries) -> None:
+def test_append_round_trips(message: AppendEntries) -> None:
     header, decoded = codec.decode_append(codec.encode_append(HEADER, message))
     assert decoded == message
     assert header == HEADER
@@ -69,7 +69,7 @@ BOOLEAN = st.booleans()
         *[TERM, st.just("a"), st.just("b"), BOOLEAN, INDEX, INDEX, INDEX, INDEX, ANY, ANY],
     )
 )
-def test_an_append_response_survives_the_wire(message: AppendEntriesResponse) -> None:
+def test_append_response_round_trips(message: AppendEntriesResponse) -> None:
     wire = codec.encode_append_response(HEADER, message)
     assert codec.decode_append_response(wire) == (HEADER, message)
 
@@ -77,19 +77,20 @@ def test_an_append_response_survives_the_wire(message: AppendEntriesResponse) ->
 @given(
     st.builds(
         RequestVote,
-        *[TERM, st.just("a"), st.just("b"), INDEX, INDEX, BOOLEAN, BOOLEAN, st.just(DISK)],
+        *[TERM, st.just("a"), st.just("b"), INDEX, INDEX, BOOLEAN, BOOLEAN, st.just(INCARNATION)],
     ),
     st.builds(
-        RequestVoteResponse, *[TERM, st.just("a"), st.just("b"), BOOLEAN, BOOLEAN, st.just(DISK)]
+        RequestVoteResponse,
+        *[TERM, st.just("a"), st.just("b"), BOOLEAN, BOOLEAN, st.just(INCARNATION)],
     ),
 )
-def test_votes_survive_the_wire(vote: RequestVote, answer: RequestVoteResponse) -> None:
+def test_votes_and_timeout_now_round_trip(vote: RequestVote, response: RequestVoteResponse) -> None:
     assert codec.decode_vote(codec.encode_vote(HEADER, vote)) == (HEADER, vote)
-    wire = codec.encode_vote_response(HEADER, answer)
-    assert codec.decode_vote_response(wire) == (HEADER, answer)
-    handover = TimeoutNow(vote.term, "a", "b")
-    wire = codec.encode_timeout_now(HEADER, handover)
-    assert codec.decode_timeout_now(wire) == (HEADER, handover)
+    wire = codec.encode_vote_response(HEADER, response)
+    assert codec.decode_vote_response(wire) == (HEADER, response)
+    timeout_now = TimeoutNow(vote.term, "a", "b")
+    wire = codec.encode_timeout_now(HEADER, timeout_now)
+    assert codec.decode_timeout_now(wire) == (HEADER, timeout_now)
 
 
 def raw_append(**fields: object) -> bytes:
@@ -98,7 +99,7 @@ def raw_append(**fields: object) -> bytes:
     return raft_pb2.AppendEntriesRequest(**fields).SerializeToString()  # type: ignore[arg-type]
 
 
-GOOD = Entry(4, 5, EntryKind.COMMAND, b"x").encode()
+VALID_ENTRY = Entry(4, 5, EntryKind.COMMAND, b"x").encode()
 
 
 @pytest.mark.parametrize(
@@ -109,17 +110,17 @@ GOOD = Entry(4, 5, EntryKind.COMMAND, b"x").encode()
         ("is out of range", raw_append(term=2**63)),
         ("is out of range", raw_append(term=2**64 - 1)),
         ("index .* is out of range", raw_append(prev_log_index=2**63)),
-        ("index .* is out of range", raw_append(prev_log_index=2**63 - 1, entries=[GOOD])),
+        ("index .* is out of range", raw_append(prev_log_index=2**63 - 1, entries=[VALID_ENTRY])),
         ("index .* is out of range", raw_append(commit_index=2**63)),
         ("prev_log_term 9 is above term 5", raw_append(prev_log_term=9)),
         ("entry 4 cannot be decoded", raw_append(entries=[b""])),
         ("entry 4 cannot be decoded", raw_append(entries=[b"\x01short"])),
-        ("entry 4 cannot be decoded", raw_append(entries=[b"\x63" + GOOD[1:]])),
+        ("entry 4 cannot be decoded", raw_append(entries=[b"\x63" + VALID_ENTRY[1:]])),
         ("entry 4 .* term 6", raw_append(entries=[Entry(4, 6, EntryKind.NOOP, b"").encode()])),
         ("entry 4 .* term 1", raw_append(entries=[Entry(4, 1, EntryKind.NOOP, b"").encode()])),
         (
             "entry 5 .* term 4",
-            raw_append(entries=[GOOD, Entry(5, 4, EntryKind.NOOP, b"").encode()]),
+            raw_append(entries=[VALID_ENTRY, Entry(5, 4, EntryKind.NOOP, b"").encode()]),
         ),
     ],
 )
@@ -151,7 +152,7 @@ DECODERS: list[Callable[[bytes], object]] = [
 
 @pytest.mark.parametrize("decode", DECODERS, ids=lambda decode: decode.__name__)
 @given(st.binary(max_size=80))
-def test_any_bytes_are_a_message_or_malformed(
+def test_decoders_raise_only_malformed_for_random_bytes(
     decode: Callable[[bytes], object], wire: bytes
 ) -> None:
     with contextlib.suppress(Malformed):
@@ -159,14 +160,14 @@ def test_any_bytes_are_a_message_or_malformed(
 
 
 @pytest.mark.parametrize("term", [0, 2**63, 2**64 - 1])
-def test_absurd_terms_of_votes_and_handovers_are_malformed(term: int) -> None:
+def test_vote_and_timeout_now_with_term_out_of_range_are_malformed(term: int) -> None:
     with pytest.raises(Malformed, match="out of range"):
         codec.decode_vote(codec.encode_vote(HEADER, RequestVote(term, "a", "b", 0, 0)))
     with pytest.raises(Malformed, match="out of range"):
         codec.decode_timeout_now(codec.encode_timeout_now(HEADER, TimeoutNow(term, "a", "b")))
 
 
-def test_another_protocol_version_is_named() -> None:
+def test_unsupported_protocol_version_is_named_in_the_error() -> None:
     wire = raft_pb2.IdentifyResponse(protocol_version=9, id="z").SerializeToString()
     with pytest.raises(Malformed, match="version 9"):
         codec.decode_identification(wire)
@@ -184,12 +185,12 @@ def test_remembered_state_out_of_range_is_malformed(field: str) -> None:
         )
 
 
-def test_a_forward_request_must_ask_something() -> None:
+def test_empty_forward_request_is_malformed() -> None:
     with pytest.raises(Malformed, match="empty"):
         codec.decode_forward(b"")
 
 
-ORDERS: list[admin_requests.AdminOperation] = [
+OPERATIONS: list[admin_requests.AdminOperation] = [
     admin_requests.Promote("n1"),
     admin_requests.Transfer(),
     admin_requests.Replace((TargetMember("n1", "a:1", "h:1", voter=False),), force=True),
@@ -197,9 +198,13 @@ ORDERS: list[admin_requests.AdminOperation] = [
 ]
 
 
-@pytest.mark.parametrize("order", [*ORDERS, admin_requests.Move("n1", DISK, "a:1", "h:1")])
+@pytest.mark.parametrize(
+    "order", [*OPERATIONS, admin_requests.Move("n1", INCARNATION, "a:1", "h:1")]
+)
 @pytest.mark.parametrize("forwarded", [False, True])
-def test_orders_survive_the_wire(order: admin_requests.AdminOperation, *, forwarded: bool) -> None:
+def test_admin_requests_round_trip(
+    order: admin_requests.AdminOperation, *, forwarded: bool
+) -> None:
     request = AdminRequest(order, forwarded)
     assert codec.decode_admin_request(codec.encode_admin_request(HEADER, request)) == (
         HEADER,
@@ -207,8 +212,8 @@ def test_orders_survive_the_wire(order: admin_requests.AdminOperation, *, forwar
     )
 
 
-@pytest.mark.parametrize("order", ORDERS)
-def test_the_first_releases_are_understood_when_they_give_orders(
+@pytest.mark.parametrize("order", OPERATIONS)
+def test_legacy_admin_request_in_a_join_is_decoded(
     order: admin_requests.AdminOperation,
 ) -> None:
     request = AdminRequest(order, forwarded=True)
@@ -228,6 +233,6 @@ def test_the_first_releases_are_understood_when_they_give_orders(
         b'{"order": "Promote", "member_id": "\\ud800"}',
     ],
 )  # fmt: skip
-def test_what_is_no_order_is_malformed(order: bytes) -> None:
+def test_invalid_legacy_admin_request_is_malformed(order: bytes) -> None:
     with pytest.raises(Malformed, match="admin operation"):
         codec.decode_join(raft_pb2.JoinRequest(order=order).SerializeToString())

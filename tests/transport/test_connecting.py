@@ -23,7 +23,7 @@ def listener() -> Iterator[socket.socket]:
         yield listener
 
 
-def test_a_name_whose_first_address_is_dead_is_reached_at_the_next(
+def test_next_address_is_tried_if_the_first_is_dead(
     listener: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One address drops SYNs and one refuses the connection."""
@@ -34,8 +34,8 @@ def test_a_name_whose_first_address_is_dead_is_reached_at_the_next(
             filler.setblocking(False)
             filler.connect_ex(full.getsockname())
         hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.1"]
-        found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, port)) for host in hosts]
-        monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: found)
+        addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, port)) for host in hosts]
+        monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: addresses)
         monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.2)
         with dialing.connect(("several.example", port)) as sock:
             assert sock.getpeername() == ("127.0.0.1", port)
@@ -43,52 +43,52 @@ def test_a_name_whose_first_address_is_dead_is_reached_at_the_next(
             filler.close()
 
 
-def test_an_answer_that_takes_long_is_waited_for(
+def test_slow_attempt_is_not_cancelled_by_later_ones(
     listener: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun: list[FarSocket] = []
-    all_are_begun = Event()
+    started: list[SlowSocket] = []
+    all_started = Event()
 
-    class FarSocket(gevent.socket.socket):
+    class SlowSocket(gevent.socket.socket):
         """Only the first attempt connects, and only after the last one has started."""
 
         def connect(self, address: Any) -> None:  # noqa: ANN401 - depends on the address family
-            begun.append(self)
-            if len(begun) == 2:  # the last attempt must not time out on a busy machine
+            started.append(self)
+            if len(started) == 2:  # the last attempt must not time out on a busy machine
                 monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 60.0)
-            if len(begun) == 3:
-                all_are_begun.set()
-            (all_are_begun if self is begun[0] else Event()).wait()
+            if len(started) == 3:
+                all_started.set()
+            (all_started if self is started[0] else Event()).wait()
             super().connect(address)
 
-    found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", listener.getsockname())]
-    monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: found)  # at once
-    monkeypatch.setattr(dialing, "Socket", FarSocket)
+    addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", listener.getsockname())]
+    monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: addresses)  # at once
+    monkeypatch.setattr(dialing, "Socket", SlowSocket)
     monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.01)
     with dialing.connect(listener.getsockname()) as sock:
-        assert sock is begun[0]
+        assert sock is started[0]
     gevent.idle()  # let the other attempts exit
-    assert [each.fileno() for each in begun] == [-1] * 3
+    assert [each.fileno() for each in started] == [-1] * 3
 
 
-def test_a_name_is_looked_up_once_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_lookups_of_one_name_are_shared(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise unresponsive name servers would occupy all of gevent's threads."""
     lookups: list[object] = []
-    answered = Event()
+    responded = Event()
 
-    def look_up(*name: object, **_: object) -> Any:  # noqa: ANN401 - never returns
+    def resolve(*name: object, **_: object) -> Any:  # noqa: ANN401 - never returns
         lookups.append(name)
-        answered.wait()
+        responded.wait()
         raise socket.gaierror(-3, "Temporary failure in name resolution")
 
-    monkeypatch.setattr(dialing, "getaddrinfo", look_up)
+    monkeypatch.setattr(dialing, "getaddrinfo", resolve)
     monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.01)
     for _ in range(3):
         with pytest.raises(CallFailed, match=r"DNS lookup .* timed out"):
             dialing.connect(("slow.example", 1))
     assert len(lookups) == 1
     monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 5)
-    gevent.spawn(answered.set)
+    gevent.spawn(responded.set)
     with pytest.raises(CallFailed, match="has no address"):
         dialing.connect(("slow.example", 1))
     assert len(lookups) == 1

@@ -20,7 +20,7 @@ from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
 from anchor.transport.rpc import CallFailed, Status
 from anchor.transport.rpc.http2 import PREFACE
-from tests.security.folders import files_in, made_in
+from tests.security.folders import create_pki, files_in
 from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
 from tests.transport.test_hostile import Caller
 from tests.transport.test_snapshots import MESSAGE, Receiver, manifest_of
@@ -33,9 +33,9 @@ A, B = incarnation_of("a"), incarnation_of("b")
 
 
 @pytest.fixture(name="directory")
-def made_directory(tmp_path: Path) -> Path:
+def certificate_directory(tmp_path: Path) -> Path:
     """Create certificates for three nodes and a user."""
-    return made_in(tmp_path / "s", "a", "b", "c", users=("bob",))
+    return create_pki(tmp_path / "s", "a", "b", "c", users=("bob",))
 
 
 @pytest.fixture(name="net")
@@ -46,56 +46,58 @@ def empty_net() -> Iterator[Network]:
     net.stop()
 
 
-def encryption_of(folder: Path, *, is_permissive: bool = False) -> PeerTls:
+def load_tls(directory: Path, *, is_permissive: bool = False) -> PeerTls:
     """Load a node's TLS settings from its certificate directory."""
-    credentials = Credentials(files_in(folder), folder.name.removeprefix("user-"))
+    credentials = Credentials(files_in(directory), directory.name.removeprefix("user-"))
     return PeerTls(credentials, is_permissive=is_permissive)
 
 
-def is_heard(net: Network, sender: str, recipient: str) -> None:
+def exchange_append(net: Network, sender: str, recipient: str) -> None:
     """Send an append and wait for its response."""
-    answers = len(net.nodes[sender].of_type(AppendEntriesResponse))
+    response_count = len(net.nodes[sender].of_type(AppendEntriesResponse))
     net.nodes[sender].transport.send([append(sender, recipient)])
     net.nodes[sender].wait_until(
-        lambda: len(net.nodes[sender].of_type(AppendEntriesResponse)) > answers
+        lambda: len(net.nodes[sender].of_type(AppendEntriesResponse)) > response_count
     )
 
 
-def test_nodes_with_certificates_understand_each_other(net: Network, directory: Path) -> None:
+def test_nodes_with_certificates_communicate(net: Network, directory: Path) -> None:
     """In both directions, and also when dialing an address without an expected ID."""
     for name in "ab":
-        net.tls[name] = encryption_of(directory / name)
+        net.tls[name] = load_tls(directory / name)
         net.add(name)
     net.share_members()
-    is_heard(net, "a", "b")
-    is_heard(net, "b", "a")
-    answer = net.nodes["a"].transport.identify(net.members["b"].address, 5)
-    assert answer.member_id == "b"
+    exchange_append(net, "a", "b")
+    exchange_append(net, "b", "a")
+    identity = net.nodes["a"].transport.identify(net.members["b"].address, 5)
+    assert identity.member_id == "b"
 
 
-def test_another_node_than_the_one_dialled_is_refused_and_both_say_so(
+def test_wrong_node_at_the_address_is_rejected_and_both_sides_log_it(
     net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "anchor.transport")
     for name in "ac":
-        net.tls[name] = encryption_of(directory / name)
+        net.tls[name] = load_tls(directory / name)
         net.add(name)
-    where = net.members["c"].address
-    net.nodes["a"].transport.set_members([Member("b", where, "", B)])
+    address = net.members["c"].address
+    net.nodes["a"].transport.set_members([Member("b", address, "", B)])
     net.nodes["a"].transport.send([append("a", "b")])
-    why = f"expected b at {where}, but its certificate is for c"
-    net.nodes["a"].wait_until(lambda: caplog.text.count(why) >= 2)
-    lines = [record.getMessage() for record in caplog.records if why in record.getMessage()]
-    cure = "check --advertise and --port on both nodes"
+    reason = f"expected b at {address}, but its certificate is for c"
+    net.nodes["a"].wait_until(lambda: caplog.text.count(reason) >= 2)
+    lines = [record.getMessage() for record in caplog.records if reason in record.getMessage()]
+    hint = "check --advertise and --port on both nodes"
     assert set(lines) == {
-        f"cannot reach b at {where}: {why}; {cure}",
-        f"'127.0.0.1' rejected this node: {why}; {cure}",
+        f"cannot reach b at {address}: {reason}; {hint}",
+        f"'127.0.0.1' rejected this node: {reason}; {hint}",
     }
     assert not net.nodes["c"].last_contacts
 
 
-def test_nobody_speaks_for_another_by_whatever_call(net: Network, directory: Path) -> None:
-    net.tls["b"] = encryption_of(directory / "b")
+def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
+    net: Network, directory: Path
+) -> None:
+    net.tls["b"] = load_tls(directory / "b")
     b = net.add_node(FakeNode("b"), 0, Receiver())
     b.transport.set_members([Member("a", "127.0.0.1:1", "", A)])
     header = codec.header(CLUSTER, "a", A, "b", B)
@@ -116,7 +118,7 @@ def test_nobody_speaks_for_another_by_whatever_call(net: Network, directory: Pat
     }
     assert wires.keys() == b.transport._server._methods().keys()
     caller = Caller(net.members["b"].address)
-    caller.channel = Channel(caller.channel.address, 1 << 20, encryption_of(directory / "c"))
+    caller.channel = Channel(caller.channel.address, 1 << 20, load_tls(directory / "c"))
     for path, wire in wires.items():
         assert caller.status_of(path, wire) is Status.PERMISSION_DENIED, path
     caller.close()
@@ -130,12 +132,12 @@ def test_nobody_speaks_for_another_by_whatever_call(net: Network, directory: Pat
     ]
 
 
-def test_a_users_certificate_is_no_nodes(
+def test_user_certificate_of_the_same_ca_is_rejected(
     net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    net.tls["b"] = encryption_of(directory / "b")
+    net.tls["b"] = load_tls(directory / "b")
     net.add("b")
-    impostor = encryption_of(directory / "a")
+    impostor = load_tls(directory / "a")
     pair = directory / "user-bob"
     impostor._credentials.current.to_nodes.load_cert_chain(pair / "client.crt", pair / "client.key")
     channel = Channel(net.members["b"].address, 1 << 20, impostor)
@@ -145,10 +147,10 @@ def test_a_users_certificate_is_no_nodes(
     assert "not a node certificate: it is for urn:anchor:user:bob" in caplog.text
 
 
-def test_whoever_does_not_encrypt_is_refused_and_both_say_so(
+def test_plaintext_peer_is_rejected_whichever_side_dials(
     net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    net.tls["b"] = encryption_of(directory / "b")
+    net.tls["b"] = load_tls(directory / "b")
     plain, encrypted = net.add("a"), net.add("b")
     with pytest.raises(Exception, match="the peer requires TLS"):
         plain.transport.identify(net.members["b"].address, 5)
@@ -157,9 +159,11 @@ def test_whoever_does_not_encrypt_is_refused_and_both_say_so(
         encrypted.transport.identify(net.members["a"].address, 5)
 
 
-def test_who_shows_no_certificate_can_read_that_it_needs_one(net: Network, directory: Path) -> None:
+def test_client_without_certificate_can_read_the_alert_after_sending_data(
+    net: Network, directory: Path
+) -> None:
     """It may have mistaken the peer port for the client port."""
-    net.tls["b"] = encryption_of(directory / "b")
+    net.tls["b"] = load_tls(directory / "b")
     net.add("b")
     host, port = net.members["b"].address.split(":")
     context = ssl.create_default_context(cafile=directory / "ca.crt")
@@ -173,48 +177,52 @@ def test_who_shows_no_certificate_can_read_that_it_needs_one(net: Network, direc
         assert encrypted.getpeername()  # curl calls this first, and hides the alert if it fails
 
 
-def test_a_cluster_becomes_secure_node_by_node(net: Network, directory: Path) -> None:
-    net.tls["b"] = encryption_of(directory / "b", is_permissive=True)
-    net.tls["c"] = encryption_of(directory / "c")
+def test_permissive_node_communicates_with_plaintext_and_tls_nodes(
+    net: Network, directory: Path
+) -> None:
+    net.tls["b"] = load_tls(directory / "b", is_permissive=True)
+    net.tls["c"] = load_tls(directory / "c")
     for name in "abc":
         net.add(name)
     net.share_members()
     for one, other in ("ab", "ba", "bc", "cb"):
-        is_heard(net, one, other)
+        exchange_append(net, one, other)
 
 
-def test_new_certificates_are_taken_while_it_runs(
+def test_reloaded_certificates_apply_only_to_new_connections(
     net: Network, directory: Path, tmp_path: Path
 ) -> None:
     for name in "ab":
-        net.tls[name] = encryption_of(directory / name)
+        net.tls[name] = load_tls(directory / name)
         net.add(name)
     net.share_members()
-    is_heard(net, "a", "b")
-    other = made_in(tmp_path / "other", "a", "b", "c")
+    exchange_append(net, "a", "b")
+    other = create_pki(tmp_path / "other", "a", "b", "c")
     for name in "ab":
         shutil.copytree(other / name, directory / name, dirs_exist_ok=True)
         for _ in range(2):
             net.tls[name]._credentials.reload_if_changed()
-    is_heard(net, "a", "b")
-    late = Channel(net.members["b"].address, 1 << 20, encryption_of(directory / "c"))
+    exchange_append(net, "a", "b")
+    late = Channel(net.members["b"].address, 1 << 20, load_tls(directory / "c"))
     with pytest.raises(CallFailed, match="directories from the same `secure new`"):
         late.call(channels.IDENTIFY, codec.encode_identify(CLUSTER, "c", 1), 5)
     late.close()
-    channel = Channel(net.members["b"].address, 1 << 20, encryption_of(other / "c"))
+    channel = Channel(net.members["b"].address, 1 << 20, load_tls(other / "c"))
     assert channel.call(channels.IDENTIFY, codec.encode_identify(CLUSTER, "c", 1), 5)
     channel.close()
 
 
-def test_connections_that_say_nothing_keep_nobody_out(net: Network, directory: Path) -> None:
+def test_silent_connections_beyond_the_limit_do_not_lock_out_members(
+    net: Network, directory: Path
+) -> None:
     for name in "ab":
-        net.tls[name] = encryption_of(directory / name)
+        net.tls[name] = load_tls(directory / name)
         net.add(name)
     net.share_members()
     host, port = net.members["b"].address.split(":")
     silent = [socket.create_connection((host, int(port))) for _ in range(400)]
     for each in silent[-100:]:
         each.sendall(PREFACE)  # these get the "requires TLS" error
-    is_heard(net, "a", "b")
+    exchange_append(net, "a", "b")
     for each in silent:
         each.close()

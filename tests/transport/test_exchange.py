@@ -31,20 +31,20 @@ from tests.transport.harness import CLUSTER, append, incarnation_of, running_net
 A, B = incarnation_of("a"), incarnation_of("b")
 
 
-def test_an_append_arrives_and_its_answer_comes_back() -> None:
+def test_append_and_its_response_arrive_unchanged() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
-        question = append("a", "b", 4, (b"one", b"\0two"), term=3, epoch=9, read_round=2)
-        a.transport.send([question])
+        request = append("a", "b", 4, (b"one", b"\0two"), term=3, epoch=9, read_round=2)
+        a.transport.send([request])
         b.wait_until(lambda: b.last_contacts)
-        assert b.last_contacts == [question]
+        assert b.last_contacts == [request]
         a.wait_until(lambda: a.last_contacts)
-        (answer,) = a.of_type(AppendEntriesResponse)
-        assert (answer.match_index, answer.epoch, answer.read_round) == (6, 9, 2)
-        assert (answer.sender, answer.recipient) == ("b", "a")
+        (response,) = a.of_type(AppendEntriesResponse)
+        assert (response.match_index, response.epoch, response.read_round) == (6, 9, 2)
+        assert (response.sender, response.recipient) == ("b", "a")
 
 
-def test_appends_arrive_in_order_whether_joined_or_not() -> None:
+def test_entries_arrive_in_order_exactly_once() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         for index in range(0, 400, 2):
@@ -57,7 +57,7 @@ def test_appends_arrive_in_order_whether_joined_or_not() -> None:
         assert [entry.index for entry in entries] == list(range(1, 401))
 
 
-def test_every_message_of_another_epoch_is_kept_apart() -> None:
+def test_appends_of_different_epochs_are_not_merged() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         sent = [append("a", "b", 0, (), epoch=epoch) for epoch in range(1, 21)]
@@ -67,7 +67,7 @@ def test_every_message_of_another_epoch_is_kept_apart() -> None:
         assert set(b.last_contacts) <= set(sent)
 
 
-def test_a_leader_speaks_to_each_member_at_once() -> None:
+def test_each_message_reaches_only_its_recipient() -> None:
     with running_network("a", "b", "c") as net:
         a, b, c = (net.nodes[name] for name in "abc")
         a.transport.send([append("a", "b"), append("a", "c", 7)])
@@ -78,19 +78,19 @@ def test_a_leader_speaks_to_each_member_at_once() -> None:
         assert c.last_contacts == [append("a", "c", 7)]
 
 
-def test_a_vote_is_answered_over_its_own_call() -> None:
+def test_vote_request_and_its_response_arrive() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
-        question = RequestVote(5, "a", "b", 3, 2, leadership_transfer=True, incarnation=A)
-        a.transport.send([question])
+        request = RequestVote(5, "a", "b", 3, 2, leadership_transfer=True, incarnation=A)
+        a.transport.send([request])
         a.wait_until(lambda: a.last_contacts)
-        assert b.last_contacts == [question]
+        assert b.last_contacts == [request]
         assert a.last_contacts == [
             RequestVoteResponse(5, "b", "a", vote_granted=True, incarnation=B)
         ]
 
 
-def test_votes_and_pre_votes_are_told_apart() -> None:
+def test_vote_and_pre_vote_responses_are_not_confused() -> None:
     """A denied pre-vote carries another term, and must still complete the pre-vote's call."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
@@ -108,7 +108,7 @@ def test_votes_and_pre_votes_are_told_apart() -> None:
         }
 
 
-def test_a_vote_that_the_core_ignores_ends_quietly() -> None:
+def test_ignored_vote_request_times_out_and_later_ones_work() -> None:
     options = TransportOptions(silence_timeout_ms=600, vote_timeout_ms=100)
     with running_network("a", "b", options=options) as net:
         a, b = net.nodes["a"], net.nodes["b"]
@@ -121,7 +121,7 @@ def test_a_vote_that_the_core_ignores_ends_quietly() -> None:
         assert a.last_contacts[-1].term == 6
 
 
-def test_a_handover_arrives() -> None:
+def test_timeout_now_arrives() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([TimeoutNow(5, "a", "b")])
@@ -129,7 +129,7 @@ def test_a_handover_arrives() -> None:
         assert b.last_contacts == [TimeoutNow(5, "a", "b")]
 
 
-def test_what_is_for_nobody_we_know_is_dropped() -> None:
+def test_messages_to_unknown_members_are_dropped() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "z"), RequestVote(5, "a", "z", 3, 2), append("a", "b")])
@@ -137,7 +137,7 @@ def test_what_is_for_nobody_we_know_is_dropped() -> None:
         assert b.last_contacts == [append("a", "b")]
 
 
-def test_members_find_each_other_without_anything_to_say() -> None:
+def test_idle_members_connect_through_pings() -> None:
     with running_network("a", "b", "c") as net:
         for name, node in net.nodes.items():
             for other in set("abc") - {name}:
@@ -145,7 +145,7 @@ def test_members_find_each_other_without_anything_to_say() -> None:
         assert not net.nodes["a"].transport.connected("z")
 
 
-def test_a_read_index_is_asked_and_answered() -> None:
+def test_read_index_responses_are_matched_by_request_id() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         stream = a.transport.forward("b")
@@ -162,7 +162,7 @@ def test_a_read_index_is_asked_and_answered() -> None:
         ]
 
 
-def test_a_proposal_is_answered_only_when_refused() -> None:
+def test_proposal_gets_a_response_only_if_rejected() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         stream = a.transport.forward("b")
@@ -171,15 +171,15 @@ def test_a_proposal_is_answered_only_when_refused() -> None:
         a.wait_until(lambda: a.forward_responses)
         assert b.forwarded[0].batches == (b"batch one", b"batch two")
         assert not b.forwarded[0].read_index
-        (refusal,) = a.forward_responses
-        assert (refusal.request_id, refusal.error_code, refusal.leader_id) == (
+        (rejection,) = a.forward_responses
+        assert (rejection.request_id, rejection.error_code, rejection.leader_id) == (
             2,
             "not_leader",
             "somebody",
         )
 
 
-def test_a_closed_forward_stream_takes_nothing_and_says_nothing() -> None:
+def test_closed_forward_stream_raises_and_is_not_reported_as_broken() -> None:
     with running_network("a", "b") as net:
         a = net.nodes["a"]
         stream = a.transport.forward("b")
@@ -195,7 +195,7 @@ def test_a_closed_forward_stream_takes_nothing_and_says_nothing() -> None:
         assert a.broken == []
 
 
-def test_a_leader_that_stops_breaks_the_forward_stream_once() -> None:
+def test_stopping_leader_breaks_the_forward_stream_once() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         stream = a.transport.forward("b")
@@ -207,56 +207,58 @@ def test_a_leader_that_stops_breaks_the_forward_stream_once() -> None:
         assert stream.closed
 
 
-def test_forwarding_to_a_stranger_is_refused_at_once() -> None:
+def test_forwarding_to_an_unknown_member_raises() -> None:
     with running_network("a") as net, pytest.raises(Unreachable, match="z is not a known member"):
         net.nodes["a"].transport.forward("z")
 
 
-def test_anybody_may_ask_who_answers() -> None:
+def test_identify_returns_the_peers_identity() -> None:
     with running_network("a", "b") as net:
-        found = net.nodes["a"].transport.identify(net.members["b"].address, 5)
-        assert (found.member_id, found.incarnation) == ("b", incarnation_of("b"))
-        assert (found.cluster_id, found.version) == (CLUSTER, "test")
-        assert found.remembered == AckedState(7, match_index=A, committed_index=5)
+        identity = net.nodes["a"].transport.identify(net.members["b"].address, 5)
+        assert (identity.member_id, identity.incarnation) == ("b", incarnation_of("b"))
+        assert (identity.cluster_id, identity.version) == (CLUSTER, "test")
+        assert identity.remembered == AckedState(7, match_index=A, committed_index=5)
 
 
-def test_joining_and_removing_are_asked_at_an_address() -> None:
+def test_join_and_remove_carry_all_fields() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         request = JoinRequest("z", "z:1", "z:2", 77, voter=False, forwarded=True)
-        answer = a.transport.join(net.members["b"].address, request, 5)
+        response = a.transport.join(net.members["b"].address, request, 5)
         assert b.joins == [request]
-        assert (answer.cluster_id, answer.leader_id, answer.promoted) == (CLUSTER, "b", True)
-        refusal = a.transport.remove(net.members["b"].address, RemoveRequest("z"), 5)
+        assert (response.cluster_id, response.leader_id, response.promoted) == (CLUSTER, "b", True)
+        rejection = a.transport.remove(net.members["b"].address, RemoveRequest("z"), 5)
         assert b.removes == [RemoveRequest("z")]
-        assert refusal.error_code == "last_voter"
+        assert rejection.error_code == "last_voter"
 
 
-def test_who_is_not_let_in_as_whom_it_says_is_told_of_on_both_sides(
+def test_join_with_wrong_identity_is_logged_once_by_the_server(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     with running_network("a", "b") as net:
-        refusal = JoinResponse("wrong_node", "the node at z:1 is y, not z")
-        monkeypatch.setattr(net.nodes["b"], "on_join", lambda *_: refusal)
+        rejection = JoinResponse("wrong_node", "the node at z:1 is y, not z")
+        monkeypatch.setattr(net.nodes["b"], "on_join", lambda *_: rejection)
         for _ in range(3):
             request = JoinRequest("z", "z:1", "")
-            assert net.nodes["a"].transport.join(net.members["b"].address, request, 5) == refusal
+            assert net.nodes["a"].transport.join(net.members["b"].address, request, 5) == rejection
         assert caplog.text.count("rejected 'z': join denied: the node at z:1 is y, not z") == 1
 
 
 @pytest.mark.parametrize("path", [channels.ADMIN, "/anchor.v1.Peer/Nothing"])
-def test_orders_are_asked_at_an_address(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_admin_request_works_and_falls_back_to_the_legacy_format(
+    path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The first releases lack the method and accept the request as a join."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         monkeypatch.setattr(channels, "ADMIN", path)
         request = AdminRequest(admin_requests.Promote("z"), forwarded=True)
-        refusal = a.transport.admin_request(net.members["b"].address, request, 5)
+        rejection = a.transport.admin_request(net.members["b"].address, request, 5)
         assert b.admin_requests == [request]
-        assert refusal == AdminResponse("not_a_member", "no such member")
+        assert rejection == AdminResponse("not_a_member", "no such member")
 
 
-def test_digests_are_compared() -> None:
+def test_compare_digest_returns_the_digest_or_none() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         assert a.transport.compare_digest("b", 7, b"", [5, 6], 5) == b"digest of 7"
@@ -269,7 +271,7 @@ def test_digests_are_compared() -> None:
             a.transport.compare_digest("z", 7, b"", [], 5)
 
 
-def test_nobody_there_is_unreachable() -> None:
+def test_closed_port_raises_unreachable() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         b.transport.stop(0)
@@ -277,7 +279,7 @@ def test_nobody_there_is_unreachable() -> None:
             a.transport.identify(net.members["b"].address, 5)
 
 
-def test_a_follower_answers_a_leader_it_does_not_know_yet() -> None:
+def test_follower_responds_to_a_leader_outside_its_configuration() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         b.transport.set_members([])
@@ -288,7 +290,7 @@ def test_a_follower_answers_a_leader_it_does_not_know_yet() -> None:
         a.wait_until(lambda: a.of_type(RequestVoteResponse))
 
 
-def test_a_joiner_hears_its_leader_once_it_knows_its_cluster() -> None:
+def test_joining_node_accepts_appends_once_it_has_the_cluster_id() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         b.transport.set_members([])
@@ -306,7 +308,7 @@ def test_a_joiner_hears_its_leader_once_it_knows_its_cluster() -> None:
         assert b.last_contacts[0] == append("a", "b")
 
 
-def test_remove_needs_the_cluster_id() -> None:
+def test_remove_from_another_cluster_is_rejected() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.set_cluster_id("another")

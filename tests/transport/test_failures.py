@@ -46,17 +46,17 @@ class Remote:
             text=True,
         )
         assert self.process.stdout is not None
-        said = self.process.stdout.readline()
-        if not said:
-            self.end()
+        port_line = self.process.stdout.readline()
+        if not port_line:
+            self.stop()
             pytest.fail("the remote member did not start")
-        self.port = int(said)
+        self.port = int(port_line)
 
-    def signal(self, number: signal.Signals) -> None:
+    def signal(self, signal_number: signal.Signals) -> None:
         """Send a signal to the process."""
-        self.process.send_signal(number)
+        self.process.send_signal(signal_number)
 
-    def end(self) -> str:
+    def stop(self) -> str:
         """Kill the process and return its log."""
         self.process.kill()
         return self.process.communicate()[1]
@@ -74,21 +74,21 @@ def leader_and_remote(
             exchange(a)
             yield a, remote
         finally:
-            remote.end()
+            remote.stop()
 
 
 def exchange(a: FakeNode) -> float:
     """Send an append every 20 ms until it is acknowledged, and return the time."""
     count = len(a.last_contacts)
 
-    def answered() -> bool:
+    def is_acknowledged() -> bool:
         a.transport.send([append("a", "r", count)])
         return any(
             isinstance(m, AppendEntriesResponse) and m.match_index == count + 1
             for m in a.last_contacts[count:]
         )
 
-    a.wait_until(answered)
+    a.wait_until(is_acknowledged)
     return time.monotonic()
 
 
@@ -99,7 +99,9 @@ def heartbeat(a: FakeNode, until: float) -> None:
         time.sleep(0.02)  # the heartbeat interval; real time is under test
 
 
-def test_a_killed_member_is_noticed_at_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_killed_member_is_lost_immediately_and_logged_once(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     with caplog.at_level(logging.INFO, "anchor.transport"), leader_and_remote() as (a, remote):
         remote.signal(signal.SIGKILL)
         with Stopwatch() as watch:
@@ -110,19 +112,19 @@ def test_a_killed_member_is_noticed_at_once(caplog: pytest.LogCaptureFixture) ->
         assert len(lines) == 1, lines
 
 
-def test_a_killed_member_that_comes_back_is_served_at_once() -> None:
-    patient = replace(OPTIONS, backoff_min_ms=300_000, backoff_max_ms=600_000)
-    with leader_and_remote(patient) as (a, remote):
+def test_restarted_member_ends_the_backoff() -> None:
+    long_backoff = replace(OPTIONS, backoff_min_ms=300_000, backoff_max_ms=600_000)
+    with leader_and_remote(long_backoff) as (a, remote):
         remote.signal(signal.SIGKILL)
-        remote.end()
+        remote.stop()
         heartbeat(a, time.monotonic() + 1.0)
         remote.start()
-        back = time.monotonic()
-        assert exchange(a) - back < 0.6  # 0.3 s, doubled for a busy machine
+        restarted_at = time.monotonic()
+        assert exchange(a) - restarted_at < 0.6  # 0.3 s, doubled for a busy machine
         assert a.transport.connected("r")
 
 
-def test_a_paused_member_is_recognised_and_recovered(caplog: pytest.LogCaptureFixture) -> None:
+def test_paused_member_is_lost_and_recovers(caplog: pytest.LogCaptureFixture) -> None:
     """Its connection stays open, so only the failure detector can notice."""
     with caplog.at_level(logging.INFO, "anchor.transport"), leader_and_remote() as (a, remote):
         before = len(a.disconnected)
@@ -141,7 +143,7 @@ def test_a_paused_member_is_recognised_and_recovered(caplog: pytest.LogCaptureFi
         assert a.transport.connected("r")
 
 
-def test_an_idle_member_that_is_paused_is_lost_too() -> None:
+def test_paused_idle_member_is_detected_by_pings() -> None:
     with running_network("a") as net:
         remote = Remote(net)
         try:
@@ -155,10 +157,10 @@ def test_an_idle_member_that_is_paused_is_lost_too() -> None:
             a.wait_until(lambda: a.transport.connected("r"))
             assert a.disconnected == []
         finally:
-            remote.end()
+            remote.stop()
 
 
-def test_who_was_paused_itself_blames_nobody() -> None:
+def test_member_that_was_paused_does_not_report_others_as_lost() -> None:
     with running_network("a") as net:
         remote = Remote(net)
         try:
@@ -171,12 +173,12 @@ def test_who_was_paused_itself_blames_nobody() -> None:
             a.wait_until(lambda: a.transport.connected("r"))
             time.sleep(0.3)  # let its monitor poll
         finally:
-            logged = remote.end()
+            logged = remote.stop()
         assert "connected to a" in logged
         assert "lost a" not in logged
 
 
-def test_a_lost_leader_breaks_the_forward_stream() -> None:
+def test_lost_leader_breaks_the_forward_stream() -> None:
     with running_network("a") as net:
         remote = Remote(net)
         try:
@@ -190,10 +192,10 @@ def test_a_lost_leader_breaks_the_forward_stream() -> None:
             assert a.broken == ["r"]
             assert stream.closed
         finally:
-            remote.end()
+            remote.stop()
 
 
-def test_a_member_whose_disk_is_slow_is_not_lost() -> None:
+def test_member_with_slow_disk_is_not_lost() -> None:
     """It acknowledges nothing for a while but responds to pings."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
@@ -211,7 +213,7 @@ def test_a_member_whose_disk_is_slow_is_not_lost() -> None:
         assert b.last_contacts[-1].term == 1
 
 
-def test_a_member_that_is_not_there_costs_few_attempts() -> None:
+def test_backoff_limits_the_attempts_to_a_dead_member() -> None:
     options = TransportOptions(silence_timeout_ms=600, backoff_min_ms=50, backoff_max_ms=400)
     with running_network("a", options=options) as net:
         net.add_remote("r", 1)
@@ -221,7 +223,7 @@ def test_a_member_that_is_not_there_costs_few_attempts() -> None:
         assert 2 <= len(a.disconnected) <= 30
 
 
-def test_a_queue_for_a_member_that_does_not_read_is_bounded() -> None:
+def test_queue_for_a_stalled_member_is_bounded_and_keeps_the_newest() -> None:
     options = TransportOptions(silence_timeout_ms=60_000, max_queued_messages=16)
     with running_network("a", "b", options=options) as net:
         a, b = net.nodes["a"], net.nodes["b"]

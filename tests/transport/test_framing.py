@@ -20,23 +20,25 @@ from anchor.transport.rpc.framing import (
 
 
 @given(st.lists(st.binary(max_size=300), max_size=6), st.lists(st.integers(0, 400), max_size=12))
-def test_messages_survive_however_they_are_cut_up(messages: list[bytes], cuts: list[int]) -> None:
+def test_messages_are_reassembled_from_any_split(messages: list[bytes], cuts: list[int]) -> None:
     stream = b"".join(map(with_prefix, messages))
-    at = sorted({0, len(stream), *(cut for cut in cuts if cut < len(stream))})
-    there = MessageAssembler(300)
-    heard = [message for start, end in pairwise(at) for message in there.feed(stream[start:end])]
-    assert heard == messages
+    offsets = sorted({0, len(stream), *(cut for cut in cuts if cut < len(stream))})
+    assembler = MessageAssembler(300)
+    received = [
+        message for start, end in pairwise(offsets) for message in assembler.feed(stream[start:end])
+    ]
+    assert received == messages
 
 
-def test_a_message_that_is_too_large_is_refused_before_it_came() -> None:
-    there = MessageAssembler(100)
-    assert there.feed(with_prefix(b"x" * 100)) == [b"x" * 100]
+def test_oversized_message_is_rejected_by_its_prefix() -> None:
+    assembler = MessageAssembler(100)
+    assert assembler.feed(with_prefix(b"x" * 100)) == [b"x" * 100]
     with pytest.raises(CallFailed, match="101 bytes; 100 are allowed") as failed:
-        there.feed(with_prefix(b"x" * 101)[:5])
+        assembler.feed(with_prefix(b"x" * 101)[:5])
     assert failed.value.status is Status.RESOURCE_EXHAUSTED
 
 
-def test_a_compressed_message_is_not_taken_for_a_plain_one() -> None:
+def test_compressed_message_is_rejected() -> None:
     with pytest.raises(CallFailed) as failed:
         MessageAssembler(100).feed(b"\1\0\0\0\1x")
     assert failed.value.status is Status.UNIMPLEMENTED
@@ -58,20 +60,22 @@ def test_a_compressed_message_is_not_taken_for_a_plain_one() -> None:
         (b"123456789S", None),
     ],
 )
-def test_a_caller_says_how_long_it_waits(given: bytes, seconds: float | None) -> None:
-    said = timeout_seconds([(b"grpc-timeout", given)])
-    assert said == pytest.approx(seconds) if seconds else said is None
+def test_grpc_timeout_is_parsed_in_every_unit_and_ignored_if_invalid(
+    given: bytes, seconds: float | None
+) -> None:
+    parsed = timeout_seconds([(b"grpc-timeout", given)])
+    assert parsed == pytest.approx(seconds) if seconds else parsed is None
 
 
 @pytest.mark.parametrize("seconds", [0.0, 0.0001, 1.5, 1e9])
-def test_our_own_deadline_can_be_read_and_is_not_shortened(seconds: float) -> None:
-    said = timeout_seconds(request_headers("/a/b", "host:1", seconds))
-    assert said is not None
-    assert said >= min(seconds, 99_999.0)
+def test_encoded_timeout_fits_eight_digits_and_is_rounded_up(seconds: float) -> None:
+    parsed = timeout_seconds(request_headers("/a/b", "host:1", seconds))
+    assert parsed is not None
+    assert parsed >= min(seconds, 99_999.0)
 
 
 @given(st.sampled_from(list(Status)), st.text(max_size=50))
-def test_a_status_arrives_as_it_was_sent(status: Status, detail: str) -> None:
+def test_status_and_any_detail_round_trip(status: Status, detail: str) -> None:
     failure = parse_trailers(trailers(status, detail.encode("utf-8", "replace").decode()))
     if status is Status.OK:
         assert failure is None
@@ -82,7 +86,7 @@ def test_a_status_arrives_as_it_was_sent(status: Status, detail: str) -> None:
 
 
 @pytest.mark.parametrize("number", [b"99", b"x", b"", b"9" * 5_000])
-def test_a_status_that_nobody_knows_is_unknown(number: bytes) -> None:
+def test_invalid_status_is_unknown(number: bytes) -> None:
     failure = parse_trailers([(b":status", b"502"), (b"grpc-status", number)])
     assert failure is not None
     assert failure.status is Status.UNKNOWN

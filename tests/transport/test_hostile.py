@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 A, B = incarnation_of("a"), incarnation_of("b")
 HEADER = codec.header(CLUSTER, "a", A, "b", B)
-ABSURD = 2**64 - 1
+TOO_LARGE = 2**64 - 1
 
 
 class Caller:
@@ -74,90 +74,95 @@ class Caller:
 
 
 @dataclass
-class Scene:
+class Setup:
     """Node b, which knows member a, and raw callers."""
 
     b: FakeNode
     caller: Caller
     others: list[Caller] = field(default_factory=list)
 
-    def another(self) -> Caller:
+    def add_caller(self) -> Caller:
         """Add a caller with its own connection."""
         self.others.append(Caller(self.caller.channel.address))
         return self.others[-1]
 
 
 @contextmanager
-def scene(options: TransportOptions | None = None) -> Iterator[Scene]:
+def running_setup(options: TransportOptions | None = None) -> Iterator[Setup]:
     """Start node b, with a member a that is not running."""
     with running_network(
         "b", options=options or TransportOptions(silence_timeout_ms=60_000)
     ) as net:
         net.add_remote("a", 1)
         net.share_members()
-        it = Scene(net.nodes["b"], Caller(net.members["b"].address))
+        setup = Setup(net.nodes["b"], Caller(net.members["b"].address))
         try:
-            yield it
+            yield setup
         finally:
-            for caller in [it.caller, *it.others]:
+            for caller in [setup.caller, *setup.others]:
                 caller.close()
 
 
-def headed(**wrong: object) -> bytes:
+def append_with_header(**overrides: object) -> bytes:
     """Encode a valid append with these header fields overridden."""
     message = codec.header(CLUSTER, "a", A, "b", B)
-    for name, value in wrong.items():
+    for name, value in overrides.items():
         setattr(message, name, value)
     return codec.encode_append(message, append("a", "b"))
 
 
-def encoded(**wrong: object) -> bytes:
+def encode_append(**overrides: object) -> bytes:
     """Encode an append from a with these fields overridden."""
-    return codec.encode_append(HEADER, replace(append("a", "b", 4, term=3), **wrong))  # type: ignore[arg-type]
+    return codec.encode_append(HEADER, replace(append("a", "b", 4, term=3), **overrides))  # type: ignore[arg-type]
 
 
-GAP = encoded(entries=(Entry(5, 4, EntryKind.NOOP, b""), Entry(6, 1, EntryKind.NOOP, b"")))
+BAD_TERMS = encode_append(
+    entries=(Entry(5, 4, EntryKind.NOOP, b""), Entry(6, 1, EntryKind.NOOP, b""))
+)
 
 
 @pytest.mark.parametrize(
     ("status", "wire"),
     [
         ("INVALID_ARGUMENT", b"\xff\xffgarbage"),
-        ("INVALID_ARGUMENT", encoded(term=ABSURD)),
-        ("INVALID_ARGUMENT", encoded(term=2**63)),
-        ("INVALID_ARGUMENT", encoded(term=0)),
-        ("INVALID_ARGUMENT", encoded(commit_index=ABSURD)),
-        ("INVALID_ARGUMENT", encoded(prev_log_index=ABSURD)),
-        ("INVALID_ARGUMENT", GAP),
+        ("INVALID_ARGUMENT", encode_append(term=TOO_LARGE)),
+        ("INVALID_ARGUMENT", encode_append(term=2**63)),
+        ("INVALID_ARGUMENT", encode_append(term=0)),
+        ("INVALID_ARGUMENT", encode_append(commit_index=TOO_LARGE)),
+        ("INVALID_ARGUMENT", encode_append(prev_log_index=TOO_LARGE)),
+        ("INVALID_ARGUMENT", BAD_TERMS),
         ("INVALID_ARGUMENT", raft_pb2.AppendEntriesRequest(header=HEADER, term=3, entries=[b"?"])),
         ("FAILED_PRECONDITION", b""),
-        ("FAILED_PRECONDITION", headed(protocol_version=99)),
-        ("FAILED_PRECONDITION", headed(cluster_id="another")),
-        ("FAILED_PRECONDITION", headed(cluster_id="")),
-        ("FAILED_PRECONDITION", headed(recipient_incarnation=B + 1)),
-        ("NOT_FOUND", headed(recipient="c")),
-        ("PERMISSION_DENIED", headed(sender="z", recipient_incarnation=0)),
-        ("PERMISSION_DENIED", headed(sender_incarnation=A + 1, recipient_incarnation=0)),
-        ("PERMISSION_DENIED", headed(sender="b")),
+        ("FAILED_PRECONDITION", append_with_header(protocol_version=99)),
+        ("FAILED_PRECONDITION", append_with_header(cluster_id="another")),
+        ("FAILED_PRECONDITION", append_with_header(cluster_id="")),
+        ("FAILED_PRECONDITION", append_with_header(recipient_incarnation=B + 1)),
+        ("NOT_FOUND", append_with_header(recipient="c")),
+        ("PERMISSION_DENIED", append_with_header(sender="z", recipient_incarnation=0)),
+        (
+            "PERMISSION_DENIED",
+            append_with_header(sender_incarnation=A + 1, recipient_incarnation=0),
+        ),
+        ("PERMISSION_DENIED", append_with_header(sender="b")),
         (
             "RESOURCE_EXHAUSTED",
-            encoded(entries=(Entry(5, 3, EntryKind.COMMAND, b"x" * (5 << 20)),)),
+            encode_append(entries=(Entry(5, 3, EntryKind.COMMAND, b"x" * (5 << 20)),)),
         ),
     ],
 )
-def test_a_hostile_append_is_refused_and_changes_nothing(
+def test_invalid_append_ends_its_stream_and_the_next_caller_is_served(
     status: str, wire: bytes | raft_pb2.AppendEntriesRequest
 ) -> None:
     if not isinstance(wire, bytes):
         wire = wire.SerializeToString()
-    with scene() as it:
+    with running_setup() as setup:
         expected = "INVALID_ARGUMENT" if wire == b"" else status
-        assert it.caller.status_of(channels.APPEND_ENTRIES, wire).name == expected
-        assert it.b.last_contacts == []
-        stream, outbox = it.another().open(channels.APPEND_ENTRIES, encoded())
+        assert setup.caller.status_of(channels.APPEND_ENTRIES, wire).name == expected
+        assert setup.b.last_contacts == []
+        stream, outbox = setup.add_caller().open(channels.APPEND_ENTRIES, encode_append())
         assert next(iter(stream))
         outbox.close()
-        assert it.b.last_contacts == [append("a", "b", 4, term=3)]
+        assert setup.b.last_contacts == [append("a", "b", 4, term=3)]
 
 
 @pytest.mark.parametrize(
@@ -167,12 +172,12 @@ def test_a_hostile_append_is_refused_and_changes_nothing(
         (
             "INVALID_ARGUMENT",
             channels.REQUEST_VOTE,
-            codec.encode_vote(HEADER, RequestVote(ABSURD, "a", "b", 1, 1)),
+            codec.encode_vote(HEADER, RequestVote(TOO_LARGE, "a", "b", 1, 1)),
         ),
         (
             "INVALID_ARGUMENT",
             channels.TIMEOUT_NOW,
-            codec.encode_timeout_now(HEADER, TimeoutNow(ABSURD, "a", "b")),
+            codec.encode_timeout_now(HEADER, TimeoutNow(TOO_LARGE, "a", "b")),
         ),
         (
             "PERMISSION_DENIED",
@@ -204,63 +209,67 @@ def test_a_hostile_append_is_refused_and_changes_nothing(
         ("UNIMPLEMENTED", "/anchor.v1.Peer/Nothing", b""),
     ],
 )
-def test_a_hostile_call_is_refused_and_changes_nothing(status: str, path: str, wire: bytes) -> None:
-    with scene() as it:
-        assert it.caller.status_of_call(path, wire).name == status
-        assert (it.b.last_contacts, it.b.joins, it.b.removes) == ([], [], [])
+def test_invalid_unary_call_never_reaches_the_handler(status: str, path: str, wire: bytes) -> None:
+    with running_setup() as setup:
+        assert setup.caller.status_of_call(path, wire).name == status
+        assert (setup.b.last_contacts, setup.b.joins, setup.b.removes) == ([], [], [])
 
 
-@pytest.mark.parametrize("wire", [b"\xff\xff", b"", headed(cluster_id="other")])
-def test_a_hostile_forward_is_refused(wire: bytes) -> None:
-    with scene() as it:
-        assert it.caller.status_of(channels.FORWARD_STREAM, wire) is not Status.OK
-        assert it.b.forwarded == []
+@pytest.mark.parametrize("wire", [b"\xff\xff", b"", append_with_header(cluster_id="other")])
+def test_invalid_forward_request_never_reaches_the_handler(wire: bytes) -> None:
+    with running_setup() as setup:
+        assert setup.caller.status_of(channels.FORWARD_STREAM, wire) is not Status.OK
+        assert setup.b.forwarded == []
 
 
-def test_a_member_may_not_change_its_name_within_a_stream() -> None:
-    with scene() as it:
-        stranger = codec.header(CLUSTER, "z", 5, "b", B)
-        second = codec.encode_append(stranger, append("z", "b"))
-        status = it.caller.status_of(channels.APPEND_ENTRIES, encoded(), second)
+def test_sender_cannot_change_within_a_stream() -> None:
+    with running_setup() as setup:
+        non_member = codec.header(CLUSTER, "z", 5, "b", B)
+        second = codec.encode_append(non_member, append("z", "b"))
+        status = setup.caller.status_of(channels.APPEND_ENTRIES, encode_append(), second)
         assert status is Status.INVALID_ARGUMENT
-        assert len(it.b.last_contacts) == 1
+        assert len(setup.b.last_contacts) == 1
 
 
-def test_a_member_that_was_replaced_is_cut_off_within_its_stream() -> None:
-    with scene() as it:
-        stream, outbox = it.caller.open(channels.APPEND_ENTRIES, headed(recipient_incarnation=0))
-        answers = iter(stream)
-        assert next(answers)
-        it.b.transport.set_members([Member("a", "127.0.0.1:1", "", A + 1)])
-        outbox.put(headed(recipient_incarnation=0))
+def test_stream_is_reauthenticated_after_a_membership_change() -> None:
+    with running_setup() as setup:
+        stream, outbox = setup.caller.open(
+            channels.APPEND_ENTRIES, append_with_header(recipient_incarnation=0)
+        )
+        responses = iter(stream)
+        assert next(responses)
+        setup.b.transport.set_members([Member("a", "127.0.0.1:1", "", A + 1)])
+        outbox.put(append_with_header(recipient_incarnation=0))
         with pytest.raises(CallFailed, match="recreated"):
-            next(answers)
-        assert len(it.b.last_contacts) == 1
+            next(responses)
+        assert len(setup.b.last_contacts) == 1
 
 
-def test_what_the_core_finds_to_be_nonsense_ends_the_stream() -> None:
+def test_message_that_the_core_rejects_ends_the_stream() -> None:
     """Both when the handler raises InvalidMessage and when the node rejects it later."""
-    with scene() as it:
-        it.b.rejects_messages = True
-        status = it.caller.status_of(channels.APPEND_ENTRIES, encoded())
+    with running_setup() as setup:
+        setup.b.rejects_messages = True
+        status = setup.caller.status_of(channels.APPEND_ENTRIES, encode_append())
         assert status is Status.INVALID_ARGUMENT
         vote = codec.encode_vote(HEADER, RequestVote(9, "a", "b", 1, 1))
-        status = it.caller.status_of_call(channels.REQUEST_VOTE, vote)
+        status = setup.caller.status_of_call(channels.REQUEST_VOTE, vote)
         assert status is Status.INVALID_ARGUMENT
-        it.b.rejects_messages = False
-        stream, _outbox = it.another().open(channels.APPEND_ENTRIES, encoded())
-        answers = iter(stream)
-        assert next(answers)
-        it.b.transport.reject("a", "it contradicts itself")
+        setup.b.rejects_messages = False
+        stream, _outbox = setup.add_caller().open(channels.APPEND_ENTRIES, encode_append())
+        responses = iter(stream)
+        assert next(responses)
+        setup.b.transport.reject("a", "it contradicts itself")
         with pytest.raises(CallFailed, match="contradicts") as failed:
-            next(answers)
+            next(responses)
         assert failed.value.status is Status.INVALID_ARGUMENT
 
 
-def test_a_hostile_caller_is_logged_at_a_bounded_rate(caplog: pytest.LogCaptureFixture) -> None:
-    with caplog.at_level(logging.INFO), scene() as it:
+def test_repeated_rejections_log_one_line_without_traceback(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    with caplog.at_level(logging.INFO), running_setup() as setup:
         for _ in range(10):
-            it.another().status_of_call(
+            setup.add_caller().status_of_call(
                 channels.REQUEST_VOTE,
                 codec.encode_vote(
                     codec.header("other", "a", A, "b", B), RequestVote(9, "a", "b", 1, 1)
@@ -272,27 +281,27 @@ def test_a_hostile_caller_is_logged_at_a_bounded_rate(caplog: pytest.LogCaptureF
     assert not [record for record in caplog.records if record.name.startswith("grpc")]
 
 
-def test_the_newest_stream_of_a_member_wins() -> None:
-    with scene() as it:
-        old, _outbox = it.caller.open(channels.APPEND_ENTRIES, encoded())
-        old_answers = iter(old)
-        assert next(old_answers)
-        new, _new_outbox = it.another().open(channels.APPEND_ENTRIES, encoded())
-        new_answers = iter(new)
-        assert next(new_answers)
+def test_newer_stream_of_a_member_replaces_the_older() -> None:
+    with running_setup() as setup:
+        old, _outbox = setup.caller.open(channels.APPEND_ENTRIES, encode_append())
+        old_responses = iter(old)
+        assert next(old_responses)
+        new, _new_outbox = setup.add_caller().open(channels.APPEND_ENTRIES, encode_append())
+        new_responses = iter(new)
+        assert next(new_responses)
         with pytest.raises(CallFailed, match="newer stream") as failed:
-            next(old_answers)
+            next(old_responses)
         assert failed.value.status is Status.ABORTED
 
 
-def test_streams_that_say_nothing_are_few_and_end_soon() -> None:
+def test_silent_streams_are_limited_and_time_out() -> None:
     options = TransportOptions(silence_timeout_ms=2_000, first_message_timeout_ms=1_000)
-    with scene(options) as it:
+    with running_setup(options) as setup:
         ended: list[Status] = []
         done = threading.Condition()
 
         def hold_open() -> None:
-            status = it.caller.status_of(channels.APPEND_ENTRIES)
+            status = setup.caller.status_of(channels.APPEND_ENTRIES)
             with done:
                 ended.append(status)
                 done.notify_all()
@@ -307,35 +316,35 @@ def test_streams_that_say_nothing_are_few_and_end_soon() -> None:
         assert ended.count(Status.DEADLINE_EXCEEDED) == 16
         for holder in holders:
             holder.join(60)
-        stream, _outbox = it.another().open(channels.APPEND_ENTRIES, encoded())
+        stream, _outbox = setup.add_caller().open(channels.APPEND_ENTRIES, encode_append())
         assert next(iter(stream))
 
 
-def test_strangers_share_few_streams() -> None:
-    with scene() as it:
-        refused: list[Status] = []
+def test_streams_of_non_members_are_limited_without_blocking_members() -> None:
+    with running_setup() as setup:
+        rejected: list[Status] = []
         streams = []
         for number in range(20):
             header = codec.header(CLUSTER, f"z{number}", 5, "b", B)
             wire = codec.encode_append(header, append(f"z{number}", "b"))
-            stream, _outbox = it.caller.open(channels.APPEND_ENTRIES, wire)
+            stream, _outbox = setup.caller.open(channels.APPEND_ENTRIES, wire)
             streams.append(stream)
             try:
                 next(iter(stream))
             except CallFailed as error:
-                refused.append(error.status)
-        assert refused == [Status.RESOURCE_EXHAUSTED] * 4
-        member, _outbox = it.another().open(channels.APPEND_ENTRIES, encoded())
+                rejected.append(error.status)
+        assert rejected == [Status.RESOURCE_EXHAUSTED] * 4
+        member, _outbox = setup.add_caller().open(channels.APPEND_ENTRIES, encode_append())
         assert next(iter(member))
 
 
-def test_bytes_that_are_no_http2_harm_nobody() -> None:
-    with scene() as it:
-        host, _, port = it.caller.channel.address.rpartition(":")
+def test_non_http2_connection_is_closed_without_affecting_others() -> None:
+    with running_setup() as setup:
+        host, _, port = setup.caller.channel.address.rpartition(":")
         with socket.create_connection((host, int(port)), timeout=60) as connection:
             connection.sendall(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n" + b"\0" * 4096)
             connection.settimeout(5)
             while connection.recv(4096):
                 pass
-        stream, _outbox = it.caller.open(channels.APPEND_ENTRIES, encoded())
+        stream, _outbox = setup.caller.open(channels.APPEND_ENTRIES, encode_append())
         assert next(iter(stream))

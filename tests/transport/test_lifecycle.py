@@ -31,7 +31,7 @@ def transport_at(address: str) -> Transport:
     return Transport(LocalMember("a", 1, CLUSTER), address, FakeNode("a"))
 
 
-def test_a_port_in_use_is_said_in_one_line() -> None:
+def test_start_raises_port_in_use() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(PortInUse, match=f"127.0.0.1:{port}: the port is in use"):
@@ -43,14 +43,14 @@ def test_a_port_in_use_is_said_in_one_line() -> None:
 
 
 @pytest.mark.parametrize("address", ["203.0.113.7:0", "no such host:0", "nonsense", "127.0.0.1:x"])
-def test_an_address_that_is_not_ours_cannot_be_had(address: str) -> None:
+def test_unbindable_address_raises_a_one_line_error(address: str) -> None:
     with pytest.raises(BindFailed) as failed:
         transport_at(address).start()
     assert not isinstance(failed.value, PortInUse)
     assert "\n" not in str(failed.value)
 
 
-def test_a_port_is_free_again_after_stop() -> None:
+def test_stop_frees_the_port_and_is_idempotent() -> None:
     with running_network("a") as net:
         port = net.nodes["a"].transport.port
         net.nodes["a"].transport.stop(0.1)
@@ -58,7 +58,7 @@ def test_a_port_is_free_again_after_stop() -> None:
         net.add("b", port)
 
 
-def test_stop_leaves_nothing_running(caplog: pytest.LogCaptureFixture) -> None:
+def test_stop_leaves_no_greenlets(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING), running_network("a", "b", "c") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b"), append("a", "c"), RequestVote(5, "a", "b", 1, 1)])
@@ -71,12 +71,12 @@ def test_stop_leaves_nothing_running(caplog: pytest.LogCaptureFixture) -> None:
         node.wait_until(lambda n=node: not n.transport._greenlets.running)  # type: ignore[misc]
 
 
-def test_stop_gives_calls_under_way_their_grace_and_no_more() -> None:
+def test_stop_cancels_calls_that_outlast_the_grace_period() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
-        let_go = threading.Event()
+        release = threading.Event()
 
-        b.before_join = lambda: let_go.wait(60)
+        b.before_join = lambda: release.wait(60)
         failures: list[TransportError] = []
 
         def join() -> None:
@@ -93,22 +93,22 @@ def test_stop_gives_calls_under_way_their_grace_and_no_more() -> None:
         assert watch.seconds < 2
         joiner.join(60)
         assert failures
-        let_go.set()
+        release.set()
 
 
-def test_a_call_that_takes_too_long_times_out() -> None:
+def test_unary_call_times_out() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
-        let_go = threading.Event()
+        release = threading.Event()
 
-        b.before_join = lambda: let_go.wait(60)
+        b.before_join = lambda: release.wait(60)
         with Stopwatch() as watch, pytest.raises(CallTimeout):
             a.transport.join(net.members["b"].address, JoinRequest("z", "", ""), 0.2)
         assert watch.seconds < 2
-        let_go.set()
+        release.set()
 
 
-def test_a_member_that_moves_is_followed() -> None:
+def test_member_is_reached_at_its_new_address() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
@@ -121,7 +121,7 @@ def test_a_member_that_moves_is_followed() -> None:
         assert moved.last_contacts == [append("a", "b", 5)]
 
 
-def test_a_member_that_is_not_who_we_mean_is_never_connected(
+def test_wrong_id_or_incarnation_at_an_address_is_logged_and_not_connected(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b", "c") as net:
@@ -136,7 +136,7 @@ def test_a_member_that_is_not_who_we_mean_is_never_connected(
         assert a.transport.connected("c")
 
 
-def test_a_healthy_idle_cluster_says_nothing(caplog: pytest.LogCaptureFixture) -> None:
+def test_healthy_cluster_logs_one_line_per_member(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG), running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.wait_until(lambda: a.transport.connected("b") and b.transport.connected("a"))
@@ -149,7 +149,7 @@ def test_a_healthy_idle_cluster_says_nothing(caplog: pytest.LogCaptureFixture) -
     )
 
 
-def test_changing_members_never_switches_greenlets() -> None:
+def test_set_members_never_yields() -> None:
     with running_network("a", "b", "c") as net:
         a = net.nodes["a"]
         a.transport.send([append("a", "b"), append("a", "c")])
@@ -165,7 +165,7 @@ def test_changing_members_never_switches_greenlets() -> None:
         assert switches == []
 
 
-def test_stop_closes_what_was_not_closed_yet() -> None:
+def test_stop_waits_for_a_member_that_was_just_removed() -> None:
     with running_network("a", "b") as net:
         a = net.nodes["a"]
         a.wait_until(lambda: a.transport.connected("b"))
@@ -174,7 +174,7 @@ def test_stop_closes_what_was_not_closed_yet() -> None:
         assert a.transport._greenlets.running == []
 
 
-def test_an_orderly_stop_is_told_as_one(caplog: pytest.LogCaptureFixture) -> None:
+def test_graceful_stop_is_logged_by_peers_as_info(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
@@ -187,7 +187,7 @@ def test_an_orderly_stop_is_told_as_one(caplog: pytest.LogCaptureFixture) -> Non
     assert [(r.levelname, r.getMessage()) for r in caplog.records] == [("INFO", "b is stopping")]
 
 
-def test_a_cluster_that_stops_says_nothing_of_its_members(
+def test_stopping_node_logs_no_warnings(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b", "c") as net:
@@ -199,7 +199,7 @@ def test_a_cluster_that_stops_says_nothing_of_its_members(
     assert not [r for r in caplog.records if r.levelno >= logging.WARNING]
 
 
-def test_a_member_that_is_being_closed_fails_calls_as_any_other() -> None:
+def test_calls_to_a_closing_member_raise_only_transport_errors() -> None:
     with running_network("a", "b") as net:
         a = net.nodes["a"]
         stream = a.transport.forward("b")
@@ -218,15 +218,15 @@ def test_a_member_that_is_being_closed_fails_calls_as_any_other() -> None:
 
 
 @pytest.mark.parametrize("address", ["", "\udc80:1", "a\0b:1", "x y:1", "127.0.0.1:1"])
-def test_an_address_that_leads_nowhere_is_a_transport_error(address: str) -> None:
+def test_invalid_address_raises_a_transport_error(address: str) -> None:
     with running_network("a") as net, pytest.raises(TransportError):
         net.nodes["a"].transport.identify(address, 1.0)
 
 
-def test_a_port_that_does_not_speak_grpc_is_recognised() -> None:
+def test_dialing_an_http_port_gives_a_hint() -> None:
     with running_network("a") as net, socket.create_server(("127.0.0.1", 0)) as listener:
 
-        def answer() -> None:
+        def respond() -> None:
             with contextlib.suppress(OSError):  # the listener was closed
                 while True:
                     connection, _ = listener.accept()
@@ -234,7 +234,7 @@ def test_a_port_that_does_not_speak_grpc_is_recognised() -> None:
                         connection.recv(1 << 16)
                         connection.sendall(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
 
-        web = threading.Thread(target=answer, daemon=True)
+        web = threading.Thread(target=respond, daemon=True)
         web.start()
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         with pytest.raises(Unreachable, match="does not use gRPC; is that an HTTP port"):

@@ -35,12 +35,12 @@ def log(clock: Clock, caplog: pytest.LogCaptureFixture) -> LinkLog:
     return LinkLog("b", "b:1", clock)
 
 
-def said(caplog: pytest.LogCaptureFixture) -> list[tuple[str, str]]:
+def logged(caplog: pytest.LogCaptureFixture) -> list[tuple[str, str]]:
     """Return the level and text of each line above DEBUG."""
     return [(r.levelname, r.getMessage()) for r in caplog.records if r.levelname != "DEBUG"]
 
 
-def test_each_reason_is_said_once_until_it_is_over(
+def test_each_reason_is_logged_once_per_outage(
     log: LinkLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Even if reasons alternate or differ in their numbers."""
@@ -50,33 +50,33 @@ def test_each_reason_is_said_once_until_it_is_over(
         clock.now += 11
         log.failed(f"no response for 1.{round_number} s")
         clock.now += 11
-    assert said(caplog) == [
+    assert logged(caplog) == [
         ("INFO", "connected to b at b:1"),
         ("WARNING", "lost b at b:1: connection refused"),
         ("INFO", "cannot reach b at b:1: no response for 1.0 s"),
     ]
     log.connected()
     log.failed("connection refused")
-    assert said(caplog)[-1] == ("WARNING", "lost b at b:1: connection refused")
+    assert logged(caplog)[-1] == ("WARNING", "lost b at b:1: connection refused")
 
 
-def test_reasons_made_up_at_will_are_bounded(
+def test_distinct_reasons_are_bounded(
     log: LinkLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     for number in range(500):
         log.failed("x" * number)
         clock.now += 11
-    assert len(said(caplog)) <= 16
+    assert len(logged(caplog)) <= 16
 
 
-def test_a_member_that_stops_is_no_warning(log: LinkLog, caplog: pytest.LogCaptureFixture) -> None:
+def test_stopping_member_is_logged_as_info(log: LinkLog, caplog: pytest.LogCaptureFixture) -> None:
     log.connected()
     log.failed("stopping")
     log.failed("stopping")
-    assert said(caplog)[1:] == [("INFO", "b is stopping")]
+    assert logged(caplog)[1:] == [("INFO", "b is stopping")]
 
 
-def test_a_member_that_joins_is_no_news(
+def test_joining_member_is_logged_only_at_debug(
     log: LinkLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     log.connected()
@@ -86,11 +86,11 @@ def test_a_member_that_joins_is_no_news(
     log.connected()
     clock.now += 60
     log.failed(JOINING)
-    assert said(caplog) == [("INFO", "connected to b at b:1")]
+    assert logged(caplog) == [("INFO", "connected to b at b:1")]
 
 
 @pytest.mark.parametrize("connected_before", [True, False])
-def test_a_member_that_joins_for_too_long_is_one_warning(
+def test_member_joining_for_over_five_seconds_is_one_warning(
     log: LinkLog, clock: Clock, caplog: pytest.LogCaptureFixture, *, connected_before: bool
 ) -> None:
     if connected_before:
@@ -99,5 +99,5 @@ def test_a_member_that_joins_for_too_long_is_one_warning(
     for _ in range(100):
         log.failed(JOINING)
         clock.now += 0.25
-    what = "lost" if connected_before else "cannot reach"
-    assert said(caplog) == [("WARNING", f"{what} b at b:1: {JOINING}")]
+    prefix = "lost" if connected_before else "cannot reach"
+    assert logged(caplog) == [("WARNING", f"{prefix} b at b:1: {JOINING}")]

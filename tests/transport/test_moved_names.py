@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 IDS = ("a", "b", "c")
 
 
-class Town:
+class DnsCluster:
     """Members with fixed names and one port, at changing addresses."""
 
     def __init__(self) -> None:
@@ -35,7 +35,7 @@ class Town:
             Member(i, f"{i}.example:{self.port}", incarnation=FakeNode(i).incarnation) for i in IDS
         ]
 
-    def look_up(self, host: str, port: int, **_: object) -> list[tuple[Any, ...]]:
+    def resolve(self, host: str, port: int, **_: object) -> list[tuple[Any, ...]]:
         """Resolve a name like ``getaddrinfo``."""
         if host not in self.hosts:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
@@ -64,21 +64,21 @@ class Town:
     def _exchange(node: FakeNode, sender: str, recipient: str) -> None:
         count = len(node.last_contacts)
 
-        def is_answered() -> bool:
+        def is_acknowledged() -> bool:
             node.transport.send([append(sender, recipient, count)])
-            answers = [
+            responses = [
                 m for m in node.last_contacts[count:] if isinstance(m, AppendEntriesResponse)
             ]
-            return any(m.sender == recipient and m.match_index == count + 1 for m in answers)
+            return any(m.sender == recipient and m.match_index == count + 1 for m in responses)
 
-        node.wait_until(is_answered)
+        node.wait_until(is_acknowledged)
 
 
 @pytest.fixture
-def town(monkeypatch: pytest.MonkeyPatch) -> Iterator[Town]:
+def town(monkeypatch: pytest.MonkeyPatch) -> Iterator[DnsCluster]:
     """Yield three connected members."""
-    town = Town()
-    monkeypatch.setattr(dialing, "getaddrinfo", town.look_up)
+    town = DnsCluster()
+    monkeypatch.setattr(dialing, "getaddrinfo", town.resolve)
     for number, member_id in enumerate(IDS, 1):
         town.start(member_id, f"127.0.1.{number}")
         town.hosts[f"{member_id}.example"] = f"127.0.1.{number}"
@@ -87,7 +87,7 @@ def town(monkeypatch: pytest.MonkeyPatch) -> Iterator[Town]:
     town.stop(*town.nodes)
 
 
-def test_a_member_is_followed_to_where_its_name_leads(town: Town) -> None:
+def test_moved_member_is_reached_once_dns_is_updated(town: DnsCluster) -> None:
     town.stop("b")
     town.start("b", "127.0.1.9")
     town.nodes["a"].wait_until(lambda: not town.nodes["a"].transport.connected("b"))
@@ -96,8 +96,8 @@ def test_a_member_is_followed_to_where_its_name_leads(town: Town) -> None:
 
 
 @pytest.mark.parametrize("is_unresolvable", [False, True])
-def test_a_member_is_reached_where_it_is_before_its_name_leads_there(
-    town: Town, *, is_unresolvable: bool
+def test_moved_member_is_reached_at_its_source_host_while_dns_is_stale(
+    town: DnsCluster, *, is_unresolvable: bool
 ) -> None:
     """Resolvers cache both old addresses and negative responses."""
     town.stop("b")
@@ -107,26 +107,26 @@ def test_a_member_is_reached_where_it_is_before_its_name_leads_there(
     town.exchange()
 
 
-def test_a_member_is_reached_while_no_resolver_answers(
-    town: Town, monkeypatch: pytest.MonkeyPatch
+def test_member_is_reached_while_dns_hangs(
+    town: DnsCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A new leader immediately needs another connection to each member."""
     town.stop("b")
     town.start("b", "127.0.0.1")
     town.nodes["b"].wait_until(lambda: town.nodes["b"].transport.connected("a"))
-    answers = Event()
+    responses = Event()
 
-    def look_up(host: str, port: int, **_: object) -> list[tuple[Any, ...]]:
-        answers.wait()
-        return town.look_up(host, port)
+    def resolve(host: str, port: int, **_: object) -> list[tuple[Any, ...]]:
+        responses.wait()
+        return town.resolve(host, port)
 
-    monkeypatch.setattr(dialing, "getaddrinfo", look_up)
+    monkeypatch.setattr(dialing, "getaddrinfo", resolve)
     town.nodes["a"].transport.forward("b").read_index(1)
     town.nodes["b"].wait_until(lambda: town.nodes["b"].forwarded)
-    answers.set()
+    responses.set()
 
 
-def test_two_members_that_changed_places_are_told_apart(town: Town) -> None:
+def test_members_that_swap_addresses_are_not_confused(town: DnsCluster) -> None:
     town.stop("b", "c")
     town.start("b", "127.0.1.3")
     town.start("c", "127.0.1.2")
@@ -135,7 +135,7 @@ def test_two_members_that_changed_places_are_told_apart(town: Town) -> None:
     town.exchange()
 
 
-def test_all_members_move_at_once(town: Town) -> None:
+def test_all_members_move_at_once(town: DnsCluster) -> None:
     town.stop(*IDS)
     town.hosts.clear()
     for number, member_id in enumerate(IDS, 7):

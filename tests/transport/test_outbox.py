@@ -8,49 +8,49 @@ from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport.outbox import Outbox, merge_append_responses
 
 
-def response(match_index: int, read_round: int = 0, **changed: int) -> AppendEntriesResponse:
+def response(match_index: int, read_round: int = 0, **overrides: int) -> AppendEntriesResponse:
     """Build a successful response. ``term``, ``epoch`` and ``success`` can be overridden."""
     return AppendEntriesResponse(
-        changed.get("term", 1),
+        overrides.get("term", 1),
         "b",
         "a",
-        success=bool(changed.get("success", 1)),
+        success=bool(overrides.get("success", 1)),
         match_index=match_index,
         rejected_index=0,
         conflict_index=0,
         conflict_term=0,
         read_round=read_round,
-        epoch=changed.get("epoch", 1),
+        epoch=overrides.get("epoch", 1),
     )
 
 
-def test_what_was_put_first_is_taken_first() -> None:
+def test_items_are_taken_in_order() -> None:
     outbox: Outbox[int] = Outbox(10, 100)
     for number in range(5):
         assert outbox.put(number)
     assert [outbox.take() for _ in range(5)] == list(range(5))
 
 
-def test_what_nothing_stands_before_need_not_wait() -> None:
-    outbox, sent, is_clear = Outbox[str](10, 100), list[str](), True
+def test_item_bypasses_the_queue_only_if_that_is_empty() -> None:
+    outbox, sent, is_writable = Outbox[str](10, 100), list[str](), True
 
     def send(item: str) -> bool:
-        if is_clear:
+        if is_writable:
             sent.append(item)
-        return is_clear
+        return is_writable
 
     outbox.try_send = send
     assert outbox.send_or_put("a")
-    is_clear = False
+    is_writable = False
     assert outbox.send_or_put("b")
-    is_clear = True
+    is_writable = True
     assert outbox.send_or_put("c")
     assert (sent, outbox.take(), outbox.take()) == (["a"], "b", "c")
     outbox.close()
     assert not outbox.send_or_put("d")
 
 
-def test_past_either_bound_the_oldest_is_dropped() -> None:
+def test_oldest_item_is_dropped_beyond_either_bound() -> None:
     outbox: Outbox[str] = Outbox(3, 100)
     for item in "abcd":
         outbox.put(item, 10)
@@ -61,7 +61,7 @@ def test_past_either_bound_the_oldest_is_dropped() -> None:
     assert outbox.take() == "far too big"
 
 
-def test_an_offer_past_a_bound_is_refused() -> None:
+def test_offer_fails_instead_of_dropping() -> None:
     outbox: Outbox[str] = Outbox(2, 100)
     assert outbox.offer("a", 90)
     assert not outbox.offer("b", 20)
@@ -70,7 +70,7 @@ def test_an_offer_past_a_bound_is_refused() -> None:
     assert [outbox.take(), outbox.take()] == ["a", "c"]
 
 
-def test_a_closed_outbox_takes_nothing_and_gives_what_it_has() -> None:
+def test_closed_outbox_rejects_items_and_can_be_drained() -> None:
     outbox: Outbox[str] = Outbox(10, 100)
     outbox.put("a")
     outbox.close()
@@ -82,7 +82,7 @@ def test_a_closed_outbox_takes_nothing_and_gives_what_it_has() -> None:
     assert discarded.take() is None
 
 
-def test_who_waits_is_woken_by_a_put_and_by_the_end() -> None:
+def test_put_and_close_wake_the_consumer() -> None:
     outbox: Outbox[str] = Outbox(10, 100)
     taken: list[str | None] = []
     got_one = threading.Event()
@@ -104,7 +104,7 @@ def test_who_waits_is_woken_by_a_put_and_by_the_end() -> None:
     assert taken == ["a", None]
 
 
-def test_only_successes_of_one_epoch_supersede_each_other() -> None:
+def test_only_successes_of_one_epoch_and_term_are_merged() -> None:
     assert merge_append_responses(response(5, 1), response(7, 2)) == response(7, 2)
     assert merge_append_responses(response(9, 1), response(7, 2)) == response(9, 2)
     assert merge_append_responses(response(5), response(7, epoch=2)) is None

@@ -58,7 +58,9 @@ def grpcio_server() -> Iterator[tuple[str, Callable[[], None]]]:
 
 
 @contextmanager
-def server_of(methods: dict[str, Method], max_calls: int = 10) -> Iterator[tuple[str, RpcServer]]:
+def running_server(
+    methods: dict[str, Method], max_calls: int = 10
+) -> Iterator[tuple[str, RpcServer]]:
     """Run an ``RpcServer`` with these methods. Yield its address and the server."""
     server = RpcServer(methods, LIMIT, max_calls)
     server.listen("127.0.0.1:0")
@@ -69,9 +71,9 @@ def server_of(methods: dict[str, Method], max_calls: int = 10) -> Iterator[tuple
         server.stop(0.0)
 
 
-def our_server(max_calls: int = 10) -> AbstractContextManager[tuple[str, RpcServer]]:
+def echo_server(max_calls: int = 10) -> AbstractContextManager[tuple[str, RpcServer]]:
     """Run an ``RpcServer`` with the echo methods."""
-    return server_of(echo_methods(), max_calls)
+    return running_server(echo_methods(), max_calls)
 
 
 @contextmanager
@@ -109,28 +111,28 @@ def echo_methods() -> dict[str, Method]:
     }
 
 
-def stream_of(channel: Channel, *wires: bytes) -> tuple[ResponseIterator, Outbox[bytes]]:
+def open_stream(channel: Channel, *wires: bytes) -> tuple[ResponseIterator, Outbox[bytes]]:
     """Open an echo stream and send these messages."""
     outbox: Outbox[bytes] = Outbox(100, 1 << 20)
-    answers = ResponseIterator(channel, MANY, outbox)
+    responses = ResponseIterator(channel, MANY, outbox)
     for wire in wires:
         outbox.put(wire)
-    return answers, outbox
+    return responses, outbox
 
 
-def test_our_calls_reach_a_server_of_grpcio() -> None:
+def test_client_interoperates_with_a_grpcio_server() -> None:
     with grpcio_server() as (address, _), channel_to(address) as channel:
         assert channel.call(ONE, b"\0x", 5) == b"one \0x"
-        answers, outbox = stream_of(channel, b"a", b"b" * 100_000)
+        responses, outbox = open_stream(channel, b"a", b"b" * 100_000)
         outbox.close()
-        assert list(answers) == [b"many a", b"many " + b"b" * 100_000]
+        assert list(responses) == [b"many a", b"many " + b"b" * 100_000]
         with pytest.raises(CallFailed, match="not löw enough") as failed:
             channel.call(FAIL, b"", 5)
         assert failed.value.status is Status.FAILED_PRECONDITION
 
 
-def test_a_client_of_grpcio_is_served_by_us() -> None:
-    with our_server() as (address, _):
+def test_server_interoperates_with_a_grpcio_client() -> None:
+    with echo_server() as (address, _):
         command = [*GRPCIO, "call", address]
         run = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
         assert run.stdout.splitlines() == [
@@ -141,36 +143,36 @@ def test_a_client_of_grpcio_is_served_by_us() -> None:
         ]
 
 
-def test_waiting_for_an_answer_lets_other_greenlets_run() -> None:
-    ripe = Event()
+def test_waiting_for_a_response_does_not_block_other_greenlets() -> None:
+    ready = Event()
 
-    def answer_late(call: ServerCall) -> None:
+    def respond_late(call: ServerCall) -> None:
         for wire in call.messages():
-            ripe.wait()
+            ready.wait()
             call.respond(wire)
 
-    methods = {ONE: Method(answer_late, blocks=True)}
-    with server_of(methods) as (address, _), channel_to(address) as channel:
-        gevent.spawn_later(0.01, ripe.set)
+    methods = {ONE: Method(respond_late, blocks=True)}
+    with running_server(methods) as (address, _), channel_to(address) as channel:
+        gevent.spawn_later(0.01, ready.set)
         assert channel.call(ONE, b"x", 5) == b"x"
 
 
-def test_messages_of_a_stream_stay_in_order_however_fast_they_come() -> None:
-    with our_server() as (address, _), channel_to(address) as channel:
+def test_stream_messages_stay_in_order() -> None:
+    with echo_server() as (address, _), channel_to(address) as channel:
         outbox: Outbox[bytes] = Outbox(20_000, 1 << 30)
-        answers = ResponseIterator(channel, MANY, outbox)
+        responses = ResponseIterator(channel, MANY, outbox)
         for number in range(10_000):
             outbox.put(b"%d" % number)
             if number % 100 == 0:
                 gevent.sleep(0)
         outbox.close()
-        assert [int(answer.split()[1]) for answer in answers] == list(range(10_000))
+        assert [int(respond.split()[1]) for respond in responses] == list(range(10_000))
 
 
-def test_more_calls_than_are_allowed_are_refused() -> None:
-    with our_server(max_calls=2) as (address, _), channel_to(address) as channel:
-        first, outbox = stream_of(channel, b"a")
-        second, _ = stream_of(channel, b"b")
+def test_calls_beyond_the_limit_are_rejected_until_one_ends() -> None:
+    with echo_server(max_calls=2) as (address, _), channel_to(address) as channel:
+        first, outbox = open_stream(channel, b"a")
+        second, _ = open_stream(channel, b"b")
         assert (next(first), next(second)) == (b"many a", b"many b")
         with pytest.raises(CallFailed) as failed:
             channel.call(ONE, b"x", 5)
@@ -186,63 +188,63 @@ def test_more_calls_than_are_allowed_are_refused() -> None:
                     gevent.sleep(0.01)  # the end of the stream is in flight
 
 
-def test_a_closed_channel_ends_its_calls_and_takes_no_more() -> None:
-    with our_server() as (address, _), channel_to(address) as channel:
-        answers, _ = stream_of(channel, b"a")
-        assert next(answers) == b"many a"
+def test_closing_a_channel_cancels_current_and_later_calls() -> None:
+    with echo_server() as (address, _), channel_to(address) as channel:
+        responses, _ = open_stream(channel, b"a")
+        assert next(responses) == b"many a"
         channel.close()
         with pytest.raises(CallFailed) as failed:
-            next(answers)
+            next(responses)
         assert failed.value.is_cancelled
         with pytest.raises(CallFailed):
             channel.call(ONE, b"x", 5)
 
 
-def test_a_server_that_stops_cuts_off_what_outlasts_its_grace() -> None:
-    with our_server() as (address, server), channel_to(address) as channel:
-        answers, _ = stream_of(channel, b"a")
-        assert next(answers) == b"many a"
+def test_stop_ends_streams_kills_handlers_and_frees_the_port() -> None:
+    with echo_server() as (address, server), channel_to(address) as channel:
+        responses, _ = open_stream(channel, b"a")
+        assert next(responses) == b"many a"
         (greenlet,) = server._handler_greenlets.greenlets
         server.stop(0.05)
         with pytest.raises(CallFailed) as failed:
-            next(answers)
+            next(responses)
         assert failed.value.is_connection_error
         assert greenlet.dead
         host, _, port = address.rpartition(":")
         socket.create_server((host, int(port))).close()
 
 
-def test_calls_leave_nothing_behind() -> None:
+def test_finished_calls_are_freed() -> None:
     """Unary calls must not even need the cycle collector."""
-    with our_server() as (address, server), channel_to(address) as channel:
+    with echo_server() as (address, server), channel_to(address) as channel:
         gc.collect()
         gc.disable()
         try:
             for number in range(1_000):
                 assert channel.call(ONE, b"%d" % number, 5)
             eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
-            assert len(calls_alive()) <= 1
+            assert len(live_calls()) <= 1
         finally:
             gc.enable()
         for _ in range(100):
-            answers, outbox = stream_of(channel, b"a")
+            responses, outbox = open_stream(channel, b"a")
             outbox.close()
-            assert list(answers) == [b"many a"]
+            assert list(responses) == [b"many a"]
         eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
         gc.collect()
-        assert len(calls_alive()) <= 2
+        assert len(live_calls()) <= 2
         assert [len(wire.http.streams) for wire in server._connections] == [0]
 
 
-def calls_alive() -> list[object]:
+def live_calls() -> list[object]:
     """Return all client and server call objects."""
     return [o for o in gc.get_objects() if isinstance(o, ServerCall | ClientCall)]
 
 
-def eventually(what: Callable[[], object]) -> None:
+def eventually(condition: Callable[[], object]) -> None:
     """Poll until the condition is true."""
     with gevent.Timeout(5):
-        while not what():
+        while not condition():
             gevent.sleep(0.005)
 
 
@@ -252,29 +254,29 @@ def silent_call(channel: Channel, path: str) -> tuple[Outbox[bytes], ResponseIte
     return outbox, ResponseIterator(channel, path, outbox)
 
 
-def status_of(answers: ResponseIterator) -> Status:
+def status_of(responses: ResponseIterator) -> Status:
     """Wait for a stream to fail and return its status."""
     with pytest.raises(CallFailed) as failed:
-        list(answers)
+        list(responses)
     return failed.value.status
 
 
 @pytest.mark.parametrize("path", [ONE, MANY])
-def test_a_call_that_says_nothing_holds_its_place_for_a_while_only(path: str) -> None:
-    with our_server() as (address, server), channel_to(address) as channel:
-        _, answers = silent_call(channel, path)
+def test_call_without_a_message_times_out(path: str) -> None:
+    with echo_server() as (address, server), channel_to(address) as channel:
+        _, responses = silent_call(channel, path)
         eventually(lambda: server._calls)
         now = time.monotonic()
         server.check(now, first_message_seconds=60)
         assert len(server._calls) == 1
         server.check(now + 61, first_message_seconds=60)
-        assert status_of(answers) is Status.DEADLINE_EXCEEDED
+        assert status_of(responses) is Status.DEADLINE_EXCEEDED
         eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
 
 
-def test_half_a_message_is_no_better_than_none() -> None:
+def test_call_with_a_partial_message_times_out() -> None:
     """Otherwise a few bytes could occupy all call slots forever."""
-    with our_server() as (address, server):
+    with echo_server() as (address, server):
         connection = Connector(address, LIMIT)
         ended: AsyncResult[CallFailed | None] = AsyncResult()
         call = ClientCall(connection, ONE, lambda _: None, ended.set)
@@ -289,8 +291,8 @@ def test_half_a_message_is_no_better_than_none() -> None:
         connection.close()
 
 
-def test_silent_calls_make_room_for_who_speaks() -> None:
-    with our_server(max_calls=8) as (address, server), channel_to(address) as channel:
+def test_old_silent_calls_are_evicted_for_new_ones() -> None:
+    with echo_server(max_calls=8) as (address, server), channel_to(address) as channel:
         ends = [gevent.spawn(status_of, silent_call(channel, MANY)[1]) for _ in range(6)]
         eventually(lambda: len(server._calls) == 6)
         assert channel.call(ONE, b"x", 5) == b"one x"
@@ -307,14 +309,14 @@ def test_silent_calls_make_room_for_who_speaks() -> None:
     gevent.wait(ends)
 
 
-def test_a_call_without_a_message_is_refused() -> None:
+def test_half_closed_call_without_a_message_is_rejected() -> None:
     with running_network("b") as net, channel_to(net.members["b"].address) as channel:
-        outbox, answers = silent_call(channel, channels.IDENTIFY)
+        outbox, responses = silent_call(channel, channels.IDENTIFY)
         outbox.close()
-        assert status_of(answers) is Status.INVALID_ARGUMENT
+        assert status_of(responses) is Status.INVALID_ARGUMENT
 
 
-def test_a_client_that_does_not_read_cannot_keep_a_call_open() -> None:
+def test_closing_call_is_reset_if_the_client_does_not_read() -> None:
     calls: list[ServerCall] = []
     outbox: Outbox[bytes] = Outbox(1000, 1 << 30)
 
@@ -324,7 +326,7 @@ def test_a_client_that_does_not_read_cannot_keep_a_call_open() -> None:
         for _ in range(100):
             outbox.put(b"x" * 100_000)
 
-    with server_of({MANY: Method(flood)}) as (address, server):
+    with running_server({MANY: Method(flood)}) as (address, server):
         connection = Connector(address, 100_000)
         reading = Event()
         ended: AsyncResult[CallFailed | None] = AsyncResult()
@@ -346,13 +348,13 @@ def test_a_client_that_does_not_read_cannot_keep_a_call_open() -> None:
         connection.close()
 
 
-def test_a_connection_that_ends_with_much_unsaid_leaves_nothing() -> None:
+def test_connection_closed_with_a_backlog_stops_its_writer() -> None:
 
     def flood(call: ServerCall) -> None:
         for _ in range(4):
             call.send(b"x" * 1_000_000)
 
-    with server_of({MANY: Method(flood)}) as (address, server):
+    with running_server({MANY: Method(flood)}) as (address, server):
         host, _, port = address.rpartition(":")
         client = Http2(1 << 30)
         client.begin(Call(0), request_headers(MANY, address, None))
@@ -365,20 +367,20 @@ def test_a_connection_that_ends_with_much_unsaid_leaves_nothing() -> None:
         assert wire._backlog_writer.dead
 
 
-def test_an_upload_whose_messages_cannot_be_made_fails_with_that() -> None:
+def test_upload_raises_the_error_of_its_request_iterator() -> None:
 
     def failing() -> Iterator[bytes]:
         yield b"x"
         raise OSError("the disk is gone")
 
-    with our_server() as (address, server), channel_to(address) as channel:
+    with echo_server() as (address, server), channel_to(address) as channel:
         with pytest.raises(OSError, match="the disk is gone"):
             channel.upload(MANY, failing()).result()
         eventually(lambda: not server._calls)
 
 
-def test_small_calls_do_not_use_a_connection_up() -> None:
-    with our_server() as (address, _), channel_to(address) as channel:
+def test_windows_are_replenished_across_many_calls() -> None:
+    with echo_server() as (address, _), channel_to(address) as channel:
         large = b"x" * (LIMIT - 10)
         for _ in range(10):
             assert channel.call(ONE, large, 5) == b"one " + large
@@ -387,8 +389,8 @@ def test_small_calls_do_not_use_a_connection_up() -> None:
             assert all(channel.call(ONE, wire, 5) == b"one " + wire for _ in range(200))
 
 
-def test_a_message_larger_than_allowed_is_refused_either_way() -> None:
-    with our_server() as (address, server), channel_to(address) as channel:
+def test_oversized_request_and_response_are_rejected() -> None:
+    with echo_server() as (address, server), channel_to(address) as channel:
         for size in (LIMIT + 1, LIMIT - 3):
             with pytest.raises(CallFailed, match="bytes") as failed:
                 channel.call(ONE, b"x" * size, 5)
@@ -397,57 +399,57 @@ def test_a_message_larger_than_allowed_is_refused_either_way() -> None:
         assert channel.call(ONE, b"x", 5) == b"one x"
 
 
-def test_a_call_that_gets_no_answer_in_time_ends() -> None:
-    gone = Event()
+def test_deadline_fails_the_call_and_cancels_it_on_the_server() -> None:
+    cancelled = Event()
 
     def never(call: ServerCall) -> None:
         assert call.seconds_left is not None
         assert 0 < call.seconds_left <= 0.1
-        call.on_cancelled = gone.set
+        call.on_cancelled = cancelled.set
 
-    with server_of({ONE: Method(never)}) as (address, _), channel_to(address) as channel:
+    with running_server({ONE: Method(never)}) as (address, _), channel_to(address) as channel:
         with pytest.raises(CallFailed) as failed:
             channel.call(ONE, b"x", 0.1)
         assert failed.value.is_timeout
-        assert gone.wait(60)
+        assert cancelled.wait(60)
 
 
-def test_a_connection_that_broke_is_made_anew_by_the_next_call() -> None:
-    with our_server() as (address, server), channel_to(address) as channel:
-        answers, _ = stream_of(channel, b"a")
-        assert next(answers) == b"many a"
+def test_next_call_reconnects_after_a_broken_connection() -> None:
+    with echo_server() as (address, server), channel_to(address) as channel:
+        responses, _ = open_stream(channel, b"a")
+        assert next(responses) == b"many a"
         for wire in server._connections:
             wire._socket.shutdown(socket.SHUT_RDWR)
         with pytest.raises(CallFailed) as failed:
-            next(answers)
+            next(responses)
         assert failed.value.status is Status.UNAVAILABLE
         assert channel.call(ONE, b"x", 5) == b"one x"
 
 
-def test_calls_under_way_finish_when_the_other_side_goes() -> None:
+def test_calls_in_progress_finish_after_goaway() -> None:
     with grpcio_server() as (address, stop), channel_to(address) as channel:
-        answers, outbox = stream_of(channel, b"a")
-        assert next(answers) == b"many a"
+        responses, outbox = open_stream(channel, b"a")
+        assert next(responses) == b"many a"
         (wire,) = channel._connector._connections
         stop()
         while wire.accepts_calls:
             gevent.sleep(0.01)  # the GOAWAY is in flight
         outbox.put(b"b")
-        assert next(answers) == b"many b"
+        assert next(responses) == b"many b"
         outbox.close()
-        assert list(answers) == []
+        assert list(responses) == []
         with pytest.raises(CallFailed, match="refused"):
             channel.call(ONE, b"x", 5)
 
 
-def test_a_goodbye_ends_only_what_the_other_side_has_not_begun() -> None:
+def test_goaway_fails_only_streams_after_its_last_stream_id() -> None:
     """New calls use a new connection, and the old one closes after its last call."""
-    with our_server() as (address, server), channel_to(address) as channel:
-        begun, outbox = stream_of(channel, b"a")
-        assert next(begun) == b"many a"
+    with echo_server() as (address, server), channel_to(address) as channel:
+        started, outbox = open_stream(channel, b"a")
+        assert next(started) == b"many a"
         (wire,) = server._connections
         wire.http.say_goodbye()  # flushed only after the next call has been sent
-        late, _ = stream_of(channel)
+        late, _ = open_stream(channel)
         with pytest.raises(CallFailed, match="stopping") as failed:
             next(late)
         assert failed.value.status is Status.UNAVAILABLE
@@ -455,46 +457,46 @@ def test_a_goodbye_ends_only_what_the_other_side_has_not_begun() -> None:
         assert len(server._connections) == 2
         outbox.put(b"c")
         outbox.close()
-        assert list(begun) == [b"many c"]
+        assert list(started) == [b"many c"]
         while wire.is_open:
             gevent.sleep(0.01)  # the client closes it
 
 
-def test_nobody_listens_there() -> None:
+def test_refused_connection_and_unknown_host_have_short_errors() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     with channel_to(f"127.0.0.1:{port}") as channel:
         with pytest.raises(CallFailed, match=r"^connection refused$") as failed:
             channel.call(ONE, b"x", 5)
         assert failed.value.status is Status.UNAVAILABLE
-    nowhere = pytest.raises(CallFailed, match=r"'no-such-host\.invalid' has no address")
-    with channel_to("no-such-host.invalid:1") as channel, nowhere:
+    unknown_host = pytest.raises(CallFailed, match=r"'no-such-host\.invalid' has no address")
+    with channel_to("no-such-host.invalid:1") as channel, unknown_host:
         channel.call(ONE, b"x", 5)
 
 
-def test_an_http_port_is_told_from_one_that_speaks_grpc() -> None:
+def test_confusing_the_http_and_peer_ports_gives_a_hint_on_both_sides() -> None:
 
-    def answer(sock: socket.socket, _address: object) -> None:
+    def respond(sock: socket.socket, _address: object) -> None:
         sock.recv(1000)
         sock.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
-    web = StreamServer(("127.0.0.1", 0), answer)
+    web = StreamServer(("127.0.0.1", 0), respond)
     web.start()
-    mistaken = pytest.raises(CallFailed, match="is that an HTTP port")
-    with channel_to(f"127.0.0.1:{web.server_port}") as channel, mistaken:
+    wrong_port = pytest.raises(CallFailed, match="is that an HTTP port")
+    with channel_to(f"127.0.0.1:{web.server_port}") as channel, wrong_port:
         channel.call(ONE, b"x", 5)
     web.stop()
-    with our_server() as (address, _):
+    with echo_server() as (address, _):
         host, _, port = address.rpartition(":")
         with socket.create_connection((host, int(port)), timeout=60) as browser:
             browser.sendall(b"GET /status HTTP/1.1\r\nHost: x\r\n\r\n")
             assert browser.makefile("rb").read().endswith(b"served at the --http-port.\n")
 
 
-def test_connections_that_say_nothing_leave_room_for_members() -> None:
-    with our_server() as (address, server), channel_to(address) as channel:
-        answers, _ = stream_of(channel, b"a")
-        assert next(answers) == b"many a"
+def test_oldest_idle_connection_is_evicted_at_the_limit() -> None:
+    with echo_server() as (address, server), channel_to(address) as channel:
+        responses, _ = open_stream(channel, b"a")
+        assert next(responses) == b"many a"
         host, _, port = address.rpartition(":")
         silent = [socket.create_connection((host, int(port)), timeout=60) for _ in range(100)]
         eventually(lambda: len(server._connections) == MAX_CONNECTIONS)
@@ -504,33 +506,35 @@ def test_connections_that_say_nothing_leave_room_for_members() -> None:
         for sock in silent:
             sock.close()
         eventually(lambda: len(server._connections) == 1)
-        assert not answers._responses.qsize()  # the stream is still open
+        assert not responses._responses.qsize()  # the stream is still open
 
 
-def test_connections_whose_calls_say_nothing_leave_room_too() -> None:
-    with our_server(max_calls=2 * MAX_CONNECTIONS) as (address, server):
-        strangers = [Connector(address, LIMIT) for _ in range(MAX_CONNECTIONS)]
-        for stranger in strangers:
-            ClientCall(stranger, ONE, lambda _: None, lambda _: None)
+def test_connections_with_only_silent_calls_are_evicted_too() -> None:
+    with echo_server(max_calls=2 * MAX_CONNECTIONS) as (address, server):
+        idle_clients = [Connector(address, LIMIT) for _ in range(MAX_CONNECTIONS)]
+        for idle_client in idle_clients:
+            ClientCall(idle_client, ONE, lambda _: None, lambda _: None)
         eventually(lambda: len(server._calls) == MAX_CONNECTIONS)
         with channel_to(address) as channel:
             assert channel.call(ONE, b"x", 5) == b"one x"
-        for stranger in strangers:
-            stranger.close()
+        for idle_client in idle_clients:
+            idle_client.close()
 
 
-def test_who_comes_while_a_server_stops_is_hung_up_on() -> None:
-    with our_server() as (_, server):
+def test_connection_accepted_just_before_stop_is_closed() -> None:
+    with echo_server() as (_, server):
         server.stop(0.0)
         ours, theirs = socket.socketpair()
         with ours, theirs, gevent.Timeout(5):
             server._serve_connection(ours, ("127.0.0.1", 1))
 
 
-def test_who_does_not_read_answers_is_not_heard(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_server_stops_reading_from_a_client_that_does_not_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Otherwise a PING flood would fill memory with acknowledgements."""
     monkeypatch.setattr("anchor.transport.rpc.connection._PAUSE_READING_BYTES", 100_000)
-    with our_server() as (address, server), socket.socket() as flooding:
+    with echo_server() as (address, server), socket.socket() as flooding:
         flooding.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         host, _, port = address.rpartition(":")
         flooding.connect((host, int(port)))
@@ -543,26 +547,26 @@ def test_who_does_not_read_answers_is_not_heard(monkeypatch: pytest.MonkeyPatch)
         flood.kill()
 
 
-def test_a_call_that_was_cancelled_hears_nothing_more() -> None:
+def test_cancelled_call_gets_no_more_messages() -> None:
     """Not even those from the frame whose first message caused the cancellation."""
 
-    def talk(call: ServerCall) -> None:
+    def send_burst(call: ServerCall) -> None:
         call.send_response_headers()
         call._unsent = 3 * with_prefix(
             b"x"
         )  # several messages in one frame, as other servers may send
         call._send_buffered()
 
-    heard: list[bytes] = []
+    received: list[bytes] = []
     ends: list[CallFailed | None] = []
 
-    def hear(message: bytes) -> None:
-        heard.append(message)
+    def on_message(message: bytes) -> None:
+        received.append(message)
         call.cancel()
 
-    with server_of({MANY: Method(talk)}) as (address, _):
+    with running_server({MANY: Method(send_burst)}) as (address, _):
         connection = Connector(address, LIMIT)
-        call = ClientCall(connection, MANY, hear, ends.append)
+        call = ClientCall(connection, MANY, on_message, ends.append)
         eventually(lambda: ends)
-        assert len(heard) == len(ends) == 1
+        assert len(received) == len(ends) == 1
         connection.close()

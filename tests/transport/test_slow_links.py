@@ -51,7 +51,7 @@ LARGE = bytes(BYTES_PER_SECOND * 2)  # takes five silence timeouts
 
 
 @dataclass
-class Scene:
+class SlowPair:
     """Leader a, and follower b behind a slow link."""
 
     a: FakeNode
@@ -66,24 +66,24 @@ class Scene:
         self.a.transport.send([append("a", "b", self.last_index, payloads)])
         self.last_index += len(payloads)
 
-    def beat_until(self, event: threading.Event) -> None:
+    def heartbeat_until(self, event: threading.Event) -> None:
         """Send five heartbeats per silence timeout until the event is set."""
         while not event.wait(OPTIONS.poll_interval_seconds):
             self.rounds += 1
             assert self.rounds < 500
             self.a.transport.send([append("a", "b", self.last_index, (), read_round=self.rounds)])
 
-    def lead(self) -> None:
+    def replicate(self) -> None:
         """Send heartbeats until b has acknowledged all entries."""
         done = threading.Event()
 
-        def hear(message: object) -> None:
+        def intercept(message: object) -> None:
             on_message(message)  # type: ignore[arg-type]
             if getattr(message, "match_index", 0) == self.last_index:
                 done.set()
 
-        on_message, self.a.on_message = self.a.on_message, hear  # type: ignore[method-assign]
-        self.beat_until(done)
+        on_message, self.a.on_message = self.a.on_message, intercept  # type: ignore[method-assign]
+        self.heartbeat_until(done)
         self.a.on_message = on_message  # type: ignore[method-assign]
 
     def entries(self) -> list[int]:
@@ -92,7 +92,7 @@ class Scene:
 
 
 @contextmanager
-def far_apart(delay_seconds: float = 0.02) -> Iterator[Scene]:
+def slow_pair(delay_seconds: float = 0.02) -> Iterator[SlowPair]:
     """Yield both nodes once they are connected."""
     with running_network("a", options=OPTIONS) as net:
         a, b, receiver = net.nodes["a"], Follower("b"), Receiver()
@@ -101,113 +101,117 @@ def far_apart(delay_seconds: float = 0.02) -> Iterator[Scene]:
         with relay_to(b.transport.port, BYTES_PER_SECOND, delay_seconds) as link:
             address = f"127.0.0.1:{link.port}"
             net.override_member(a, "b", address=address)
-            scene = Scene(a, b, receiver, address)
-            scene.send(b"first")
-            scene.lead()
-            yield scene
+            pair = SlowPair(a, b, receiver, address)
+            pair.send(b"first")
+            pair.replicate()
+            yield pair
 
 
-def test_what_takes_longer_than_any_timeout_arrives_at_the_first_attempt() -> None:
-    with far_apart() as it:
-        it.send(LARGE)
-        it.send(*[LARGE[:5_000]] * 80)
-        it.lead()
-        assert it.a.disconnected == []
-        assert it.entries() == list(range(1, it.last_index + 1))
+def test_message_slower_than_all_timeouts_arrives_on_the_first_attempt() -> None:
+    with slow_pair() as pair:
+        pair.send(LARGE)
+        pair.send(*[LARGE[:5_000]] * 80)
+        pair.replicate()
+        assert pair.a.disconnected == []
+        assert pair.entries() == list(range(1, pair.last_index + 1))
 
 
-def test_heartbeats_and_votes_do_not_wait_behind_what_is_large() -> None:
-    with far_apart() as it:
-        it.send(LARGE)
-        it.a.transport.send([RequestVote(1, "a", "b", 1, 1)])
-        it.lead()
-        large = next(m for m in it.b.of_type(AppendEntries) if m.entries and m.prev_log_index)
-        before = it.b.last_contacts[: it.b.last_contacts.index(large)]
+def test_heartbeats_and_votes_bypass_a_large_append() -> None:
+    with slow_pair() as pair:
+        pair.send(LARGE)
+        pair.a.transport.send([RequestVote(1, "a", "b", 1, 1)])
+        pair.replicate()
+        large = next(m for m in pair.b.of_type(AppendEntries) if m.entries and m.prev_log_index)
+        before = pair.b.last_contacts[: pair.b.last_contacts.index(large)]
         assert len([m for m in before if isinstance(m, AppendEntries)]) > 10
         assert [m for m in before if isinstance(m, RequestVote)]
-        answers = [m for m in it.a.last_contacts if getattr(m, "match_index", 0) < it.last_index]
-        assert len([m for m in answers if isinstance(m, AppendEntriesResponse)]) > 10
-        assert [m for m in answers if isinstance(m, RequestVoteResponse)]
+        responses = [
+            m for m in pair.a.last_contacts if getattr(m, "match_index", 0) < pair.last_index
+        ]
+        assert len([m for m in responses if isinstance(m, AppendEntriesResponse)]) > 10
+        assert [m for m in responses if isinstance(m, RequestVoteResponse)]
 
 
-def test_a_member_of_an_older_version_gets_it_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_append_reaches_an_older_member_without_the_heartbeat_rpc(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     methods = PeerServer._methods
 
-    def older(server: PeerServer) -> dict[str, Method]:
-        found = methods(server)
-        del found[channels.HEARTBEAT]
-        return found
+    def without_heartbeat(server: PeerServer) -> dict[str, Method]:
+        methods_by_path = methods(server)
+        del methods_by_path[channels.HEARTBEAT]
+        return methods_by_path
 
-    monkeypatch.setattr(PeerServer, "_methods", older)
-    with far_apart() as it:
-        it.send(LARGE)
-        it.lead()
-        assert it.a.disconnected == []
-        assert it.entries() == [1, 2]
+    monkeypatch.setattr(PeerServer, "_methods", without_heartbeat)
+    with slow_pair() as pair:
+        pair.send(LARGE)
+        pair.replicate()
+        assert pair.a.disconnected == []
+        assert pair.entries() == [1, 2]
 
 
-def test_an_older_leader_is_heard_out_and_gets_its_pings_answered() -> None:
+def test_pings_of_an_older_leader_succeed_during_a_large_append() -> None:
     """It uses one connection for both, and its first message is the large one."""
-    with far_apart() as it:
+    with slow_pair() as pair:
         header = codec.header(CLUSTER, "a", incarnation_of("a"), "b", incarnation_of("b"))
         outbox: Outbox[bytes] = Outbox(10, 1 << 30)
         outbox.put(codec.encode_append(header, append("a", "b", 1, (LARGE,), epoch=2)))
-        channel = Channel(it.address, 4 << 20)
+        channel = Channel(pair.address, 4 << 20)
         ping = codec.encode_identify(CLUSTER, "a", incarnation_of("a"))
         try:
-            answers = ResponseIterator(channel, channels.APPEND_ENTRIES, outbox)
+            responses = ResponseIterator(channel, channels.APPEND_ENTRIES, outbox)
             for _ in range(2):
                 assert channel.call(channels.IDENTIFY, ping, 5)
-            assert it.entries() == [1]  # the large append is still in flight
-            assert next(answers)
+            assert pair.entries() == [1]  # the large append is still in flight
+            assert next(responses)
         finally:
             channel.close()
 
 
-def test_a_large_write_reaches_the_leader_once() -> None:
-    with far_apart() as it:
-        stream = it.a.transport.forward("b")
+def test_large_forwarded_proposal_arrives_once() -> None:
+    with slow_pair() as pair:
+        stream = pair.a.transport.forward("b")
         stream.propose(1, [LARGE])
         stream.read_index(2)
-        it.a.wait_until(lambda: it.a.forward_responses)
-        assert [answer.request_id for answer in it.a.forward_responses] == [2]
-        assert [question.batches for question in it.b.forwarded if question.batches] == [(LARGE,)]
-        assert it.a.broken == []
+        pair.a.wait_until(lambda: pair.a.forward_responses)
+        assert [response.request_id for response in pair.a.forward_responses] == [2]
+        assert [request.batches for request in pair.b.forwarded if request.batches] == [(LARGE,)]
+        assert pair.a.broken == []
 
 
-def test_who_is_further_away_than_anybody_waits_is_heard_all_the_same() -> None:
-    with far_apart(delay_seconds=SILENCE_SECONDS) as it:
-        it.a.wait_until(lambda: it.a.transport.min_rtt_seconds("b"))
-        assert 2 * SILENCE_SECONDS <= it.a.transport.min_rtt_seconds("b") < 4 * SILENCE_SECONDS
-        assert it.a.transport.election_timeout_ms("b") == 1234
-        it.a.disconnected.clear()
-        it.send(b"x")
-        it.lead()
-        it.send(b"y")
-        it.lead()
-        assert it.a.disconnected == []
+def test_round_trip_time_above_the_silence_timeout_is_measured_and_tolerated() -> None:
+    with slow_pair(delay_seconds=SILENCE_SECONDS) as pair:
+        pair.a.wait_until(lambda: pair.a.transport.min_rtt_seconds("b"))
+        assert 2 * SILENCE_SECONDS <= pair.a.transport.min_rtt_seconds("b") < 4 * SILENCE_SECONDS
+        assert pair.a.transport.election_timeout_ms("b") == 1234
+        pair.a.disconnected.clear()
+        pair.send(b"x")
+        pair.replicate()
+        pair.send(b"y")
+        pair.replicate()
+        assert pair.a.disconnected == []
 
 
-def test_who_is_asked_something_has_as_long_as_silence_takes() -> None:
-    with far_apart() as it:
-        assert it.a.transport.identify(it.address, 0.001).member_id == "b"
-        assert it.a.transport.compare_digest("b", 7, b"", [], 0.001) == b"digest of 7"
+def test_call_timeouts_are_raised_to_the_silence_timeout() -> None:
+    with slow_pair() as pair:
+        assert pair.a.transport.identify(pair.address, 0.001).member_id == "b"
+        assert pair.a.transport.compare_digest("b", 7, b"", [], 0.001) == b"digest of 7"
 
 
-def test_a_snapshot_goes_in_chunks_that_suit_the_link_and_holds_nothing_up() -> None:
-    with far_apart() as it:
+def test_snapshot_is_chunked_for_the_link_and_does_not_block_heartbeats() -> None:
+    with slow_pair() as pair:
         source, sent = Source((LARGE,)), threading.Event()
 
         def send() -> None:
-            it.a.transport.send_snapshot(MESSAGE, source)
+            pair.a.transport.send_snapshot(MESSAGE, source)
             sent.set()
 
         sender = threading.Thread(target=send)
         sender.start()
-        it.beat_until(sent)
+        pair.heartbeat_until(sent)
         sender.join()
-        (sink,) = it.receiver.sinks
+        (sink,) = pair.receiver.sinks
         assert [bytes(kept) for kept in sink.files] == [LARGE]
         assert len(source.reads) == len(set(source.reads)) > 3
-        assert it.a.disconnected == []
-        assert len(it.b.of_type(AppendEntries)) > it.rounds / 2
+        assert pair.a.disconnected == []
+        assert len(pair.b.of_type(AppendEntries)) > pair.rounds / 2

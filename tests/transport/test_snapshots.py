@@ -121,18 +121,18 @@ class Receiver:
 class Follower(FakeNode):
     """A node whose core accepts every snapshot."""
 
-    judges = True
+    installs_snapshots = True
 
     def on_message(self, message: Message) -> None:
         """Record the message, and acknowledge a snapshot."""
         super().on_message(message)
-        if isinstance(message, InstallSnapshot) and self.judges:
+        if isinstance(message, InstallSnapshot) and self.installs_snapshots:
             index = message.snapshot.last_included_index
             self.transport.send([InstallSnapshotResponse(3, "b", "a", True, index, message.epoch)])
 
 
 @contextmanager
-def scene() -> Iterator[tuple[Network, Follower, Receiver]]:
+def snapshot_network() -> Iterator[tuple[Network, Follower, Receiver]]:
     """Yield a network with leader a, and follower b with its receiver."""
     with running_network() as net:
         net.add("a")
@@ -143,28 +143,28 @@ def scene() -> Iterator[tuple[Network, Follower, Receiver]]:
         yield net, b, receiver
 
 
-def test_a_snapshot_arrives_whole_and_the_core_judges_it() -> None:
-    with scene() as (net, b, receiver):
+def test_files_arrive_intact_and_the_response_returns() -> None:
+    with snapshot_network() as (net, b, receiver):
         a = net.nodes["a"]
         a.transport.send_snapshot(MESSAGE, Source())
         (sink,) = receiver.sinks
         assert [bytes(kept) for kept in sink.files] == list(CONTENTS)
         assert sink.finished == 1
         assert b.last_contacts == [MESSAGE]
-        (answer,) = a.last_contacts
-        assert isinstance(answer, InstallSnapshotResponse)
-        assert (answer.success, answer.match_index, answer.epoch) == (True, 90, 4)
-        assert (answer.sender, answer.recipient) == ("b", "a")
+        (response,) = a.last_contacts
+        assert isinstance(response, InstallSnapshotResponse)
+        assert (response.success, response.match_index, response.epoch) == (True, 90, 4)
+        assert (response.sender, response.recipient) == ("b", "a")
 
 
-def test_a_broken_transfer_goes_on_where_it_broke() -> None:
-    with scene() as (net, _b, receiver):
+def test_interrupted_transfer_resumes_at_the_receivers_position() -> None:
+    with snapshot_network() as (net, _b, receiver):
         a = net.nodes["a"]
         source = Source()
 
         def break_once(count: int) -> None:
             if count == 3:
-                sink_of(receiver, source.reads[-1])
+                wait_for_position(receiver, source.reads[-1])
                 a.transport._peers["b"].link.on_failure("cut for the test")
 
         source.before_read = break_once
@@ -175,7 +175,7 @@ def test_a_broken_transfer_goes_on_where_it_broke() -> None:
         assert len(source.reads) <= len(set(source.reads)) + 1
 
 
-def sink_of(receiver: Receiver, position: SnapshotPosition) -> None:
+def wait_for_position(receiver: Receiver, position: SnapshotPosition) -> None:
     """Wait until the sink has reached this position."""
     deadline = time.monotonic() + 10
     while not receiver.sinks or receiver.sinks[-1].position < position:
@@ -183,23 +183,23 @@ def sink_of(receiver: Receiver, position: SnapshotPosition) -> None:
         threading.Event().wait(0.005)
 
 
-def test_damage_on_the_way_is_found_and_refused() -> None:
-    with scene() as (net, b, receiver):
+def test_file_with_wrong_checksum_never_reaches_the_core() -> None:
+    with snapshot_network() as (net, b, receiver):
         source = Source()
         damaged = replace(source.manifest.files[1], sha256=b"\0" * 32)
         files = (source.manifest.files[0], damaged, *source.manifest.files[2:])
 
-        class Lying(Source):
+        class WrongChecksum(Source):
             manifest = SnapshotManifest(1, files)
 
         with pytest.raises(SnapshotRejected, match=r"1\.sst is damaged"):
-            net.nodes["a"].transport.send_snapshot(MESSAGE, Lying())
+            net.nodes["a"].transport.send_snapshot(MESSAGE, WrongChecksum())
         assert receiver.sinks[-1].finished == 0
         assert b.last_contacts == []
 
 
-def test_a_format_that_is_not_known_is_refused() -> None:
-    with scene() as (net, _b, _receiver):
+def test_receivers_rejection_reason_reaches_the_sender() -> None:
+    with snapshot_network() as (net, _b, _receiver):
 
         class Newer(Source):
             manifest = SnapshotManifest(9, ())
@@ -208,8 +208,8 @@ def test_a_format_that_is_not_known_is_refused() -> None:
             net.nodes["a"].transport.send_snapshot(MESSAGE, Newer())
 
 
-def test_a_source_that_cannot_be_read_ends_the_transfer() -> None:
-    with scene() as (net, b, _receiver):
+def test_source_error_is_raised_to_the_sender() -> None:
+    with snapshot_network() as (net, b, _receiver):
         source = Source()
 
         def fail(_count: int) -> None:
@@ -221,8 +221,8 @@ def test_a_source_that_cannot_be_read_ends_the_transfer() -> None:
         assert b.last_contacts == []
 
 
-def test_nobody_to_send_to_is_unreachable() -> None:
-    with scene() as (net, b, _receiver):
+def test_unknown_or_stopped_member_is_unreachable() -> None:
+    with snapshot_network() as (net, b, _receiver):
         a = net.nodes["a"]
         with pytest.raises(Unreachable):
             a.transport.send_snapshot(replace(MESSAGE, recipient="z"), Source())
@@ -243,14 +243,14 @@ def test_nobody_to_send_to_is_unreachable() -> None:
         assert failures
 
 
-def test_a_transport_without_a_receiver_has_no_such_call() -> None:
+def test_transport_without_a_receiver_rejects_snapshots() -> None:
     with running_network("a", "b") as net, pytest.raises(SnapshotRejected, match=r"(?i)not found"):
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source())
 
 
 HEADER = codec.header(CLUSTER, "a", incarnation_of("a"), "b", incarnation_of("b"))
 SMALL = manifest_of((b"12345", b"678"))
-BEGIN = codec.encode_snapshot_manifest(HEADER, MESSAGE, SMALL)
+MANIFEST_MESSAGE = codec.encode_snapshot_manifest(HEADER, MESSAGE, SMALL)
 
 
 def chunk(file: int, offset: int, content: bytes) -> bytes:
@@ -258,7 +258,7 @@ def chunk(file: int, offset: int, content: bytes) -> bytes:
     return codec.encode_snapshot_chunk(SnapshotPosition(file, offset), content)
 
 
-WHOLE = [chunk(0, 0, b"12345"), chunk(1, 0, b"678")]
+ALL_CHUNKS = [chunk(0, 0, b"12345"), chunk(1, 0, b"678")]
 
 
 @pytest.mark.parametrize(
@@ -267,24 +267,24 @@ WHOLE = [chunk(0, 0, b"12345"), chunk(1, 0, b"678")]
         ("INVALID_ARGUMENT", []),
         ("INVALID_ARGUMENT", [b"\xff\xff"]),
         ("INVALID_ARGUMENT", [chunk(0, 0, b"1")]),
-        ("INVALID_ARGUMENT", [BEGIN, BEGIN]),
-        ("INVALID_ARGUMENT", [BEGIN, chunk(0, 1, b"2345")]),
-        ("INVALID_ARGUMENT", [BEGIN, chunk(1, 0, b"678")]),
-        ("INVALID_ARGUMENT", [BEGIN, chunk(0, 0, b"123456")]),
+        ("INVALID_ARGUMENT", [MANIFEST_MESSAGE, MANIFEST_MESSAGE]),
+        ("INVALID_ARGUMENT", [MANIFEST_MESSAGE, chunk(0, 1, b"2345")]),
+        ("INVALID_ARGUMENT", [MANIFEST_MESSAGE, chunk(1, 0, b"678")]),
+        ("INVALID_ARGUMENT", [MANIFEST_MESSAGE, chunk(0, 0, b"123456")]),
         (
             "INVALID_ARGUMENT",
-            [BEGIN, *WHOLE, chunk(2, 0, b"9")],
+            [MANIFEST_MESSAGE, *ALL_CHUNKS, chunk(2, 0, b"9")],
         ),
-        ("INVALID_ARGUMENT", [BEGIN, chunk(0, 0, b"")]),
-        ("INVALID_ARGUMENT", [BEGIN, chunk(0, 0, b"x" * ((1 << 20) + 1))]),
-        ("RESOURCE_EXHAUSTED", [BEGIN, b"x" * (5 << 20)]),
-        ("FAILED_PRECONDITION", [BEGIN, chunk(0, 0, b"12345"), chunk(1, 0, b"999")]),
+        ("INVALID_ARGUMENT", [MANIFEST_MESSAGE, chunk(0, 0, b"")]),
+        ("INVALID_ARGUMENT", [MANIFEST_MESSAGE, chunk(0, 0, b"x" * ((1 << 20) + 1))]),
+        ("RESOURCE_EXHAUSTED", [MANIFEST_MESSAGE, b"x" * (5 << 20)]),
+        ("FAILED_PRECONDITION", [MANIFEST_MESSAGE, chunk(0, 0, b"12345"), chunk(1, 0, b"999")]),
     ],
 )
-def test_a_hostile_snapshot_is_refused_and_never_reaches_the_core(
+def test_invalid_transfer_is_rejected_and_does_not_block_the_next(
     status: str, wires: list[bytes]
 ) -> None:
-    with scene() as (net, b, _receiver):
+    with snapshot_network() as (net, b, _receiver):
         channel = Channel(net.members["b"].address, 8 << 20)
         with pytest.raises(CallFailed) as failed:
             channel.upload(channels.INSTALL_SNAPSHOT, iter(wires)).result()
@@ -294,18 +294,18 @@ def test_a_hostile_snapshot_is_refused_and_never_reaches_the_core(
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source())  # a valid transfer still works
 
 
-def test_the_newest_transfer_wins() -> None:
-    with scene() as (net, b, receiver):
+def test_new_transfer_cancels_a_stalled_one() -> None:
+    with snapshot_network() as (net, b, receiver):
         hang = threading.Event()
 
         def hanging() -> Iterator[bytes]:
-            yield BEGIN
+            yield MANIFEST_MESSAGE
             yield chunk(0, 0, b"123")
             hang.wait(10)
 
         channel = Channel(net.members["b"].address, 8 << 20)
         upload = channel.upload(channels.INSTALL_SNAPSHOT, hanging())
-        sink_of(receiver, SnapshotPosition(0, 3))
+        wait_for_position(receiver, SnapshotPosition(0, 3))
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source((b"whole",)))
         assert b.last_contacts == [MESSAGE]
         with pytest.raises(CallFailed):
@@ -314,17 +314,17 @@ def test_the_newest_transfer_wins() -> None:
         channel.close()
 
 
-def edited(**wrong: object) -> bytes:
+def edited(**overrides: object) -> bytes:
     """Encode the manifest with these fields overridden."""
-    request = raft_pb2.InstallSnapshotRequest.FromString(BEGIN)
-    for name, value in wrong.items():
+    request = raft_pb2.InstallSnapshotRequest.FromString(MANIFEST_MESSAGE)
+    for name, value in overrides.items():
         setattr(request if name == "term" else request.manifest, name, value)
     return request.SerializeToString()
 
 
 def with_file(name: str, size_bytes: int = 1, sha256: bytes = b"\0" * 32) -> bytes:
     """Encode the manifest with one more file."""
-    request = raft_pb2.InstallSnapshotRequest.FromString(BEGIN)
+    request = raft_pb2.InstallSnapshotRequest.FromString(MANIFEST_MESSAGE)
     request.manifest.files.add(name=name, size_bytes=size_bytes, sha256=sha256)
     return request.SerializeToString()
 
@@ -347,10 +347,10 @@ def with_file(name: str, size_bytes: int = 1, sha256: bytes = b"\0" * 32) -> byt
         with_file("y", sha256=b"short"),
     ],
 )
-def test_a_manifest_that_makes_no_sense_is_malformed(wire: bytes) -> None:
+def test_manifest_with_invalid_numbers_or_file_names_is_malformed(wire: bytes) -> None:
     with pytest.raises(Malformed):
         codec.decode_snapshot_manifest(wire)
 
 
-def test_a_manifest_survives_the_wire() -> None:
-    assert codec.decode_snapshot_manifest(BEGIN) == (HEADER, MESSAGE, SMALL)
+def test_manifest_round_trips() -> None:
+    assert codec.decode_snapshot_manifest(MANIFEST_MESSAGE) == (HEADER, MESSAGE, SMALL)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 SIZES = (0, 100, 20_000, 400_000)
 
 
-class Storm:
+class FaultInjector:
     """Makes random calls while the server restarts, connections break and calls are cancelled."""
 
     def __init__(self, seed: int) -> None:
@@ -41,23 +41,23 @@ class Storm:
     def call(self) -> None:
         """Start an echo call whose responses must be a prefix of the expected ones."""
         rng = self.rng
-        heard: list[bytes] = []
+        received: list[bytes] = []
         ends: list[CallFailed | None] = []
         self.ends.append(ends)
         body = b"x" * rng.choice(SIZES)
-        said = [b"%d %b" % (number, body) for number in range(rng.randrange(1, 20))]
-        path, word = rng.choice([(ONE, b"one "), (MANY, b"many ")])
+        sent = [b"%d %b" % (number, body) for number in range(rng.randrange(1, 20))]
+        path, prefix = rng.choice([(ONE, b"one "), (MANY, b"many ")])
 
-        def hear(message: bytes) -> None:
+        def on_message(message: bytes) -> None:
             assert not ends
-            assert message == word + said[len(heard)]
-            heard.append(message)
+            assert message == prefix + sent[len(received)]
+            received.append(message)
 
         timeout = rng.choice([None, None, 0.02, 5])
-        call = ClientCall(rng.choice(self.connections), path, hear, ends.append, timeout)
+        call = ClientCall(rng.choice(self.connections), path, on_message, ends.append, timeout)
         outbox: Outbox[bytes] = Outbox(100, 1 << 30)
         OutboxSender(call, outbox, bytes, call.close_sending)
-        for message in said:
+        for message in sent:
             outbox.put(message)
             if rng.random() < 0.1:
                 gevent.sleep(0)
@@ -84,26 +84,28 @@ class Storm:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_each_call_ends_once_whatever_breaks(seed: int, caplog: pytest.LogCaptureFixture) -> None:
-    storm = Storm(seed)
-    disasters: list[Callable[[], None]] = [
-        storm.break_a_connection,
-        storm.close_a_connection,
-        storm.restart,
+def test_each_call_ends_exactly_once_under_random_faults(
+    seed: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    injector = FaultInjector(seed)
+    faults: list[Callable[[], None]] = [
+        injector.break_a_connection,
+        injector.close_a_connection,
+        injector.restart,
     ]
     for number in range(400):
-        storm.call()
+        injector.call()
         if number % 20 == 19:
-            gevent.sleep(storm.rng.random() / 50)
-            storm.rng.choice(disasters)()
-    eventually(lambda: all(storm.ends))
-    assert {len(ends) for ends in storm.ends} == {1}
-    assert [None] in storm.ends  # some calls succeeded
-    for connection in storm.connections:
+            gevent.sleep(injector.rng.random() / 50)
+            injector.rng.choice(faults)()
+    eventually(lambda: all(injector.ends))
+    assert {len(ends) for ends in injector.ends} == {1}
+    assert [None] in injector.ends  # some calls succeeded
+    for connection in injector.connections:
         assert connection._connection is None or not connection._connection.http.streams
         connection.close()
-    for server in storm.servers:
+    for server in injector.servers:
         eventually(lambda server=server: not server._connections and not server._waiting.greenlets)  # type: ignore[misc]
         assert not server._calls
-    storm.servers[-1].stop(0.0)
+    injector.servers[-1].stop(0.0)
     assert not caplog.records

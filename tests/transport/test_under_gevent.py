@@ -21,7 +21,7 @@ SLOW = "test_failures.py"
 @pytest.mark.parametrize(
     "names", [[SLOW], [name for name in ON_GEVENT if name != SLOW]], ids=["failures", "others"]
 )
-def test_the_transport_holds_what_it_promises(names: list[str]) -> None:
+def test_gevent_tests_pass_in_a_patched_process(names: list[str]) -> None:
     """See ``python -m tests.transport.patched``."""
     arguments = ["-q", "-p", "no:xdist", "-p", "no:cacheprovider"]
     run = subprocess.run(

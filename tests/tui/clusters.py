@@ -6,10 +6,10 @@ import datetime as dt
 import math
 from typing import Any
 
-from anchor.tui.model.cluster import Sighting, cluster_of
-from anchor.tui.model.rates import Traffic
-from anchor.tui.model.status import Event, read_event, read_status
-from anchor.tui.model.view_model import Report
+from anchor.tui.model.cluster import Sample, build_cluster
+from anchor.tui.model.rates import ClusterRates
+from anchor.tui.model.status import Event, parse_event, parse_status
+from anchor.tui.model.view_model import ViewModel
 
 NOW = 100_000.0
 CLOCK = dt.datetime(2026, 12, 17, 12, 4, 7, tzinfo=dt.UTC)
@@ -62,48 +62,48 @@ def status(node_id: str, leader_id: str | None, others: dict[str, int]) -> dict[
     }  # fmt: skip
 
 
-def sightings(
+def samples(
     leader_id: str | None, lags: dict[str, int], down: dict[str, float] | None = None
-) -> list[Sighting]:
+) -> list[Sample]:
     """Return a sample of each member. ``down`` maps members to their seconds of downtime."""
     down = down or {}
-    seen = []
+    result = []
     for node_id in lags:
         others = {other: lag for other, lag in lags.items() if other != node_id}
-        answer = status(node_id, leader_id, others)
-        for peer in answer["peers"]:
+        response = status(node_id, leader_id, others)
+        for peer in response["peers"]:
             if peer["id"] in down:
                 peer["connected"] = False
         seconds = down.get(node_id)
-        seen.append(
-            Sighting(
+        result.append(
+            Sample(
                 f"10.0.0.{node_id[4:]}:8001",
-                read_status(answer),
-                heard_at=NOW - (seconds or 0.2),
+                parse_status(response),
+                received_at=NOW - (seconds or 0.2),
                 failing_since=None if seconds is None else NOW - seconds,
                 error="" if seconds is None else "connection refused",
             )
         )
-    return seen
+    return result
 
 
-def traffic(node_ids: list[str]) -> Traffic:
+def rates(node_ids: list[str]) -> ClusterRates:
     """Return five minutes of wave-shaped request rates, highest on the first node."""
-    made = Traffic()
-    for at, node_id in enumerate(node_ids, 1):
+    cluster_rates = ClusterRates()
+    for number, node_id in enumerate(node_ids, 1):
         writes = reads = 0.0
         for second in range(300):
             now = NOW - 300 + second
-            wave = 1 + 0.6 * math.sin(second / 23) + 0.2 * math.sin(second / 5 + at)
-            writes += 1600 * wave / at
-            reads += 4000 * (1.2 + 0.5 * math.sin(second / 31 + at))
+            wave = 1 + 0.6 * math.sin(second / 23) + 0.2 * math.sin(second / 5 + number)
+            writes += 1600 * wave / number
+            reads += 4000 * (1.2 + 0.5 * math.sin(second / 31 + number))
             slow = 12.0 if second % 97 < 3 else 3.9
             requests = {
                 "writes": int(writes), "reads": int(reads), "write_ms": {"p50": 1.18, "p99": slow},
                 "read_ms": {"p50": 0.42, "p99": 1.1},
             }  # fmt: skip
-            made.note(node_id, now, read_status({"requests": requests}).requests)
-    return made
+            cluster_rates.record(node_id, now, parse_status({"requests": requests}).requests)
+    return cluster_rates
 
 
 EVENTS = [
@@ -121,22 +121,22 @@ EVENTS = [
 def events() -> tuple[Event, ...]:
     """Return the events of an election."""
     return tuple(
-        read_event(
-            {"time": f"2026-12-17T{time}.000Z", "kind": kind, "message": message, **facts}, node_id
+        parse_event(
+            {"time": f"2026-12-17T{time}.000Z", "kind": kind, "message": message, **fields}, node_id
         )
-        for time, node_id, kind, message, facts in EVENTS
+        for time, node_id, kind, message, fields in EVENTS
     )
 
 
-def report(
+def view_model(
     leader_id: str | None, lags: dict[str, int], down: dict[str, float] | None = None
-) -> Report:
+) -> ViewModel:
     """Return a complete view model."""
-    return Report(
+    return ViewModel(
         NOW,
         CLOCK,
-        cluster_of(sightings(leader_id, lags, down), NOW),
-        traffic(list(lags)),
+        build_cluster(samples(leader_id, lags, down), NOW),
+        rates(list(lags)),
         events(),
         leader_since=NOW - 26,
     )

@@ -6,34 +6,34 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.tui.dashboard import Dashboard
-from anchor.tui.model.watcher import Changed
+from anchor.tui.model.watcher import KeysChanged
 from tests.tui import clusters
-from tests.tui.store import AtOnce, Store
+from tests.tui.store import FakeClient, ImmediateTaskRunner
 
 if TYPE_CHECKING:
-    from anchor.tui.model.view_model import Report
+    from anchor.tui.model.view_model import ViewModel
 
-WELL = {"node1": 0, "node2": 0, "node3": 312}
+HEALTHY = {"node1": 0, "node2": 0, "node3": 312}
 
 
-class Drawn(Dashboard):
+class FakeDashboard(Dashboard):
     """Shows a healthy cluster of three nodes unless it is given another view model."""
 
     def __init__(
         self,
-        report: Report | None = None,
-        store: Store | None = None,
+        model: ViewModel | None = None,
+        store: FakeClient | None = None,
         *,
         is_read_only: bool = False,
     ) -> None:
-        self.store = store or Store()
+        self.store = store or FakeClient()
         self.saved: list[str] = []
-        self.hurried = 0
+        self.poll_count = 0
         super().__init__(
-            AtOnce(self.store),
-            report or clusters.report("node2", WELL),
+            ImmediateTaskRunner(self.store),
+            model or clusters.view_model("node2", HEALTHY),
             save_backup=self._save,
-            hurry=self._hurry,
+            poll_now=self._poll_now,
             is_read_only=is_read_only,
         )
 
@@ -41,22 +41,22 @@ class Drawn(Dashboard):
         self.saved.append(file)
         return f"{file}: all data"
 
-    def _hurry(self) -> None:
-        self.hurried += 1
+    def _poll_now(self) -> None:
+        self.poll_count += 1
 
-    def type(self, text: str, *keys: str) -> Drawn:
+    def type(self, text: str, *keys: str) -> FakeDashboard:
         """Press the characters of a text, then further keys by name."""
         for key in (*text, *keys):
             self.press(key)
             self.draw(100, 30)  # as the main loop does
         return self
 
-    def hear(self, *keys: str, seconds: float = 1.0) -> Drawn:
+    def keys_changed(self, *keys: str, seconds: float = 1.0) -> FakeDashboard:
         """Report that these keys (or, without any, unknown keys) changed, and advance time."""
-        if self.followed is not None:
-            told = tuple(key.encode() for key in keys) or None
-            self.note(Changed(self.followed, told, self.store.revision))
-        self.update(replace(self.report, now=self.report.now + seconds))
+        if self.watched_prefix is not None:
+            changed = tuple(key.encode() for key in keys) or None
+            self.on_keys_changed(KeysChanged(self.watched_prefix, changed, self.store.revision))
+        self.update(replace(self.model, now=self.model.now + seconds))
         self.draw(100, 30)
         return self
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.client import Change, Compacted, Entry, KeyPage, ListedKey, PreconditionFailed
-from anchor.tui.model.client import Look
-from anchor.tui.model.key_history import Stage, stage_of
-from anchor.tui.model.locks import LockPage, Place
+from anchor.tui.model.client import KeyState
+from anchor.tui.model.key_history import KeyVersion, version_of
+from anchor.tui.model.locks import LockEntry, LockPage
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.tui.model.ttl import Ending
+    from anchor.tui.model.ttl import KeyExpiry
 
 
-class Store:
+class FakeClient:
     """A fake :class:`anchor.tui.model.client.DashboardClient`.
 
     ``membership_calls`` records the membership changes that were requested.
@@ -28,24 +28,24 @@ class Store:
         self.index = 100
         self.revision = self.oldest_revision = 1
         self.changes: list[Change] = []
-        self.endings: dict[bytes, Ending] = {}
-        self.places: list[Place] | None = []
-        self.asked = 0
-        self.done: list[str] = []
-        self.trouble: Exception | None = None
+        self.expiries: dict[bytes, KeyExpiry] = {}
+        self.lock_entries: list[LockEntry] | None = []
+        self.read_count = 0
+        self.membership_calls: list[str] = []
+        self.error: Exception | None = None
         for key, value in values.items():
             self.put(key.replace("__", "/").encode(), value)
 
     def put(self, key: bytes, value: str | bytes) -> int:
-        if self.trouble is not None:
-            raise self.trouble
+        if self.error is not None:
+            raise self.error
         self.index += 1
         self.revision += 1
         raw = value.encode() if isinstance(value, str) else value
         old = self.entries.get(key)
-        made = (old.create_index, old.create_revision) if old else (self.index, self.revision)
+        created = (old.create_index, old.create_revision) if old else (self.index, self.revision)
         version = old.version + 1 if old else 1
-        entry = Entry(key, raw, made[0], self.index, version, made[1], self.revision)
+        entry = Entry(key, raw, created[0], self.index, version, created[1], self.revision)
         self.entries[key] = entry
         self.changes.append(Change(self.revision, key, entry))
         return self.index
@@ -70,31 +70,31 @@ class Store:
 
     def entry(self, key: bytes, *, revision: int | None = None) -> Entry | None:
         """Read a key, optionally at an earlier revision."""
-        self.asked += 1
+        self.read_count += 1
         if revision is None:
             return self.entries.get(key)
         self._expect_known(revision)
         until_then = (each for each in reversed(self.changes) if each.revision <= revision)
         return next((each.entry for each in until_then if each.key == key), None)
 
-    def look(self, key: bytes) -> Look:
+    def read_key(self, key: bytes) -> KeyState:
         """Read a key and its expiry."""
-        return Look(self.entry(key), self.endings.get(key))
+        return KeyState(self.entry(key), self.expiries.get(key))
 
     def locks(self, prefix: bytes) -> LockPage | None:
         """Return the first three lock entries."""
-        self.asked += 1
-        if self.places is None:
+        self.read_count += 1
+        if self.lock_entries is None:
             return None
-        found = [place for place in self.places if place.lock.startswith(prefix)]
-        return LockPage(tuple(found[:3]), len(found) > 3)
+        matches = [entry for entry in self.lock_entries if entry.lock.startswith(prefix)]
+        return LockPage(tuple(matches[:3]), len(matches) > 3)
 
-    def stage(self, key: bytes, revision: int) -> Stage:
+    def read_version(self, key: bytes, revision: int) -> KeyVersion:
         """Return a key's version at a revision, which may be a deletion."""
         entry = self.entry(key, revision=revision)
         deletions = (each.revision for each in self.changes if each.key == key and not each.entry)
         last = max((each for each in deletions if each <= revision), default=0)
-        return stage_of(entry) if entry else Stage(last)
+        return version_of(entry) if entry else KeyVersion(last)
 
     def _expect_known(self, revision: int) -> None:
         if revision < self.oldest_revision:
@@ -109,51 +109,51 @@ class Store:
         delimiter: bytes = b"",
     ) -> KeyPage:
         """List keys as a node does."""
-        self.asked += 1
+        self.read_count += 1
         start = prefix.encode() if isinstance(prefix, str) else prefix
-        found: dict[bytes, ListedKey] = {}
+        matches: dict[bytes, ListedKey] = {}
         for key, entry in sorted(self.entries.items()):
             if not key.startswith(start):
                 continue
             end = key.find(delimiter, len(start)) if delimiter else -1
             if end >= 0:
                 name = key[: end + len(delimiter)]
-                found[name] = ListedKey(name, is_prefix=True)
+                matches[name] = ListedKey(name, is_prefix=True)
             else:
                 size = len(entry.value)
-                left = self.endings[key].seconds_left if key in self.endings else None
-                found[key] = ListedKey(
+                left = self.expiries[key].seconds_left if key in self.expiries else None
+                matches[key] = ListedKey(
                     key, False, entry.mod_index, entry.version, size, seconds_left=left
                 )
-        rest = [listed for name, listed in found.items() if after is None or name > after]
-        following = rest[limit - 1].key if len(rest) > limit else None
-        return KeyPage(tuple(rest[:limit]), following, self.revision)
+        rest = [listed for name, listed in matches.items() if after is None or name > after]
+        next_key = rest[limit - 1].key if len(rest) > limit else None
+        return KeyPage(tuple(rest[:limit]), next_key, self.revision)
 
     def join(self, member_id: str, address: str, **_: object) -> None:
         """Record the call."""
-        self.done.append(f"join {member_id} {address}")
+        self.membership_calls.append(f"join {member_id} {address}")
 
     def remove(self, member_id: str, **_: object) -> None:
         """Record the call."""
-        self.done.append(f"remove {member_id}")
+        self.membership_calls.append(f"remove {member_id}")
 
     def transfer_leadership(self, member_id: str, **_: object) -> dict[str, Any]:
         """Record the call."""
-        self.done.append(f"transfer {member_id}")
+        self.membership_calls.append(f"transfer {member_id}")
         return {"leader_id": member_id or "node3", "term": 8}
 
 
-class AtOnce:
+class ImmediateTaskRunner:
     """Finishes each job before ``run`` returns."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: FakeClient) -> None:
         self.store = store
 
     def run(
         self,
         purpose: str,  # noqa: ARG002 - nothing is queued
         job: Callable[[Any], Any],
-        then: Callable[[Any], None],
+        on_done: Callable[[Any], None],
         *,
         latest: bool = False,  # noqa: ARG002 - nothing is queued
     ) -> None:
@@ -161,4 +161,4 @@ class AtOnce:
             result = job(self.store)
         except Exception as error:  # noqa: BLE001 - passed to the callback, as from a thread
             result = error
-        then(result)
+        on_done(result)

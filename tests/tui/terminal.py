@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from types import TracebackType
 
-PATIENCE_SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 ALTERNATE_SCREEN = (b"\x1b[?1049h", b"\x1b[?1049l")
 
 
@@ -67,7 +67,7 @@ class Terminal:
         if self.process.poll() is None:
             self.process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
-            self.process.wait(PATIENCE_SECONDS)
+            self.process.wait(TIMEOUT_SECONDS)
         self.process.kill()
         self.hang_up()
 
@@ -84,26 +84,26 @@ class Terminal:
     def read(self, seconds: float) -> bytes:
         """Process the program's output for this many seconds, and return it."""
         deadline = time.monotonic() + seconds
-        taken = b""
+        output = b""
         while (remaining := deadline - time.monotonic()) > 0:
             if select.select([self._ours], [], [], remaining)[0]:
-                piece = os.read(self._ours, 1 << 16)
-                self._stream.feed(piece)
-                taken += piece
-        self.written += taken
-        return taken
+                chunk = os.read(self._ours, 1 << 16)
+                self._stream.feed(chunk)
+                output += chunk
+        self.written += output
+        return output
 
     def until(
-        self, look: Callable[[str], bool], seconds: float = PATIENCE_SECONDS, what: str = ""
+        self, condition: Callable[[str], bool], seconds: float = TIMEOUT_SECONDS, what: str = ""
     ) -> float:
         """Wait until the screen satisfies a condition; return the seconds that it took."""
-        began = time.monotonic()
-        while not look(self.text):
-            assert time.monotonic() < began + seconds, f"not within {seconds} s: {what}"
+        started_at = time.monotonic()
+        while not condition(self.text):
+            assert time.monotonic() < started_at + seconds, f"not within {seconds} s: {what}"
             self.read(0.005)
-        return time.monotonic() - began
+        return time.monotonic() - started_at
 
-    def shows(self, text: str, seconds: float = PATIENCE_SECONDS) -> float:
+    def shows(self, text: str, seconds: float = TIMEOUT_SECONDS) -> float:
         """Wait until a text is on the screen; return the seconds that it took."""
         return self.until(lambda shown: text in shown, seconds, text)
 
@@ -124,14 +124,14 @@ class Terminal:
 
     def end(self) -> int:
         """Wait until the program has ended, and return its exit code."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while self.process.poll() is None and time.monotonic() < deadline:
             self.read(0.02)
         self.read(0.02)
         return self.process.wait(0.1)
 
     @property
-    def is_in_order(self) -> bool:
+    def is_restored(self) -> bool:
         """Whether the program has restored the terminal's modes, screen and cursor."""
         entered, left = (self.written.rfind(sequence) for sequence in ALTERNATE_SCREEN)
         shown = self.written.rfind(b"\x1b[?25h") > self.written.rfind(b"\x1b[?25l")

@@ -6,70 +6,77 @@ import queue
 from typing import Any
 
 from anchor.client import Unreachable
-from anchor.tui.model.poller import HASTY_BEAT_SECONDS, Answered, Failed, Fetcher, Finding, Happened
+from anchor.tui.model.poller import (
+    FAST_POLL_SECONDS,
+    EventsReceived,
+    Poller,
+    PollFailed,
+    PollResult,
+    StatusReceived,
+)
 
-PATIENCE_SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 
 
-class Node:
+class FakeNodeClient:
     """A fake client whose responses the test sets."""
 
     def __init__(self) -> None:
-        self.is_there = True
-        self.told: dict[str, Any] = {}
-        self.asked_for_events: list[int] = []
+        self.is_up = True
+        self.events_response: dict[str, Any] = {}
+        self.event_requests: list[int] = []
 
     def status(self, endpoint: str, *, timeout: float) -> dict[str, Any]:  # noqa: ARG002 - it never blocks
-        if not self.is_there:
+        if not self.is_up:
             raise Unreachable(f"{endpoint}: connection refused")
         return {"node_id": "node1"}
 
     def events(self, _endpoint: str, since: int, *, wait: float) -> dict[str, Any]:  # noqa: ARG002 - it never blocks
-        self.asked_for_events.append(since)
-        return self.told
+        self.event_requests.append(since)
+        return self.events_response
 
     def close(self) -> None:
         """Do nothing."""
 
 
-def begin(node: Node) -> tuple[Fetcher, queue.Queue[Finding]]:
+def start_poller(node: FakeNodeClient) -> tuple[Poller, queue.Queue[PollResult]]:
     """Start a poller with the short interval; return it and the queue of its results."""
-    found: queue.Queue[Finding] = queue.Queue()
-    fetcher = Fetcher("a:1", found.put, node)
-    fetcher.beat_seconds = HASTY_BEAT_SECONDS
-    return fetcher, found
+    results: queue.Queue[PollResult] = queue.Queue()
+    poller = Poller("a:1", results.put, node)
+    poller.interval_seconds = FAST_POLL_SECONDS
+    return poller, results
 
 
-def test_a_node_is_asked_for_ever() -> None:
-    node = Node()
-    fetcher, found = begin(node)
-    for is_there in (True, False, True):
-        node.is_there = is_there
-        fetcher.hurry()
-        expected = Answered if is_there else Failed
-        while not isinstance(found.get(timeout=PATIENCE_SECONDS), expected):
+def test_polling_continues_through_failures() -> None:
+    node = FakeNodeClient()
+    poller, results = start_poller(node)
+    for is_up in (True, False, True):
+        node.is_up = is_up
+        poller.poll_now()
+        expected = StatusReceived if is_up else PollFailed
+        while not isinstance(results.get(timeout=TIMEOUT_SECONDS), expected):
             pass
-    fetcher.stop()
+    poller.stop()
 
 
-def test_a_node_that_does_not_wait_is_not_asked_without_pause() -> None:
+def test_an_empty_event_response_does_not_cause_a_busy_loop() -> None:
     """A stopping node returns one immediately."""
-    node = Node()
-    fetcher, found = begin(node)
+    node = FakeNodeClient()
+    poller, results = start_poller(node)
     for _ in range(3):
-        assert isinstance(found.get(timeout=PATIENCE_SECONDS), Answered)
-    assert len(node.asked_for_events) <= 2
-    fetcher.stop()
+        assert isinstance(results.get(timeout=TIMEOUT_SECONDS), StatusReceived)
+    assert len(node.event_requests) <= 2
+    poller.stop()
 
 
-def test_events_are_asked_for_from_where_one_was() -> None:
-    node = Node()
-    node.told = {"events": [{"message": "x"}], "next": 5}
-    fetcher, found = begin(node)
-    while not isinstance(found.get(timeout=PATIENCE_SECONDS), Happened):
+def test_event_polls_continue_from_the_last_number() -> None:
+    node = FakeNodeClient()
+    node.events_response = {"events": [{"message": "x"}], "next": 5}
+    poller, results = start_poller(node)
+    while not isinstance(results.get(timeout=TIMEOUT_SECONDS), EventsReceived):
         pass
-    node.told = {"events": [], "next": 6}
-    while len(node.asked_for_events) < 2:
-        found.get(timeout=PATIENCE_SECONDS)
-    fetcher.stop()
-    assert node.asked_for_events[:2] == [0, 5]
+    node.events_response = {"events": [], "next": 6}
+    while len(node.event_requests) < 2:
+        results.get(timeout=TIMEOUT_SECONDS)
+    poller.stop()
+    assert node.event_requests[:2] == [0, 5]

@@ -10,32 +10,32 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.tui.model import watcher
-from anchor.tui.model.watcher import LINES_MAX, Changed, Follower, Following
+from anchor.tui.model.watcher import MAX_LINES, KeysChanged, KeyWatch, WatchThread
 from tests.client.fakes import FakeNode, Reply, problem
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-PATIENCE_SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
-class Heard:
+class ChangeLog:
     """Collects the reported changes for a test to wait for."""
 
     def __init__(self) -> None:
-        self._news: queue.Queue[Changed] = queue.Queue()
+        self._changes: queue.Queue[KeysChanged] = queue.Queue()
 
-    def __call__(self, news: Changed, /, *, wakes: bool = True) -> None:  # noqa: ARG002 - the test always waits
-        self._news.put(news)
+    def __call__(self, change: KeysChanged, /, *, wakes: bool = True) -> None:  # noqa: ARG002 - the test always waits
+        self._changes.put(change)
 
     def next(self) -> tuple[list[str] | None, int]:
         """Wait for the next change and return its keys and revision."""
-        news = self._news.get(timeout=PATIENCE_SECONDS)
-        keys = None if news.keys is None else [key.decode() for key in news.keys]
-        return keys, news.revision
+        change = self._changes.get(timeout=TIMEOUT_SECONDS)
+        keys = None if change.keys is None else [key.decode() for key in change.keys]
+        return keys, change.revision
 
 
-def told(*lines: Mapping[str, object], revision: int = 5) -> Reply:
+def stream(*lines: Mapping[str, object], revision: int = 5) -> Reply:
     """Return a watch response that breaks off after these lines."""
     body = b"".join(json.dumps(line).encode() + b"\n" for line in lines)
     return Reply(200, body, {"X-Revision": str(revision)})
@@ -47,16 +47,16 @@ def put(revision: int, key: str, **more: object) -> dict[str, object]:
 
 
 @contextmanager
-def followed(*replies: Reply) -> Iterator[tuple[FakeNode, Heard]]:
+def watching(*replies: Reply) -> Iterator[tuple[FakeNode, ChangeLog]]:
     """Watch ``a/`` on a node that gives these replies in order, repeating the last."""
-    heard = Heard()
+    log = ChangeLog()
     with FakeNode(lambda _: remaining.pop(0) if len(remaining) > 1 else remaining[0]) as node:
         remaining = list(replies)
-        follower = Follower(node.endpoint, b"a/", heard)
+        thread = WatchThread(node.endpoint, b"a/", log)
         try:
-            yield node, heard
+            yield node, log
         finally:
-            follower.stop()
+            thread.stop()
 
 
 @pytest.fixture(autouse=True)
@@ -66,11 +66,11 @@ def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(watcher, name, 0.001)
 
 
-def test_it_goes_on_from_the_last_revision_that_was_told_whole() -> None:
+def test_a_watch_resumes_from_the_last_complete_revision() -> None:
     """It first reports that any key may have changed before it started."""
     lines = put(6, "a/1"), {"revision": 8}, put(9, "YS8y", key_encoding="base64", more=True)
-    with followed(told(*lines), told(put(9, "a/2"))) as (node, heard):
-        assert [heard.next() for _ in range(5)] == [
+    with watching(stream(*lines), stream(put(9, "a/2"))) as (node, log):
+        assert [log.next() for _ in range(5)] == [
             (None, 5), (["a/1"], 6), ([], 8), (["a/2"], 9), (["a/2"], 9),
         ]  # fmt: skip
     assert [seen.target for seen in node.all_seen[:2]] == [
@@ -78,63 +78,63 @@ def test_it_goes_on_from_the_last_revision_that_was_told_whole() -> None:
     ]  # fmt: skip
 
 
-def test_a_revision_that_only_another_store_had_is_not_waited_for() -> None:
+def test_a_watch_restarts_if_the_node_has_not_reached_its_revision() -> None:
     """The node signals that with whitespace."""
     waiting = Reply(200, b" ", {"X-Revision": "6"})
-    with followed(told(put(6, "a/1")), waiting, told(revision=3)) as (node, heard):
-        assert [heard.next() for _ in range(3)] == [(None, 5), (["a/1"], 6), (None, 3)]
+    with watching(stream(put(6, "a/1")), waiting, stream(revision=3)) as (node, log):
+        assert [log.next() for _ in range(3)] == [(None, 5), (["a/1"], 6), (None, 3)]
     assert "since" not in node.all_seen[2].target
 
 
 @pytest.mark.parametrize("is_at_once", [True, False])
-def test_what_is_forgotten_is_not_waited_for(*, is_at_once: bool) -> None:
-    compacted = problem(410, "compacted") if is_at_once else told({"error": "compacted"})
-    with followed(told(put(6, "a/1")), compacted, told(revision=70)) as (node, heard):
-        assert [heard.next() for _ in range(3)] == [(None, 5), (["a/1"], 6), (None, 70)]
+def test_a_watch_restarts_after_compaction(*, is_at_once: bool) -> None:
+    compacted = problem(410, "compacted") if is_at_once else stream({"error": "compacted"})
+    with watching(stream(put(6, "a/1")), compacted, stream(revision=70)) as (node, log):
+        assert [log.next() for _ in range(3)] == [(None, 5), (["a/1"], 6), (None, 70)]
     assert "since" not in node.all_seen[2].target
 
 
 @pytest.mark.parametrize(
     "rejection", [problem(404, "not_found"), problem(503, "upgrade_in_progress")]
 )
-def test_a_node_that_knows_no_watches_is_left_alone(
+def test_a_node_without_watches_is_retried_after_the_long_delay(
     refusal: Reply, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watcher, "RETRY_SECONDS", 1000.0)
     monkeypatch.setattr(watcher, "NO_WATCH_SECONDS", 0.001)
-    with followed(refusal, refusal, told(revision=7)) as (_, heard):
-        assert heard.next() == (None, 7)
+    with watching(refusal, refusal, stream(revision=7)) as (_, log):
+        assert log.next() == (None, 7)
 
 
 @pytest.mark.parametrize("is_long", [True, False])
-def test_who_is_told_too_much_listens_no_more_for_a_while(*, is_long: bool) -> None:
+def test_too_many_changes_pause_the_watch_and_invalidate_all_keys(*, is_long: bool) -> None:
     lines = [put(6, "a/1", value="x" * 1_000_000)] if is_long else [put(6, "a/1")] * 5000
-    with followed(told(*lines), told(revision=9000)) as (node, heard):
-        heard.next()
-        taken = 0
-        while heard.next()[0] is not None:
-            taken += 1
-        assert taken == (0 if is_long else LINES_MAX)
-        assert heard.next() == (None, 9000)
+    with watching(stream(*lines), stream(revision=9000)) as (node, log):
+        log.next()
+        count = 0
+        while log.next()[0] is not None:
+            count += 1
+        assert count == (0 if is_long else MAX_LINES)
+        assert log.next() == (None, 9000)
     assert "since" not in node.all_seen[1].target
 
 
-def test_another_node_is_told_from_where_one_was() -> None:
-    heard = Heard()
-    both = Following(heard)
+def test_the_revision_carries_over_to_another_node_but_not_to_another_prefix() -> None:
+    log = ChangeLog()
+    key_watch = KeyWatch(log)
     with (
-        FakeNode(lambda _: told({"revision": 8})) as one,
-        FakeNode(lambda _: told({"revision": 9})) as other,
+        FakeNode(lambda _: stream({"revision": 8})) as one,
+        FakeNode(lambda _: stream({"revision": 9})) as other,
     ):
-        both.follow(one.endpoint, b"a/")
-        assert [heard.next(), heard.next()] == [(None, 5), ([], 8)]
-        both.follow(other.endpoint, b"a/")
-        while heard.next() != ([], 9):
+        key_watch.watch(one.endpoint, b"a/")
+        assert [log.next(), log.next()] == [(None, 5), ([], 8)]
+        key_watch.watch(other.endpoint, b"a/")
+        while log.next() != ([], 9):
             pass
-        both.follow(other.endpoint, b"b/")
-        while heard.next() != (None, 5):
+        key_watch.watch(other.endpoint, b"b/")
+        while log.next() != (None, 5):
             pass
-        both.stop()
-    asked = [seen.target for seen in other.all_seen]
-    assert asked[0] == "/watch?prefix=a%2F&since=8"
-    assert "/watch?prefix=b%2F" in asked
+        key_watch.stop()
+    targets = [seen.target for seen in other.all_seen]
+    assert targets[0] == "/watch?prefix=a%2F&since=8"
+    assert "/watch?prefix=b%2F" in targets

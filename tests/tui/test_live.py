@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 def shows(live: LiveDashboard, *texts: str) -> str:
     """Wait until all these texts are on the screen, and return the screen."""
 
-    def look() -> str:
-        live.take_news()
-        shown = "\n".join(live.dashboard.draw(100, 30).lines())
-        return shown if all(text in shown for text in texts) else ""
+    def check() -> str:
+        live.process_messages()
+        screen = "\n".join(live.dashboard.draw(100, 30).lines())
+        return screen if all(text in screen for text in texts) else ""
 
-    return eventually(f"the dashboard shows {texts}", look)
+    return eventually(f"the dashboard shows {texts}", check)
 
 
-def test_keys_are_shown_as_they_change_and_as_they_were(tmp_path: Path) -> None:
+def test_key_changes_and_history_are_shown(tmp_path: Path) -> None:
     """The watch moves to another node when its node dies."""
     with running_cluster(tmp_path, 3) as cluster:
         endpoints = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes]
@@ -66,8 +66,8 @@ def test_locks_are_shown_as_they_change_hands(tmp_path: Path) -> None:
         ):
             holder = client.lock("nightly", value="ann")
             holder.acquire()
-            next_one = client.lock("nightly", value="bob")
-            waiting = others.submit(next_one.acquire)
+            waiter = client.lock("nightly", value="bob")
+            waiting = others.submit(waiter.acquire)
             shows(live, "1 of 1 voters up")
             live.dashboard.press("f6")
             shows(live, "held by  ann", "waits    bob")
@@ -76,5 +76,5 @@ def test_locks_are_shown_as_they_change_hands(tmp_path: Path) -> None:
             assert "waits" not in shows(live, "held by  bob")
             live.dashboard.press("enter")
             shows(live, "KEYS  nightly/", " s left", "  session ")
-            next_one.release()
+            waiter.release()
             shows(live, "There are no keys here")

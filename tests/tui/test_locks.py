@@ -4,68 +4,68 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.model.locks import LockPage, Place, locks_in
+from anchor.tui.model.locks import LockEntry, LockPage, parse_locks
 from anchor.tui.views import locks
 from anchor.tui.widgets.text import UNKNOWN
-from tests.tui.drawing import Drawn
-from tests.tui.store import Store
-from tests.tui.test_keys_that_end import pass_time
+from tests.tui.drawing import FakeDashboard
+from tests.tui.store import FakeClient
+from tests.tui.test_keys_that_end import advance
 
 if TYPE_CHECKING:
     import pytest
 
 
-def place(lock: str, who: str | None, token: int, *, holds: bool = False) -> Place:
+def lock_entry(lock: str, label: str | None, token: int, *, holds: bool = False) -> LockEntry:
     """Return an entry of a lock's queue."""
     key = f"{lock}/{token:016x}".encode()
-    raw = None if who is None else who.encode()
-    return Place(lock.encode(), holds, raw, token, 12.0, key)
+    raw = None if label is None else label.encode()
+    return LockEntry(lock.encode(), holds, raw, token, 12.0, key)
 
 
 NIGHTLY = [
-    place("nightly", "ann", 12, holds=True),
-    place("nightly", "bob", 15),
-    place("nightly", None, 16),
+    lock_entry("nightly", "ann", 12, holds=True),
+    lock_entry("nightly", "bob", 15),
+    lock_entry("nightly", None, 16),
 ]
 
 
-def looking(*places: Place) -> Drawn:
+def locks_screen(*entries: LockEntry) -> FakeDashboard:
     """Open the locks screen with these entries."""
-    store = Store()
-    store.places = list(places)
-    for each in places:
-        store.put(each.key, each.who or b"a long story")
-    return Drawn(store=store).type("", "f6")
+    store = FakeClient()
+    store.lock_entries = list(entries)
+    for each in entries:
+        store.put(each.key, each.label or b"a long story")
+    return FakeDashboard(store=store).type("", "f6")
 
 
-def rows(dashboard: Drawn) -> list[str]:
+def rows(dashboard: FakeDashboard) -> list[str]:
     """Return the rows below the headings."""
     lines = [" ".join(line.split()) for line in dashboard.text().splitlines()[5:-1]]
     return [line for line in lines if line]
 
 
-def test_each_lock_is_shown_with_its_holder_and_who_waits_in_order() -> None:
+def test_each_lock_shows_its_holder_and_waiters_in_order() -> None:
     """The cursor stays on its entry when the lock changes hands."""
-    dashboard = looking(*NIGHTLY).type("j")
+    dashboard = locks_screen(*NIGHTLY).type("j")
     assert rows(dashboard) == [
         "nightly held by ann 12 12 s", "waits bob 15 12 s", f"waits {UNKNOWN} 16 12 s",
     ]  # fmt: skip
-    dashboard.store.places = [NIGHTLY[1]._replace(holds=True), NIGHTLY[2]]
-    pass_time(dashboard)
+    dashboard.store.lock_entries = [NIGHTLY[1]._replace(holds=True), NIGHTLY[2]]
+    advance(dashboard)
     assert rows(dashboard) == ["nightly held by bob 15 12 s", f"waits {UNKNOWN} 16 12 s"]
     assert "bob" in dashboard.marked()[1]
 
 
-def test_the_key_that_keeps_a_place_is_one_step_away() -> None:
-    dashboard = looking(*NIGHTLY).type("j", "enter")
+def test_enter_opens_the_key_of_an_entry_so_that_it_can_be_deleted() -> None:
+    dashboard = locks_screen(*NIGHTLY).type("j", "enter")
     assert "KEYS  nightly/" in dashboard.text()
     assert "nightly/000000000000000f" in dashboard.text()
     dashboard.type("d").type("yes", "enter")
     assert NIGHTLY[1].key not in dashboard.store.entries
 
 
-def test_a_click_selects_a_place_and_the_next_one_opens_it() -> None:
-    dashboard = looking(*NIGHTLY)
+def test_a_click_selects_an_entry_and_a_second_click_opens_it() -> None:
+    dashboard = locks_screen(*NIGHTLY)
     row = next(y for y, line in enumerate(dashboard.text().splitlines()) if "bob" in line)
     dashboard.click(10, row)
     assert "bob" in dashboard.marked()[1]
@@ -73,50 +73,50 @@ def test_a_click_selects_a_place_and_the_next_one_opens_it() -> None:
     assert "KEYS  nightly/" in dashboard.text()
 
 
-def test_locks_are_found_by_the_beginning_of_their_names() -> None:
-    dashboard = looking(*NIGHTLY, place("weekly", "cid", 20, holds=True))
+def test_locks_are_filtered_by_prefix_and_a_partial_list_is_indicated() -> None:
+    dashboard = locks_screen(*NIGHTLY, lock_entry("weekly", "cid", 20, holds=True))
     assert "There are more" in dashboard.text()
     assert "cid" not in dashboard.text()
-    pass_time(dashboard.type("/we", "enter"))
+    advance(dashboard.type("/we", "enter"))
     assert rows(dashboard) == ["weekly held by cid 20 12 s"]
     assert "nightly" in dashboard.type("", "esc").text()
 
 
-def test_locks_are_asked_for_while_they_are_shown_and_not_all_the_time(
+def test_locks_are_polled_only_while_visible(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The interval is one second, or longer if the request is slow."""
-    dashboard = looking(*NIGHTLY)
-    asked = dashboard.store.asked
-    pass_time(dashboard, 10)
-    assert dashboard.store.asked == asked + 10
+    dashboard = locks_screen(*NIGHTLY)
+    reads = dashboard.store.read_count
+    advance(dashboard, 10)
+    assert dashboard.store.read_count == reads + 10
     times = iter(range(100))
     monkeypatch.setattr(locks, "monotonic", lambda: next(times) / 4)
-    pass_time(dashboard, 10)
-    assert dashboard.store.asked == asked + 12
+    advance(dashboard, 10)
+    assert dashboard.store.read_count == reads + 12
     assert " 8 s" in rows(dashboard)[0]  # counted down meanwhile
-    asked = dashboard.store.asked
-    pass_time(dashboard.type("p"), 10)
-    pass_time(dashboard.type("p").type("", "f1"), 10)
-    assert dashboard.store.asked == asked
+    reads = dashboard.store.read_count
+    advance(dashboard.type("p"), 10)
+    advance(dashboard.type("p").type("", "f1"), 10)
+    assert dashboard.store.read_count == reads
 
 
-def test_what_there_is_not_is_said() -> None:
-    assert "No locks are held" in looking().text()
-    dashboard = looking()
-    dashboard.store.places = None
-    assert "version cannot list locks" in pass_time(dashboard)
+def test_no_locks_and_an_unsupported_version_show_messages() -> None:
+    assert "No locks are held" in locks_screen().text()
+    dashboard = locks_screen()
+    dashboard.store.lock_entries = None
+    assert "version cannot list locks" in advance(dashboard)
 
 
-def test_an_answer_is_read_byte_for_byte() -> None:
+def test_binary_names_and_values_are_parsed() -> None:
     ends = {"session": "0" * 16, "seconds_left": 2.5}
-    here = {"key": "n/0", "key_encoding": "utf-8", "token": 7, "ends": ends}
+    common = {"key": "n/0", "key_encoding": "utf-8", "token": 7, "ends": ends}
     lock = {
         "name": "/w==",
         "name_encoding": "base64",
-        "holder": {**here, "value": "AAE=", "encoding": "base64"},
-        "waiting": [{**here, "value": None, "encoding": None}],
+        "holder": {**common, "value": "AAE=", "encoding": "base64"},
+        "waiting": [{**common, "value": None, "encoding": None}],
     }
-    first = Place(b"\xff", True, b"\0\1", 7, 2.5, b"n/0")
-    page = LockPage((first, first._replace(holds=False, who=None)), True)
-    assert locks_in({"locks": [lock], "next": "x"}) == page
+    first = LockEntry(b"\xff", True, b"\0\1", 7, 2.5, b"n/0")
+    page = LockPage((first, first._replace(holds=False, label=None)), True)
+    assert parse_locks({"locks": [lock], "next": "x"}) == page

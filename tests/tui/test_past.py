@@ -2,126 +2,130 @@
 
 from __future__ import annotations
 
-from anchor.tui.model.key_history import KEPT_BYTES, PAGE_STAGES
-from anchor.tui.model.revision_times import Ages
+from anchor.tui.model.key_history import KEPT_BYTES, PAGE_VERSIONS
+from anchor.tui.model.revision_times import RevisionTimes
 from anchor.tui.widgets.text import UNKNOWN
-from tests.tui.drawing import Drawn
-from tests.tui.store import Store
+from tests.tui.drawing import FakeDashboard
+from tests.tui.store import FakeClient
 
 
-def read(store: Store, *values: str | None) -> Drawn:
+def open_key(store: FakeClient, *values: str | None) -> FakeDashboard:
     """Write these values to the key ``a`` (None deletes it), then open the key."""
     for value in values:
         if value is None:
             store.delete(b"a")
         else:
             store.put(b"a", value)
-    return Drawn(store=store).type(":get a", "enter").hear("other")
+    return FakeDashboard(store=store).type(":get a", "enter").keys_changed("other")
 
 
-def before(dashboard: Drawn) -> list[str]:
+def history_rows(dashboard: FakeDashboard) -> list[str]:
     """Return the rows of the history pane."""
     lines = dashboard.text().partition("BEFORE")[2].splitlines()
     return [" ".join(line[50:].split()) for line in lines[1:-2] if line[50:].strip()]
 
 
-def test_earlier_values_are_listed_with_their_revisions() -> None:
-    dashboard = read(Store(), "one", "two", None, "three\nlines", "now")
+def test_earlier_values_and_deletions_are_listed_newest_first() -> None:
+    dashboard = open_key(FakeClient(), "one", "two", None, "three\nlines", "now")
     assert "created at 5" in " ".join(dashboard.text().split())
-    assert before(dashboard) == [
+    assert history_rows(dashboard) == [
         "5 three lines", "4 deleted", "3 two", "2 one", "there was no such key",
     ]  # fmt: skip
     assert "Before that there was no such key" in dashboard.type("bbbbb").text()
 
 
-def test_the_long_revisions_after_a_restore_are_shown_whole() -> None:
-    store = Store()
+def test_long_revisions_after_a_restore_are_not_clipped() -> None:
+    store = FakeClient()
     store.revision = store.oldest_revision = 219_961_644_053_740
-    lines = read(store, "one", "two").text().splitlines()
+    lines = open_key(store, "one", "two").text().splitlines()
     assert any("revision 219,961,644,053,742" in line for line in lines)
     assert any("created at 219,961,644,053,741" in line for line in lines)
 
 
-def test_an_earlier_value_is_looked_at_and_can_come_back() -> None:
+def test_an_earlier_value_can_be_viewed_and_restored() -> None:
     """Also for a deleted key."""
-    store = Store()
-    dashboard = read(store, '{"is": 1}', None, "x")
+    store = FakeClient()
+    dashboard = open_key(store, '{"is": 1}', None, "x")
     assert "as of revision 3" in dashboard.type("b").text()
     assert '"is": 1\n' in dashboard.type("b").text()
     assert "revision 4" in dashboard.type("", "esc").text()
     store.delete(b"a")
-    dashboard.hear("a")
+    dashboard.keys_changed("a")
     assert "deleted at revision 5" in dashboard.text()
     dashboard.type("bbb").type("e", "ctrl-s")
     assert store.entries[b"a"].value == b'{"is": 1}'
 
 
-def test_a_save_does_not_take_the_place_of_what_nobody_has_seen() -> None:
+def test_a_save_does_not_overwrite_an_unseen_change() -> None:
     """The list also stays in place while an earlier version is selected."""
-    store = Store()
-    dashboard = read(store, "one", "two", "three").type("b")
+    store = FakeClient()
+    dashboard = open_key(store, "one", "two", "three").type("b")
     store.put(b"a", "theirs")
-    assert before(dashboard.hear("a"))[0] == "3 two"
+    assert history_rows(dashboard.keys_changed("a"))[0] == "3 two"
     assert "Another client changed it" in dashboard.type("e", "ctrl-s").text()
     assert store.entries[b"a"].value == b"theirs"
-    assert before(dashboard.type("", "esc").hear("other"))[:2] == ["4 three", "3 two"]
+    assert history_rows(dashboard.type("", "esc").keys_changed("other"))[:2] == ["4 three", "3 two"]
 
 
-def test_thousands_of_large_values_are_read_a_few_at_a_time() -> None:
-    store = Store()
+def test_many_large_values_are_loaded_in_pages_and_shown_in_full() -> None:
+    store = FakeClient()
     for number in range(100):
         store.put(b"a", f"{number} {'x' * 2 * KEPT_BYTES} the end of {number}")
-    dashboard = read(store)
-    assert store.asked < 3 * PAGE_STAGES
+    dashboard = open_key(store)
+    assert store.read_count < 3 * PAGE_VERSIONS
     dashboard.type("b" * 99).type("", "G")
     assert "the end of 0" in " ".join(dashboard.text().replace("\n", "").split())
-    asked = store.asked
+    reads = store.read_count
     store.put(b"a", "x" * (1 << 20))
     store.put(b"a", "x" * (1 << 20))
-    dashboard.type("", "esc").hear("a")
-    assert store.asked - asked < 3 * PAGE_STAGES
+    dashboard.type("", "esc").keys_changed("a")
+    assert store.read_count - reads < 3 * PAGE_VERSIONS
 
 
-def test_what_is_forgotten_is_said_to_be() -> None:
-    store = Store()
+def test_compacted_history_is_indicated() -> None:
+    store = FakeClient()
     for value in "123456":
         store.put(b"a", value)
     store.oldest_revision = 5
-    dashboard = read(store)
-    assert before(dashboard) == ["6 5", "5 4", "history is compacted"]
+    dashboard = open_key(store)
+    assert history_rows(dashboard) == ["6 5", "5 4", "history is compacted"]
     assert "Before that history is compacted" in dashboard.type("bbb").text()
 
 
-def test_a_key_that_is_not_there_has_a_past() -> None:
-    store = Store()
-    dashboard = read(store, "long ago", None, "lost", None)
+def test_a_deleted_key_shows_its_history() -> None:
+    store = FakeClient()
+    dashboard = open_key(store, "long ago", None, "lost", None)
     assert "deleted at revision 5" in dashboard.text()
-    assert before(dashboard) == ["4 lost", "3 deleted", "2 long ago", "there was no such key"]
+    assert history_rows(dashboard) == ["4 lost", "3 deleted", "2 long ago", "there was no such key"]
     store.put(b"a", "again")
-    assert before(dashboard.hear("a"))[:2] == ["5 deleted", "4 lost"]
+    assert history_rows(dashboard.keys_changed("a"))[:2] == ["5 deleted", "4 lost"]
     store.delete(b"a")
     store.put(b"a", "and again")
-    assert before(dashboard.hear())[:3] == ["7 1 s deleted", "6 2 s again", f"5 {UNKNOWN} deleted"]
-    assert "BEFORE there was no such key" in " ".join(read(Store()).text().split())
+    assert history_rows(dashboard.keys_changed())[:3] == [
+        "7 1 s deleted",
+        "6 2 s again",
+        f"5 {UNKNOWN} deleted",
+    ]
+    assert "BEFORE there was no such key" in " ".join(open_key(FakeClient()).text().split())
 
 
-def test_a_cluster_without_revisions_is_shown_as_before() -> None:
-    store = Store()
+def test_a_cluster_without_revisions_shows_no_history_and_no_error() -> None:
+    store = FakeClient()
     store.put(b"a", "one")
     store.put(b"a", "two")
-    dashboard = Drawn(store=store).type(":get a", "enter")
-    asked = store.asked
-    shown = dashboard.text()
-    assert "BEFORE" not in shown
-    assert "revision" not in shown
-    assert dashboard.type("b").text() == shown
-    assert store.asked == asked
+    dashboard = FakeDashboard(store=store).type(":get a", "enter")
+    reads = store.read_count
+    screen = dashboard.text()
+    assert "BEFORE" not in screen
+    assert "revision" not in screen
+    assert dashboard.type("b").text() == screen
+    assert store.read_count == reads
 
 
-def test_the_age_of_a_revision_is_known_if_it_was_seen() -> None:
-    ages = Ages()
+def test_a_revision_has_an_age_only_if_its_creation_was_observed() -> None:
+    revision_times = RevisionTimes()
     for revision, now in ((10, 100.0), (10, 105.0), (12, 107.0), (13, 107.5), (50, 300.0)):
-        ages.note(revision, now)
-    assert [ages.of(revision, 310.0) for revision in (9, 10, 11, 12, 13, 20, 50, 51)] == [
+        revision_times.record(revision, now)
+    assert [revision_times.age(revision, 310.0) for revision in (9, 10, 11, 12, 13, 20, 50, 51)] == [
         None, None, 203.0, 203.0, 203.0, None, None, None,
     ]  # fmt: skip

@@ -22,7 +22,7 @@ from tests.tui.terminal import Terminal
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from tests.client.replies import Seen
+    from tests.client.replies import ReceivedRequest
 
 REFRESH_SECONDS = 1.0
 BUSY_SECONDS = 1.0  # slack for a loaded machine
@@ -35,7 +35,7 @@ class Cluster:
         self.leader_id: str | None = "node2"
         self.dead: set[str] = set()
         self.nodes = {
-            f"node{number}": stack.enter_context(FakeNode(self._of(f"node{number}")))
+            f"node{number}": stack.enter_context(FakeNode(self._handler_for(f"node{number}")))
             for number in (1, 2, 3)
         }
 
@@ -44,21 +44,21 @@ class Cluster:
         """The endpoint that the dashboard is given."""
         return self.nodes["node1"].endpoint
 
-    def _of(self, node_id: str) -> Callable[[Seen], Reply | Act]:
-        def answer(seen: Seen) -> Reply | Act:
+    def _handler_for(self, node_id: str) -> Callable[[ReceivedRequest], Reply | Act]:
+        def respond(seen: ReceivedRequest) -> Reply | Act:
             if node_id in self.dead:
                 return Act.CLOSE
             if seen.target != "/status":
                 return problem(404, "not_found")  # like a node without events or keys
             others = {each: 0 for each in self.nodes if each != node_id}
-            said = status(node_id, self.leader_id, others)
-            said["http_address"] = self.nodes[node_id].endpoint
-            for peer in said["peers"]:
+            document = status(node_id, self.leader_id, others)
+            document["http_address"] = self.nodes[node_id].endpoint
+            for peer in document["peers"]:
                 peer["http_address"] = self.nodes[peer["id"]].endpoint
                 peer["connected"] = peer["id"] not in self.dead
-            return json_reply(said)
+            return json_reply(document)
 
-        return answer
+        return respond
 
 
 @pytest.fixture(scope="module")
@@ -78,21 +78,23 @@ def dashboard(cluster: Cluster, *flags: str, **environ: str) -> Iterator[Termina
         yield terminal
 
 
-def test_it_lives_on_a_terminal(cluster: Cluster) -> None:
+def test_the_dashboard_is_quiet_responsive_resizable_and_restores_the_terminal(
+    cluster: Cluster,
+) -> None:
     with dashboard(cluster) as terminal:
         terminal.read(1.0)
-        before = resource_seconds(terminal.process.pid)
+        before = cpu_seconds(terminal.process.pid)
         assert len(terminal.read(3.0)) < 3 * 200
-        assert resource_seconds(terminal.process.pid) - before < 3 * 0.05
-        answered = []
+        assert cpu_seconds(terminal.process.pid) - before < 3 * 0.05
+        latencies = []
         for _ in range(5):
             terminal.type("\x1bOR")  # F3
             terminal.shows("No events")
             with Stopwatch() as watch:
                 terminal.type("\x1b")
                 terminal.shows("WRITES")
-            answered.append(watch.seconds)
-        assert min(answered) < 0.25  # curses would take a second
+            latencies.append(watch.seconds)
+        assert min(latencies) < 0.25  # curses would take a second
         terminal.type("\x1b[<0;38;1M\x1b[<0;38;1m")  # a click on a tab
         terminal.shows("not_found")
         terminal.type("\x1b")
@@ -103,7 +105,7 @@ def test_it_lives_on_a_terminal(cluster: Cluster) -> None:
         terminal.shows("F5 Help")
         terminal.type("q")
         assert terminal.end() == 0
-        assert terminal.is_in_order
+        assert terminal.is_restored
 
 
 def test_a_killed_leader_and_its_successor_are_shown_within_two_refreshes(
@@ -131,7 +133,7 @@ KEYS = [
 ]
 
 
-def test_no_keys_and_no_sizes_bring_it_down(cluster: Cluster) -> None:
+def test_random_keys_invalid_bytes_and_resizes_do_not_crash_it(cluster: Cluster) -> None:
     rng = random.Random(7)
     with dashboard(cluster) as terminal:
         for _ in range(60):
@@ -145,27 +147,27 @@ def test_no_keys_and_no_sizes_bring_it_down(cluster: Cluster) -> None:
         terminal.shows("F5 Help")
         terminal.type("q")
         assert terminal.end() == 0
-        assert terminal.is_in_order
+        assert terminal.is_restored
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_leaves_the_terminal_in_order(cluster: Cluster, number: signal.Signals) -> None:
+def test_a_signal_restores_the_terminal(cluster: Cluster, number: signal.Signals) -> None:
     """The exit code is 128 plus the signal. This also checks ``--ascii`` and ``NO_COLOR``."""
     with dashboard(cluster, "--ascii", NO_COLOR="1") as terminal:
         terminal.process.send_signal(number)
         assert terminal.end() == 128 + number
-        assert terminal.is_in_order
+        assert terminal.is_restored
         assert terminal.written.isascii()
         assert b"\x1b[38" not in terminal.written
 
 
-def test_it_ends_with_its_terminal(cluster: Cluster) -> None:
+def test_the_dashboard_exits_when_its_terminal_closes(cluster: Cluster) -> None:
     with dashboard(cluster) as terminal:
         terminal.hang_up()
         assert terminal.process.wait(5.0) == 1
 
 
-def test_a_terminal_that_is_gone_has_no_other_size(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_closed_terminal_is_not_treated_as_resized(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reopening it would fail."""
 
     def gone() -> os.terminal_size:
@@ -174,18 +176,18 @@ def test_a_terminal_that_is_gone_has_no_other_size(monkeypatch: pytest.MonkeyPat
     terminal = OurTerminal("dark", ascii_only=False)
     terminal._known_size = os.terminal_size((100, 30))
     monkeypatch.setattr(os, "get_terminal_size", gone)
-    terminal.follow_size()
+    terminal.handle_resize()
     assert terminal._known_size == (100, 30)
 
 
-def test_an_error_of_ours_leaves_the_terminal_in_order() -> None:
+def test_an_exception_restores_the_terminal_and_is_readable() -> None:
     program = (
         "from anchor.tui.terminal import Terminal\n"
         "with Terminal('dark', ascii_only=False): raise RuntimeError('a fault')"
     )
     with Terminal(command=(sys.executable, "-c", program)) as terminal:
         assert terminal.end() == 1
-        assert terminal.is_in_order
+        assert terminal.is_restored
         assert "RuntimeError: a fault" in terminal.text
 
 
@@ -197,7 +199,7 @@ def test_an_error_of_ours_leaves_the_terminal_in_order() -> None:
         ("nonsense", "try TERM=xterm-256color"),
     ],
 )
-def test_a_terminal_that_cannot_show_it_gets_one_line(name: str, why: str) -> None:
+def test_an_unsupported_terminal_gets_a_one_line_error_with_a_hint(name: str, why: str) -> None:
     with Terminal("dashboard", TERM=name, size=(150, 30)) as terminal:
         assert terminal.end() == 1
         assert why in terminal.text
@@ -205,15 +207,15 @@ def test_a_terminal_that_cannot_show_it_gets_one_line(name: str, why: str) -> No
         assert len(terminal.text.split()) < 20
 
 
-def test_without_a_terminal_there_is_one_line_too() -> None:
-    done = run("dashboard")
-    assert done.returncode == 1
-    assert done.stderr.decode() == (
+def test_running_without_a_terminal_gets_a_one_line_error() -> None:
+    result = run("dashboard")
+    assert result.returncode == 1
+    assert result.stderr.decode() == (
         "anchor: dashboard: this is not a terminal. Try the verbs status and members.\n"
     )
 
 
-def resource_seconds(pid: int) -> float:
+def cpu_seconds(pid: int) -> float:
     """Return the CPU seconds that a process has used (Linux only)."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

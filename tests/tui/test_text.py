@@ -4,50 +4,63 @@ from __future__ import annotations
 
 import pytest
 
-from anchor.tui.widgets.canvas import Picture
+from anchor.tui.widgets.canvas import Canvas
 from anchor.tui.widgets.charts import bar, chart, sparkline
 from anchor.tui.widgets.editor import Editor
-from anchor.tui.widgets.line_input import Line
-from anchor.tui.widgets.text import UNKNOWN, clip, milliseconds, shown, size, span, width_of
-from anchor.tui.widgets.value_format import form_of, lines_of
+from anchor.tui.widgets.line_input import LineInput
+from anchor.tui.widgets.text import (
+    UNKNOWN,
+    clip,
+    escape,
+    format_duration,
+    format_latency,
+    format_size,
+    width_of,
+)
+from anchor.tui.widgets.value_format import detect_format, format_value
 
 
-def test_nothing_in_a_text_can_do_anything_to_the_terminal() -> None:
+def test_control_characters_are_escaped() -> None:
     """Keys and values may contain any bytes."""
     hostile = "a\x1b[2J\r\n\u202eb\udcff"
-    assert shown(hostile) == "a\\x1b[2J\\r\\n\\u202eb\\xff"
-    picture = Picture(60, 1)
-    picture.put(0, 0, hostile)
-    assert picture.lines()[0].isprintable()
+    assert escape(hostile) == "a\\x1b[2J\\r\\n\\u202eb\\xff"
+    canvas = Canvas(60, 1)
+    canvas.put(0, 0, hostile)
+    assert canvas.lines()[0].isprintable()
 
 
-def test_wide_characters_take_two_cells() -> None:
+def test_wide_characters_take_two_cells_and_are_never_split() -> None:
     assert width_of("计a") == 3
     assert clip("计算机", 4) == "计…"
-    picture = Picture(4, 1)
-    picture.put(0, 0, "a计算")
-    assert picture.rows[0][3][0] == " "
+    canvas = Canvas(4, 1)
+    canvas.put(0, 0, "a计算")
+    assert canvas.rows[0][3][0] == " "
 
 
-def test_what_is_drawn_outside_a_picture_is_left_out() -> None:
-    picture = Picture(6, 3)
-    part = picture.part(1, 1, 3, 1)
+def test_drawing_outside_a_canvas_is_clipped() -> None:
+    canvas = Canvas(6, 3)
+    part = canvas.part(1, 1, 3, 1)
     for x, y in ((-2, 0), (2, 0), (0, 1), (0, -1)):
         part.put(x, y, "abc")
-    assert picture.lines() == ["", " c a", ""]
+    assert canvas.lines() == ["", " c a", ""]
 
 
-def test_numbers_are_short() -> None:
-    assert [size(n) for n in (0, 999, 1000, 1 << 20, 250 << 30)] == [
+def test_numbers_are_formatted_with_a_suitable_unit() -> None:
+    assert [format_size(n) for n in (0, 999, 1000, 1 << 20, 250 << 30)] == [
         "0 B", "999 B", "1.0 KiB", "1.0 MiB", "250 GiB",
     ]  # fmt: skip
-    assert [milliseconds(n) for n in (0.351, 4.21, 120.4, 2500, 400_000, None)] == [
+    assert [format_latency(n) for n in (0.351, 4.21, 120.4, 2500, 400_000, None)] == [
         "0.35 ms", "4.2 ms", "120 ms", "2.5 s", "6 min", UNKNOWN,
     ]  # fmt: skip
-    assert [span(n) for n in (12.9, 240, 7200, 9e5)] == ["12 s", "4 min", "2 h", "10 days"]
+    assert [format_duration(n) for n in (12.9, 240, 7200, 9e5)] == [
+        "12 s",
+        "4 min",
+        "2 h",
+        "10 days",
+    ]
 
 
-def test_charts_show_what_is_there_and_what_is_not_known() -> None:
+def test_charts_show_small_values_and_leave_gaps_for_unknown_ones() -> None:
     assert sparkline([0, 1, None, 4, 8]) == " ▁ ▄█"
     assert sparkline([0.001, 8]) == "▁█"
     assert chart([4, 8], 2) == [" █", "██"]
@@ -65,13 +78,15 @@ def test_charts_show_what_is_there_and_what_is_not_known() -> None:
         (b"", "text", [""]),
     ],
 )
-def test_a_value_is_shown_in_the_form_that_suits(value: bytes, form: str, lines: list[str]) -> None:
-    assert form_of(value) == form
-    assert [line.rstrip() for line in lines_of(value, form, 50)] == lines
+def test_the_display_format_of_a_value_is_detected(
+    value: bytes, form: str, lines: list[str]
+) -> None:
+    assert detect_format(value) == form
+    assert [line.rstrip() for line in format_value(value, form, 50)] == lines
 
 
-def test_a_line_is_edited_as_in_a_shell() -> None:
-    line = Line("one two")
+def test_a_line_is_edited_with_shell_keys() -> None:
+    line = LineInput("one two")
     for key in ("ctrl-w", "3", "home", "delete", "O", "end", "left", "backspace", "ctrl-k"):
         assert line.press(key)
     assert line.text == "One"
@@ -80,7 +95,7 @@ def test_a_line_is_edited_as_in_a_shell() -> None:
     assert line.text == ""
 
 
-def test_text_of_several_lines_is_edited() -> None:
+def test_the_editor_splits_and_joins_lines_at_the_cursor() -> None:
     editor = Editor("ab\ncd")
     for key in ("right", "enter", "x", "down", "home", "backspace", "tab"):
         editor.press(key)

@@ -15,7 +15,7 @@ FEW_CLIENTS, MANY_CLIENTS = 4, 8
 """With fewer active clients than the first number, connections go to the main process; with more
 than the second, they are handed back.
 
-The count lags, so a frontend offers at most ``FEW`` connections between two counts.
+The count lags, so a frontend offers at most ``SAMPLE_KEYS`` connections between two counts.
 """
 MAX_MAIN_TLS_CONNECTIONS = 4
 """The most TLS connections that the main process terminates. It cannot hand these back."""

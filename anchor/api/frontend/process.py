@@ -25,7 +25,7 @@ from anchor.api.net.request_counters import RequestCounters
 from anchor.api.net.shared_counters import SharedConnections
 from anchor.api.server.worker import GIL_SWITCH_SECONDS, POLL_SECONDS, STOP_SECONDS
 from anchor.system import aligned_timers, gc_tuning
-from anchor.system.process_exit import end_process
+from anchor.system.process_exit import exit_immediately
 
 if TYPE_CHECKING:
     from collections.abc import MutableSequence
@@ -78,7 +78,7 @@ class FrontendProcess:
 
     def run(self) -> None:
         """Wait until the node has started, then serve until signalled to stop."""
-        gc_tuning.look_at_what_comes()
+        gc_tuning.freeze_and_enable()
         worker, has_state = self._worker, Event()
         self._store.when_told = has_state.set
         gevent.spawn(self._listen)
@@ -101,7 +101,7 @@ class FrontendProcess:
         except Exception as error:  # noqa: BLE001 - without the channel, clients would wait for ever
             _log.error("invalid message from the main process: %r", error, exc_info=error)
         if self._worker.alive:
-            end_process(ORPHANED_STATUS)
+            exit_immediately(ORPHANED_STATUS)
         self._store.end()
 
     def _prepare(self) -> None:

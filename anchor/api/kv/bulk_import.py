@@ -24,8 +24,8 @@ from anchor.api.kv.single_key import as_problem
 from anchor.api.kv.ttl import attach_error
 from anchor.fsm import lifetime_of_write
 from anchor.replica.errors import CommitUnknown, PartialBatchError
-from anchor.system.context_spawn import spawn_on_behalf
-from anchor.system.yielding import Turns
+from anchor.system.context_spawn import spawn_with_context
+from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -108,7 +108,7 @@ class BulkImport:
 
     def _read_all(self, read: Callable[[int], bytes]) -> None:
         rest = b""
-        yielder = Turns()
+        yielder = Yielder()
         while chunk := read(_READ_BYTES):
             block, end, remainder = chunk.rpartition(b"\n")
             if end:
@@ -118,7 +118,7 @@ class BulkImport:
                 rest += chunk
             if len(rest) > self._reader.max_line_bytes:
                 raise self._reader.line_too_long()
-            yielder.take_turns()
+            yielder.maybe_yield()
         if rest:
             self._add_lines(rest + b"\n")
 
@@ -136,7 +136,7 @@ class BulkImport:
         self._wait_for_commit()
         if not self._commands:
             return
-        self._committing = spawn_on_behalf(self._commit, self._commands, self._line_numbers)
+        self._committing = spawn_with_context(self._commit, self._commands, self._line_numbers)
         self._committing_last_line = self._reader.count - exclude
         self._commands, self._line_numbers, self._size_bytes = [], [], 0
 

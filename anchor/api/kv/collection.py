@@ -12,7 +12,7 @@ from anchor.api.kv.listing import Listing, parse_query
 from anchor.api.kv.ndjson import CHUNK_CHARACTERS, write_line, write_lines
 from anchor.api.kv.single_key import consistency_of
 from anchor.api.kv.transactions import PrefixDeleter
-from anchor.system.yielding import give_way
+from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -112,7 +112,7 @@ class ExportStream:
                 yield write_lines(others)
             for part in write_line(last):
                 yield part
-                give_way()
+                yield_to_loop()
 
     def close(self) -> None:
         """Release the snapshot."""

@@ -65,7 +65,7 @@ def get_result(
     if context is None:
         entry = store.get_as_of(key, revision)
     else:
-        context.yielder.take_turns()
+        context.yielder.maybe_yield()
         large = LargeGet(store, key, revision, context)
         entry = large.read()
         if entry is not None:

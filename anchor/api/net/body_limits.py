@@ -12,7 +12,7 @@ from anchor.api.http.key_path import KEY_PREFIX
 from anchor.api.http.responses import Problem, bad_idempotency_key, bad_request
 from anchor.api.net.chunked import ChunkedBody
 from anchor.api.net.connections import NEVER
-from anchor.system.yielding import give_way
+from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -46,7 +46,7 @@ class ParserSource:
 
     def recv(self, size: int) -> bytes:
         """Receive up to ``size`` bytes, like ``socket.recv``."""
-        give_way()
+        yield_to_loop()
         received = self._connection.recv(size)
         if self.head_bytes_left is not None:
             self.head_bytes_left -= len(received)

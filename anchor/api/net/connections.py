@@ -30,7 +30,7 @@ from gevent.monkey import get_original
 from anchor.api.http.responses import Problem
 from anchor.api.net.body_budget import BodyBudget
 from anchor.system import aligned_timers, direct_switch
-from anchor.system.yielding import give_way
+from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -138,7 +138,7 @@ class Connections:
             if connection.deadline == deadline:  # otherwise it made progress while we yielded
                 connection.expire()
             if number % EXPIRY_BATCH_SIZE == 0:
-                give_way()
+                yield_to_loop()
                 self._advance_clock(self._elapsed())  # or later deadlines would be extended
 
     def _advance_clock(self, elapsed_seconds: float) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.api.http.responses import Problem
 from anchor.api.http.wsgi import CONNECTION, RERUN
 from anchor.api.net.connections import NEVER, SMALL_BYTES
-from anchor.system.yielding import line_up
+from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -30,7 +30,7 @@ def try_reserve(connection: Connection, size: int) -> bool:
         connection.reserve_response(size)
     except Problem:
         return False
-    line_up()
+    yield_fairly()
     return True
 
 
@@ -50,7 +50,7 @@ def within_budget(responder: Callable[..., None]) -> Callable[..., None]:
         for name in resp.headers.keys() - earlier_headers.keys():
             resp.delete_header(name)
         connection.reserve_response(size, wait=True)
-        line_up()
+        yield_fairly()
         req.env[RERUN] = True
         responder(req, resp, **params)
 

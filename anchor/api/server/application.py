@@ -20,7 +20,7 @@ from gunicorn.errors import HaltServer
 from gunicorn.glogging import Logger
 
 from anchor.system import gc_tuning
-from anchor.system.process_exit import end_process
+from anchor.system.process_exit import exit_immediately
 
 if TYPE_CHECKING:
     import socket
@@ -87,7 +87,7 @@ def serve(  # noqa: PLR0913, PLR0917 - what a command line brings together
 def fatal(message: str, status: int = 1) -> NoReturn:
     """Log one line and exit the process immediately with this status."""
     _log.critical("%s", message)
-    end_process(status)
+    exit_immediately(status)
 
 
 def raise_file_limit(limits: Limits) -> Limits:
@@ -270,14 +270,14 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
     def spawn_worker(self) -> int:
         """Fork a worker. In the child, this never returns."""
         parent = os.getpid()
-        gc_tuning.spare_what_is_inherited()
+        gc_tuning.freeze_before_fork()
         try:
             pid: int = super().spawn_worker()
         except SystemExit as exit_error:
             if os.getpid() == parent:
                 raise
-            end_process(exit_error.code if isinstance(exit_error.code, int) else 1)
-        gc_tuning.look_at_what_comes()
+            exit_immediately(exit_error.code if isinstance(exit_error.code, int) else 1)
+        gc_tuning.freeze_and_enable()
         return pid
 
     def reap_workers(self) -> None:

@@ -53,7 +53,7 @@ from anchor.api.net.request_counters import NO_ROUTE
 from anchor.api.net.response_budget import charge_body, try_reserve
 from anchor.api.net.streaming import StreamHandoff, streaming_head
 from anchor.system.requester import current_requester
-from anchor.system.yielding import give_way, line_up
+from anchor.system.yielding import yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:
     import socket
@@ -216,7 +216,7 @@ class Dispatcher:
             connection.serving = True
         connection.request_count += 1
         if connection.request_count % YIELD_EVERY_REQUESTS == 0:
-            give_way()
+            yield_to_loop()
         try:
             head = parse_head(buffer, self._limits.max_value_bytes)
         except IncompleteError:
@@ -345,7 +345,7 @@ class Dispatcher:
             connection.reserve_response(size, wait=True)
         except Problem as problem:
             return self._key_values.refuse(problem)
-        line_up()
+        yield_fairly()
         is_large = False
         try:
             response = read()
@@ -369,7 +369,7 @@ class Dispatcher:
         connection.reserve_body(end)
         is_large = end > PACED_BODY_BYTES
         if is_large:
-            line_up()
+            yield_fairly()
         body_deadline = self.connections.now + self._limits.body_timeout
         chunks, missing = [buffer], end - len(buffer)
         while missing > 0:
@@ -383,7 +383,7 @@ class Dispatcher:
             missing -= len(more)
         connection.deadline = NEVER
         if is_large:
-            line_up()
+            yield_fairly()
         return b"".join(chunks)
 
     def _reject(self, connection: Connection, problem: Problem) -> None:

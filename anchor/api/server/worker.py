@@ -123,7 +123,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def run(self) -> None:
         """Serve until signalled to stop."""
-        gc_tuning.look_at_what_comes()
+        gc_tuning.freeze_and_enable()
         gevent.spawn(self.dispatcher.connections.sweep_forever)
         gevent.spawn(self.dispatcher.refresh_date)
         gevent.spawn(self.grpc_server.run_sweeper)

@@ -22,7 +22,7 @@ from anchor.cli.process.children import Child, describe_exit
 from anchor.client import Client, ClientError
 from anchor.tui import app
 from anchor.tui.live import LiveDashboard
-from anchor.tui.terminal import Terminal, why_not
+from anchor.tui.terminal import Terminal, unsupported_reason
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -46,7 +46,7 @@ POLL_SECONDS = 0.1
 
 def run(plan: RunDashboard) -> int:
     """Run the dashboard until the user quits, and return the exit code."""
-    if reason := why_not(os.environ):
+    if reason := unsupported_reason(os.environ):
         raise StartError(f"dashboard: {reason}. Use the status and members subcommands instead.")
     live = LiveDashboard(plan.endpoints, save_backup, is_read_only=plan.is_read_only)
     if plan.background is None:
@@ -54,9 +54,9 @@ def run(plan: RunDashboard) -> int:
         return OK
     with BackgroundProcess(plan.background, plan.arguments) as background:
         background.wait_until_responding(plan.endpoints)
-        background.on_exit(live.leave)
+        background.on_exit(live.stop)
         if isinstance(plan.background, RunNode):
-            live.dashboard.stops = plan.background.settings.node_id
+            live.dashboard.hosted_node_id = plan.background.settings.node_id
         _show(plan, live)
         background.check_running()
     return OK

@@ -29,7 +29,7 @@ from anchor.cli.process.children import EventQueue
 from anchor.cli.process.reaper import Reaper
 from anchor.client import ClientError, Locked
 from anchor.client.core.lock_protocol import TTL_SECONDS
-from anchor.client.core.responses import may_pass
+from anchor.client.core.responses import is_transient
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -131,7 +131,7 @@ class _LockRunner:
             except Locked:
                 raise
             except ClientError as error:
-                if not may_pass(error):
+                if not is_transient(error):
                     raise
                 if not is_unavailable:
                     print_error(f"{self._subject}: {printable(str(error), 300)}; retrying")

@@ -17,13 +17,13 @@ from anchor.cli.errors import fail
 from anchor.cli.help import WIDTH
 from anchor.cli.output import ERROR, OK, USAGE, table
 from anchor.storage import StorageError
-from anchor.storage.recovery import examine, mistakes_in, recover
+from anchor.storage.recovery import examine, recover, validate_members
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from anchor.cli.parse import RunRecover
-    from anchor.storage.recovery import Remains
+    from anchor.storage.recovery import Survivor
 
 
 def run(plan: RunRecover) -> int:
@@ -34,7 +34,7 @@ def run(plan: RunRecover) -> int:
         if plan.show:
             print(_as_json(state) if plan.as_json else _describe(state), flush=True)
             return OK
-        if errors := mistakes_in(state, plan.members):
+        if errors := validate_members(state, plan.members):
             return _fail(USAGE, (f"--members: {message}" for message in errors))
         if not plan.confirmed and not sys.stdin.isatty():
             return _fail(USAGE, ["cannot ask for confirmation without a terminal; pass --yes"])
@@ -48,7 +48,7 @@ def run(plan: RunRecover) -> int:
     return OK
 
 
-def _is_confirmed(state: Remains) -> bool:
+def _is_confirmed(state: Survivor) -> bool:
     node_id = state.identity.node_id
     try:
         return input(f"\nType {node_id} to confirm: ").strip() == node_id
@@ -56,7 +56,7 @@ def _is_confirmed(state: Remains) -> bool:
         return False
 
 
-def _as_json(state: Remains) -> str:
+def _as_json(state: Survivor) -> str:
     configuration = state.configuration
     fields = {
         "directory": str(state.path),
@@ -76,14 +76,14 @@ def _as_json(state: Remains) -> str:
     return json.dumps(fields, indent=2)
 
 
-def _role(state: Remains, member_id: str) -> str:
+def _role(state: Survivor, member_id: str) -> str:
     configuration = state.configuration
     if member_id in configuration.learners:
         return "learner"
     return "voter" if member_id in configuration.voters else "leaving"
 
 
-def _describe(state: Remains) -> str:
+def _describe(state: Survivor) -> str:
     identity = state.identity
     members = [
         (
@@ -108,7 +108,7 @@ def _describe(state: Remains) -> str:
     )
 
 
-def _warning(state: Remains, plan: RunRecover) -> str:
+def _warning(state: Survivor, plan: RunRecover) -> str:
     """Describe the recovery and the writes that it may lose."""
     index, term, committed = state.last_index, state.last_term, state.applied_index
     removed = sorted(state.configuration.members.keys() - plan.members.keys())
@@ -140,7 +140,7 @@ def _warning(state: Remains, plan: RunRecover) -> str:
     return "\n".join(textwrap.fill(line, WIDTH, break_long_words=False) for line in lines)
 
 
-def _next_steps(recovered: Remains) -> str:
+def _next_steps(recovered: Survivor) -> str:
     members = recovered.configuration.members
     own = members[recovered.identity.node_id]
     return textwrap.fill(

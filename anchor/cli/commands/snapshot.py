@@ -22,7 +22,7 @@ from anchor.client.connections import Request
 from anchor.client.download import open_download
 from anchor.storage import StorageError
 from anchor.storage.backup_reader import BackupReader
-from anchor.storage.restore import Founder, restore
+from anchor.storage.restore import InitialMember, restore
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -143,7 +143,9 @@ def _describe(file: Path, *, as_json: bool) -> None:
 
 
 def _restore(file: Path, settings: Settings) -> None:
-    member = Founder(settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex)
+    member = InitialMember(
+        settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex
+    )
     with open_input(str(file)) as stream, _progress("restoring", stream) as progress:
         backup = BackupReader(_counting_reader(stream, progress), file)
         restore(backup, settings.directory, member)

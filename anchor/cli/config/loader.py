@@ -187,7 +187,7 @@ def unknown_variables(environ: Mapping[str, str]) -> list[str]:
         and name not in recognized
         and not _is_service_link(name, text)
     ]
-    if (warning := failpoints.complaint(environ)) is not None:
+    if (warning := failpoints.ignored_warning(environ)) is not None:
         warnings.append(warning)
     return warnings
 

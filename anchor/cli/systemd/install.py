@@ -20,7 +20,7 @@ from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT, is_hidde
 from anchor.cli.systemd.unit import quoted, unit
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.settings import LOCK_FILE
-from anchor.system.fsync import whole_file
+from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -200,7 +200,7 @@ def _write_if_changed(path: Path, content: bytes, mode: int, *, owner: str = "ro
         if path.read_bytes() == content:
             return False
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-    with whole_file(path) as file:
+    with atomic_write(path) as file:
         os.fchmod(file.fileno(), mode)
         shutil.chown(file.fileno(), owner, owner)
         file.write(content)

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Self
 from anchor.client.aio.connection import connect
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.watch import Watch
-from anchor.client.connections import Connections
+from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
-from anchor.client.core.operations import TIMEOUT_SECONDS, Asking
+from anchor.client.core.operations import TIMEOUT_SECONDS, Operations
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.errors import Unreachable
 
@@ -21,16 +21,16 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
     from types import TracebackType
 
-    from anchor.client.connections import Answer, Request
+    from anchor.client.connections import Request, Response
     from anchor.client.core.credentials import StrPath
-    from anchor.client.core.operations import Settle
-    from anchor.client.core.retry import Span
+    from anchor.client.core.operations import Send
+    from anchor.client.core.retry import TimeBudget
 
-CALLS_AT_ONCE = 100
+MAX_CONCURRENT_CALLS = 100
 """More calls would not finish sooner: each needs a connection, and each write a session."""
 
 
-class Client(Asking[Watch]):
+class Client(Operations[Watch]):
     """An asyncio client for a cluster. See :class:`anchor.client.Client` for the arguments."""
 
     def __init__(  # noqa: PLR0913 - the client's options
@@ -47,20 +47,22 @@ class Client(Asking[Watch]):
         token: str | None = None,
         token_file: StrPath | None = None,
     ) -> None:
-        given = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
-        named, credentials = find_credentials(parse_endpoints(endpoints), given)
+        options = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
+        resolved, credentials = find_credentials(parse_endpoints(endpoints), options)
         super().__init__(
-            named,
+            resolved,
             timeout=timeout,
             patience=patience,
             sessions=sessions,
             sleep=sleep,
-            connections=Connections(partial(connect, credentials=credentials), CALLS_AT_ONCE),
+            connections=ConnectionPool(
+                partial(connect, credentials=credentials), MAX_CONCURRENT_CALLS
+            ),
             credentials=credentials,
-            watch_of=Watch,
+            make_watch=Watch,
         )
-        self._settle = taking_turns(self._settle)
-        self._settle_write = taking_turns(self._settle_write)
+        self._send = limit_concurrency(self._send)
+        self._send_write = limit_concurrency(self._send_write)
 
     async def __aenter__(self) -> Self:
         return self
@@ -90,25 +92,27 @@ class Client(Asking[Watch]):
         return Election(self, name, ttl)
 
 
-def taking_turns(settle: Settle) -> Settle:
+def limit_concurrency(send: Send) -> Send:
     """Wrap ``send`` so that excess calls wait in FIFO order, within their own deadlines."""
-    of: asyncio.AbstractEventLoop | None = None
-    turns = asyncio.Semaphore(CALLS_AT_ONCE)
+    bound_loop: asyncio.AbstractEventLoop | None = None
+    slots = asyncio.Semaphore(MAX_CONCURRENT_CALLS)
 
-    async def settled(request: Request, span: Span) -> Answer:
-        nonlocal of, turns
-        if of is not (loop := asyncio.get_running_loop()):  # a semaphore is bound to one loop
-            of, turns = loop, asyncio.Semaphore(CALLS_AT_ONCE)
-        free = turns
+    async def send_limited(request: Request, budget: TimeBudget) -> Response:
+        nonlocal bound_loop, slots
+        if bound_loop is not (
+            loop := asyncio.get_running_loop()
+        ):  # a semaphore is bound to one loop
+            bound_loop, slots = loop, asyncio.Semaphore(MAX_CONCURRENT_CALLS)
+        semaphore = slots
         try:
-            async with asyncio.timeout(span.left if free.locked() else None):
-                await free.acquire()
+            async with asyncio.timeout(budget.remaining if semaphore.locked() else None):
+                await semaphore.acquire()
         except TimeoutError:
-            others = f"{CALLS_AT_ONCE} other calls of this client were in flight"
-            raise Unreachable(f"timed out before sending the request: {others}") from None
+            cause = f"{MAX_CONCURRENT_CALLS} other calls of this client were in flight"
+            raise Unreachable(f"timed out before sending the request: {cause}") from None
         try:
-            return await settle(request, span)
+            return await send(request, budget)
         finally:
-            free.release()
+            semaphore.release()
 
-    return settled
+    return send_limited

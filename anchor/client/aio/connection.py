@@ -6,9 +6,9 @@ import http.client
 import time
 from typing import TYPE_CHECKING
 
-from anchor.client.aio.framing import Body, take_head, written
+from anchor.client.aio.framing import Body, serialize_request, take_head
 from anchor.client.aio.sockets import open_socket
-from anchor.client.connections import Answer
+from anchor.client.connections import Response
 from anchor.client.core.credentials import open_connection
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
@@ -25,39 +25,41 @@ if TYPE_CHECKING:
 class Connection:
     """See :class:`anchor.client.connections.Connection`."""
 
-    def __init__(self, endpoint: str, sock: TimedSocket, proof: Mapping[str, str]) -> None:
+    def __init__(self, endpoint: str, sock: TimedSocket, auth_headers: Mapping[str, str]) -> None:
         self.endpoint = endpoint
         self.timed = sock
-        self._proof = proof  # the Authorization header, if any
+        self._auth_headers = auth_headers  # the Authorization header, if any
         self.received = bytearray()  # not yet parsed
 
-    async def ask(self, request: Request, deadline: float) -> None:
+    async def write_request(self, request: Request, deadline: float) -> None:
         self.timed.deadline = deadline
-        await self.timed.send(written(self.endpoint, request.having(**self._proof)))
+        await self.timed.send(
+            serialize_request(self.endpoint, request.with_headers(**self._auth_headers))
+        )
 
-    async def hears_within(self, seconds: float) -> bool:
-        return await self.timed.hears_within(seconds)
+    async def wait_readable(self, seconds: float) -> bool:
+        return await self.timed.wait_readable(seconds)
 
-    async def answer(self, request: Request) -> tuple[Answer, bool]:
+    async def read_response(self, request: Request) -> tuple[Response, bool]:
         ended = False
         while (head := take_head(self.received, request.method, ended=ended)) is None:
-            ended = not await self.hear()
+            ended = not await self.fill_buffer()
         body = Body(head)
-        if request.is_endless and head.status == 200:
-            return Answer(200, head.headers, b"", Stream(self, body)), False
-        pieces = [body.take(self.received)]
+        if request.is_streaming and head.status == 200:
+            return Response(200, head.headers, b"", Stream(self, body)), False
+        chunks = [body.take(self.received)]
         while not body.ended:
-            if not await self.hear():
+            if not await self.fill_buffer():
                 body.end()
-            pieces.append(body.take(self.received))
+            chunks.append(body.take(self.received))
         reusable = not head.will_close and not self.received
-        return Answer(head.status, head.headers, b"".join(pieces)), reusable
+        return Response(head.status, head.headers, b"".join(chunks)), reusable
 
-    async def hear(self) -> bool:
+    async def fill_buffer(self) -> bool:
         """Receive more bytes into the buffer; return False at the end of the stream."""
-        piece = await self.timed.receive()
-        self.received += piece
-        return bool(piece)
+        chunk = await self.timed.receive()
+        self.received += chunk
+        return bool(chunk)
 
     def fileno(self) -> int:
         return self.timed.fileno()
@@ -73,13 +75,13 @@ async def connect(
     deadline = time.monotonic() + timeout
     host, port = host_and_port(endpoint)
 
-    async def opened(context: ssl.SSLContext | None) -> TimedSocket:
+    async def open_transport(context: ssl.SSLContext | None) -> TimedSocket:
         sock = await open_socket(host, port, deadline)
         if context is not None:
-            await sock.encrypt(context, host)
+            await sock.start_tls(context, host)
         return sock
 
-    return Connection(endpoint, *await open_connection(endpoint, credentials, opened))
+    return Connection(endpoint, *await open_connection(endpoint, credentials, open_transport))
 
 
 class Stream:
@@ -91,24 +93,24 @@ class Stream:
         self._body = body
         self._silent_since: float | None = None
 
-    async def more(self, seconds: float) -> bytes:
+    async def read_chunk(self, seconds: float) -> bytes:
         # Measure the silence across calls, so that repeated short, canceled waits add up.
         if self._silent_since is None:
             self._silent_since = time.monotonic()
         self._connection.timed.deadline = self._silent_since + seconds
         try:
-            while not (piece := self._body.take(self._connection.received)):
+            while not (chunk := self._body.take(self._connection.received)):
                 if self._body.ended:
                     return b""
-                if not await self._connection.hear():
+                if not await self._connection.fill_buffer():
                     self._body.end()
         except (OSError, http.client.HTTPException, ValueError) as error:
             raise Unreachable(f"{self.endpoint} dropped the connection: {error!r}") from None
         self._silent_since = None
-        return piece
+        return chunk
 
-    def cut(self) -> None:
-        self._connection.timed.cut()
+    def abort(self) -> None:
+        self._connection.timed.abort()
 
     def close(self) -> None:
         self._connection.close()

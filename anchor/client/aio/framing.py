@@ -16,8 +16,8 @@ from anchor.client.endpoints import host_and_port
 if TYPE_CHECKING:
     from anchor.client.connections import Request
 
-HEAD_BYTES_MAX = 1 << 16
-LINE_BYTES_MAX = 1 << 12
+MAX_HEAD_BYTES = 1 << 16
+MAX_LINE_BYTES = 1 << 12
 """The limit for a chunk-size line, including extensions."""
 
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
@@ -29,20 +29,20 @@ class _Writer(http.client.HTTPConnection):
 
     def __init__(self, host: str, port: int) -> None:
         super().__init__(host, port)
-        self.written: list[bytes] = []
+        self.parts: list[bytes] = []
 
     def send(self, data: bytes) -> None:  # type: ignore[override]  # no files, no iterables
-        self.written.append(data)
+        self.parts.append(data)
 
 
-def written(endpoint: str, request: Request) -> bytes:
+def serialize_request(endpoint: str, request: Request) -> bytes:
     """Serialize a request. Raises ValueError if it is invalid."""
     writer = _Writer(*host_and_port(endpoint))
     writer.request(request.method, request.path, request.body, request.all_headers)
-    return b"".join(writer.written)
+    return b"".join(writer.parts)
 
 
-class _Received:
+class _BufferSocket:
     """A fake socket from which ``http.client`` reads a response head."""
 
     def __init__(self, received: bytes) -> None:
@@ -58,19 +58,19 @@ def take_head(received: bytearray, method: str, *, ended: bool) -> http.client.H
     Raises HTTPException if the head is invalid or too long, or if the stream ``ended`` within it.
     """
     while True:
-        found = _END_OF_HEAD.search(received)
-        is_other = b"\n" in received and not received.startswith(b"HTTP/")
-        if found is None and not ended and not is_other:
-            if len(received) > HEAD_BYTES_MAX:
+        match = _END_OF_HEAD.search(received)
+        is_not_http = b"\n" in received and not received.startswith(b"HTTP/")
+        if match is None and not ended and not is_not_http:
+            if len(received) > MAX_HEAD_BYTES:
                 raise http.client.LineTooLong("head")
             return None
-        size = len(received) if found is None else found.end()
-        if found is not None and received.startswith(b"HTTP/1.1 100"):
+        size = len(received) if match is None else match.end()
+        if match is not None and received.startswith(b"HTTP/1.1 100"):
             del received[:size]  # skip "100 Continue"
             continue
-        head = http.client.HTTPResponse(_Received(received[:size]), method=method)  # type: ignore[arg-type]
+        head = http.client.HTTPResponse(_BufferSocket(received[:size]), method=method)  # type: ignore[arg-type]
         head.begin()
-        if found is None:
+        if match is None:
             raise http.client.IncompleteRead(bytes(received))
         del received[:size]
         return head
@@ -82,39 +82,39 @@ class Body:
     def __init__(self, head: http.client.HTTPResponse) -> None:
         self._is_chunked = bool(head.chunked)
         # bytes left in the chunk; None: until EOF
-        self._left = 0 if self._is_chunked else head.length
+        self._remaining = 0 if self._is_chunked else head.length
         self._take_line = self._take_size
-        self.ended = self._left == 0 and not self._is_chunked
+        self.ended = self._remaining == 0 and not self._is_chunked
 
     def take(self, received: bytearray) -> bytes:
         """Remove and return the available body bytes. Raises ValueError or HTTPException."""
-        pieces = []
+        chunks = []
         while received and not self.ended:
-            if self._left == 0:
+            if self._remaining == 0:
                 if (line := _take_line(received)) is None:
                     break
                 self._take_line(line)
                 continue
-            piece = bytes(received[: self._left])
-            del received[: self._left]
-            pieces.append(piece)
-            if self._left is not None:
-                self._left -= len(piece)
-                self.ended = self._left == 0 and not self._is_chunked
-        return b"".join(pieces)
+            chunk = bytes(received[: self._remaining])
+            del received[: self._remaining]
+            chunks.append(chunk)
+            if self._remaining is not None:
+                self._remaining -= len(chunk)
+                self.ended = self._remaining == 0 and not self._is_chunked
+        return b"".join(chunks)
 
     def end(self) -> None:
         """Handle the end of the stream. Raises IncompleteRead if the body is incomplete."""
-        if self._left is not None and not self.ended:
-            raise http.client.IncompleteRead(b"", self._left or None)
+        if self._remaining is not None and not self.ended:
+            raise http.client.IncompleteRead(b"", self._remaining or None)
         self.ended = True
 
     def _take_size(self, line: bytes) -> None:
         size = _SIZE.fullmatch(line)
         if size is None:
             raise ValueError("invalid chunk size")
-        self._left = int(size[1], 16)
-        self._take_line = self._take_end if self._left else self._take_trailer
+        self._remaining = int(size[1], 16)
+        self._take_line = self._take_end if self._remaining else self._take_trailer
 
     def _take_end(self, line: bytes) -> None:
         if line:
@@ -127,9 +127,9 @@ class Body:
 
 def _take_line(received: bytearray) -> bytes | None:
     """Remove and return a line without its line ending, or return None if it is incomplete."""
-    end = received.find(b"\n", 0, LINE_BYTES_MAX)
+    end = received.find(b"\n", 0, MAX_LINE_BYTES)
     if end < 0:
-        if len(received) >= LINE_BYTES_MAX:
+        if len(received) >= MAX_LINE_BYTES:
             raise http.client.LineTooLong("chunk size")
         return None
     line = bytes(received[:end]).removesuffix(b"\r")

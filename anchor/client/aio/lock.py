@@ -14,33 +14,33 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.client.core.elections import Leader
-    from anchor.client.core.lock_protocol import Holding
-    from anchor.client.core.operations import Asking
+    from anchor.client.core.lock_protocol import LockProtocol
+    from anchor.client.core.operations import Operations
 
 
 class Lock(Held):
     """See :class:`anchor.client.Lock`. ``on_lost`` is called in the event loop."""
 
     def __init__(
-        self, holding: Holding, wait: float | None, on_lost: Callable[[], None] | None
+        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], None] | None
     ) -> None:
         super().__init__(holding, wait, on_lost)
-        self._keeping: asyncio.Task[None] | None = None
+        self._keepalive_task: asyncio.Task[None] | None = None
 
     async def acquire(self) -> None:
         """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
-        await self._holding.acquire(self._wait)
-        self._keeping = asyncio.create_task(self._keep())
+        await self._protocol.acquire(self._wait)
+        self._keepalive_task = asyncio.create_task(self._keep_alive())
 
     async def release(self) -> None:
         """Release the lock."""
-        keeping, self._keeping = self._keeping, None
+        task, self._keepalive_task = self._keepalive_task, None
         try:
-            if keeping is not None:
-                keeping.cancel()
-                await asyncio.wait([keeping])
+            if task is not None:
+                task.cancel()
+                await asyncio.wait([task])
         finally:
-            await self._holding.release()
+            await self._protocol.release()
 
     async def __aenter__(self) -> Self:
         await self.acquire()
@@ -54,12 +54,12 @@ class Lock(Held):
     ) -> None:
         await self.release()
 
-    async def _keep(self) -> None:
+    async def _keep_alive(self) -> None:
         async def is_released(seconds: float) -> bool:
             await asyncio.sleep(seconds)  # release() cancels this task
             return False
 
-        await self._holding.keep(is_released)
+        await self._protocol.keep_alive(is_released)
         if self._on_lost is not None:
             self._on_lost()
 
@@ -74,8 +74,8 @@ class Leadership(Lock):
 class Election:
     """See :class:`anchor.client.Election`."""
 
-    def __init__(self, asking: Asking[Any], name: str | bytes, ttl: float) -> None:
-        self._asking = asking
+    def __init__(self, asking: Operations[Any], name: str | bytes, ttl: float) -> None:
+        self._operations = asking
         self._name = name
         self._ttl = ttl
         self._leadership: Leadership | None = None
@@ -88,7 +88,9 @@ class Election:
         on_lost: Callable[[], None] | None = None,
     ) -> Leadership:
         """Wait until elected. ``value`` identifies this candidate to the others."""
-        leadership = Leadership(self._asking.holding(self._name, value, self._ttl), wait, on_lost)
+        leadership = Leadership(
+            self._operations.holding(self._name, value, self._ttl), wait, on_lost
+        )
         await leadership.acquire()
         self._leadership = leadership
         return leadership
@@ -101,8 +103,8 @@ class Election:
 
     async def leader(self) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return leader_of(await self._asking.lines_of(self._name).first())
+        return leader_of(await self._operations.lines_of(self._name).first())
 
     def observe(self) -> Leaders:
         """Return an iterator that yields the current leader, then each new one."""
-        return Leaders(self._asking.succession(self._name))
+        return Leaders(self._operations.succession(self._name))

@@ -13,15 +13,15 @@ import ssl
 import time
 from typing import TYPE_CHECKING
 
-from anchor.client.core.resolver import first_to_accept, look_up
+from anchor.client.core.resolver import connect_to_first, resolve_host
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from anchor.client.core.resolver import Found
+    from anchor.client.core.resolver import Resolution
 
-_PIECE_BYTES = 1 << 18
+_RECEIVE_BYTES = 1 << 18
 
 
 class TimedSocket:
@@ -32,7 +32,7 @@ class TimedSocket:
         self._sock = sock
         self._pending: Callable[[], int] = int  # the count of decrypted, unread bytes
 
-    async def encrypt(self, context: ssl.SSLContext, host: str) -> None:
+    async def start_tls(self, context: ssl.SSLContext, host: str) -> None:
         """Perform the TLS handshake. On failure, closes the socket and raises OSError."""
         loop = asyncio.get_running_loop()
         try:
@@ -78,9 +78,9 @@ class TimedSocket:
             else:
                 await self._wait(loop.add_reader, loop.remove_reader)
             with contextlib.suppress(BlockingIOError, InterruptedError, ssl.SSLWantReadError):
-                return self._sock.recv(_PIECE_BYTES)
+                return self._sock.recv(_RECEIVE_BYTES)
 
-    async def hears_within(self, seconds: float) -> bool:
+    async def wait_readable(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for data; return whether there is any."""
         if self._pending():
             return True
@@ -88,15 +88,15 @@ class TimedSocket:
         until = min(self.deadline, time.monotonic() + seconds)
         return await _is_ready(self._sock, until, loop.add_reader, loop.remove_reader)
 
-    async def _wait(self, begin: Callable[..., None], end: Callable[[int], Any]) -> None:
-        if not await _is_ready(self._sock, self.deadline, begin, end):
+    async def _wait(self, register: Callable[..., None], unregister: Callable[[int], Any]) -> None:
+        if not await _is_ready(self._sock, self.deadline, register, unregister):
             raise TimeoutError
 
     def fileno(self) -> int:
         """Return the file descriptor, or -1 after ``close``."""
         return self._sock.fileno()
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Shut the connection down, which wakes a task that waits on it."""
         with contextlib.suppress(OSError):  # already disconnected
             self._sock.shutdown(socket.SHUT_RDWR)
@@ -107,45 +107,48 @@ class TimedSocket:
 
 
 async def _is_ready(
-    sock: socket.socket, until: float, begin: Callable[..., None], end: Callable[[int], Any]
+    sock: socket.socket,
+    until: float,
+    register: Callable[..., None],
+    unregister: Callable[[int], Any],
 ) -> bool:
     """Wait for the readiness that ``register`` subscribes to; return False on timeout."""
     loop = asyncio.get_running_loop()
     ready: asyncio.Future[bool] = loop.create_future()
     descriptor = sock.fileno()
-    begin(descriptor, _settle, ready, True)
+    register(descriptor, _set_result, ready, True)
     # Wait at least 1 ms, so that a socket that is already ready does not time out.
-    timer = loop.call_later(max(0.001, until - time.monotonic()), _settle, ready, False)
+    timer = loop.call_later(max(0.001, until - time.monotonic()), _set_result, ready, False)
     try:
         return await ready
     finally:
         timer.cancel()
-        end(descriptor)
+        unregister(descriptor)
 
 
-def _settle(future: asyncio.Future[Any], result: object) -> None:
+def _set_result(future: asyncio.Future[Any], result: object) -> None:
     if not future.done():
         future.set_result(result)
 
 
 async def open_socket(host: str, port: int, deadline: float) -> TimedSocket:
     """Connect to a host. Raises OSError or UnicodeError."""
-    found = await _look_up(host, port, deadline)
-    return TimedSocket(await first_to_accept(found, deadline, _connect), deadline)
+    addresses = await _resolve(host, port, deadline)
+    return TimedSocket(await connect_to_first(addresses, deadline, _connect), deadline)
 
 
-async def _look_up(host: str, port: int, deadline: float) -> Found:
+async def _resolve(host: str, port: int, deadline: float) -> Resolution:
     """Resolve a host name in a thread, which may outlive the deadline."""
     loop = asyncio.get_running_loop()
-    looked_up: asyncio.Future[Found] = loop.create_future()
+    resolved: asyncio.Future[Resolution] = loop.create_future()
 
-    def tell(found: Found) -> None:
+    def deliver(addresses: Resolution) -> None:
         with contextlib.suppress(RuntimeError):  # the loop was closed
-            loop.call_soon_threadsafe(_settle, looked_up, found)
+            loop.call_soon_threadsafe(_set_result, resolved, addresses)
 
-    look_up(host, port, tell)
+    resolve_host(host, port, deliver)
     async with asyncio.timeout(max(0.001, deadline - time.monotonic())):
-        return await looked_up
+        return await resolved
 
 
 async def _connect(sock: socket.socket, address: Any, seconds: float) -> None:  # noqa: ANN401

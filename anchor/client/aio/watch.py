@@ -11,7 +11,7 @@ from anchor.client.entries import Change
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from anchor.client.core.watch_resume import Followed, Following
+    from anchor.client.core.watch_resume import EventSource, ResumingWatch
 
 T = TypeVar("T")
 
@@ -19,17 +19,17 @@ T = TypeVar("T")
 class _Iterator(Generic[T]):
     """An asynchronous iterator that yields events until it is closed."""
 
-    def __init__(self, followed: Followed[T]) -> None:
-        self._followed = followed
+    def __init__(self, source: EventSource[T]) -> None:
+        self._source = source
         self._reading = asyncio.Lock()
-        self._has_begun = False
+        self._has_started = False
 
     def __aiter__(self) -> Self:
         return self
 
     async def __aenter__(self) -> Self:
         async with self._reading:
-            await self._begin()
+            await self._start()
         return self
 
     async def __aexit__(
@@ -42,22 +42,22 @@ class _Iterator(Generic[T]):
 
     async def close(self) -> None:
         """Close the iterator. A task that waits for the next event stops iterating."""
-        self._followed.close()
+        self._source.close()
         if not self._reading.locked():  # otherwise the reading task disconnects
-            self._followed.let_go()
+            self._source.disconnect()
 
     async def __anext__(self) -> T:
         async with self._reading:
-            await self._begin()
-            found = await self._followed.next()
-        if found is None:
+            await self._start()
+            event = await self._source.next()
+        if event is None:
             raise StopAsyncIteration
-        return found
+        return event
 
-    async def _begin(self) -> None:
-        if not self._has_begun:
-            await self._followed.begin()
-            self._has_begun = True
+    async def _start(self) -> None:
+        if not self._has_started:
+            await self._source.start()
+            self._has_started = True
 
 
 class Watch(_Iterator[Change]):
@@ -67,14 +67,14 @@ class Watch(_Iterator[Change]):
     Compacted if the next change was compacted, or Refused.
     """
 
-    def __init__(self, following: Following) -> None:
-        self._following = following
+    def __init__(self, following: ResumingWatch) -> None:
+        self._watch = following
         super().__init__(following)
 
     @property
     def revision(self) -> int:
         """The revision up to which all changes were delivered; 0 before the watch starts."""
-        return self._following.revision
+        return self._watch.revision
 
     async def begin_anew(self) -> None:
         """After Compacted, restart at the current revision, which ``revision`` then reports.
@@ -82,8 +82,8 @@ class Watch(_Iterator[Change]):
         Waits indefinitely for an unavailable cluster, and raises only permanent errors.
         """
         async with self._reading:
-            self._has_begun = True
-            await self._following.begin_anew()
+            self._has_started = True
+            await self._watch.restart()
 
 
 class Leaders(_Iterator[Leader]):

@@ -39,137 +39,141 @@ VARIABLES = {
     "token": "ANCHOR_TOKEN",
     "token_file": "ANCHOR_TOKEN_FILE",
 }
-_TOKENS = {"token", "token_file"}
+_TOKEN_SETTINGS = {"token", "token_file"}
 
-_SPEAKS_NO_TLS = {
+_NOT_TLS_REASONS = {
     "HTTP_REQUEST", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL",
     "UNSUPPORTED_PROTOCOL", "WRONG_VERSION_NUMBER",
 }  # fmt: skip
-_OTHER_AUTHORITY = "if it comes from another 'secure new', pass that --ca and --token-file"
-_HAS_ENDED, _UNKNOWN_AUTHORITY, _OTHER_NAME = {10}, {18, 19, 20, 21}, {62, 64}  # X509_V_ERR_…
+_OTHER_CA_HINT = "if it comes from another 'secure new', pass that --ca and --token-file"
+_EXPIRED, _UNKNOWN_CA, _HOST_MISMATCH = {10}, {18, 19, 20, 21}, {62, 64}  # X509_V_ERR_…
 
 
 class Credentials:
     """TLS settings and a token. Files are read on first use, and again when they change."""
 
-    def __init__(self, told: Mapping[str, str], folder: Path | None = None) -> None:
+    def __init__(self, settings: Mapping[str, str], directory: Path | None = None) -> None:
         """``settings`` uses the keys of VARIABLES; ``directory`` supplies the defaults."""
-        self._authority = told.get("ca", "")
-        self._pair = told.get("cert", ""), told.get("key", "")
-        self._token_file = told.get("token_file", "")
-        self._token = told.get("token", "")
-        self.is_found = not told
-        self._is_remembered = False  # the CA comes from the default directory
-        if folder is not None:
-            authority = folder / CA_FILE
-            self._is_remembered = not self._authority
-            self._authority = self._authority or str(authority)
-            is_the_same = told.keys() <= {"ca"} and _are_alike(self._authority, authority)
-            if is_the_same and (folder / ADMIN_TOKEN_FILE).exists():
-                self._token_file = str(folder / ADMIN_TOKEN_FILE)
-        self._files = tuple(filter(None, (self._authority, *self._pair)))
-        self._made: tuple[list[int], ssl.SSLContext] | None = None
+        self._ca_file = settings.get("ca", "")
+        self._cert_and_key = settings.get("cert", ""), settings.get("key", "")
+        self._token_file = settings.get("token_file", "")
+        self._token = settings.get("token", "")
+        self.uses_only_defaults = not settings
+        self._is_default_ca = False  # the CA comes from the default directory
+        if directory is not None:
+            default_ca = directory / CA_FILE
+            self._is_default_ca = not self._ca_file
+            self._ca_file = self._ca_file or str(default_ca)
+            uses_default_ca = settings.keys() <= {"ca"} and _same_content(self._ca_file, default_ca)
+            if uses_default_ca and (directory / ADMIN_TOKEN_FILE).exists():
+                self._token_file = str(directory / ADMIN_TOKEN_FILE)
+        self._files = tuple(filter(None, (self._ca_file, *self._cert_and_key)))
+        self._cached: tuple[list[int], ssl.SSLContext] | None = None
 
     def resolve(self, endpoint: str) -> str:
         """Add ``https://`` to a bare endpoint, unless it may fall back to plaintext."""
-        if "://" in endpoint or (self.is_found and _is_here(endpoint)):
+        if "://" in endpoint or (self.uses_only_defaults and _is_loopback(endpoint)):
             return endpoint
         return f"https://{endpoint}"
 
     def context(self) -> ssl.SSLContext:
         """Return the TLS context. Raises BadCredentials."""
         try:
-            times = [os.stat(file).st_mtime_ns for file in self._files]  # noqa: PTH116 - runs for every connection
+            mtimes = [os.stat(file).st_mtime_ns for file in self._files]  # noqa: PTH116 - runs for every connection
         except OSError as error:
-            raise BadCredentials(f"{error.filename}: {_why(error)}") from None
-        if self._made is None or self._made[0] != times:
-            self._made = times, self._make()
-        return self._made[1]
+            raise BadCredentials(f"{error.filename}: {_read_error(error)}") from None
+        if self._cached is None or self._cached[0] != mtimes:
+            self._cached = mtimes, self._create_context()
+        return self._cached[1]
 
-    def _make(self) -> ssl.SSLContext:
+    def _create_context(self) -> ssl.SSLContext:
         try:
-            context = ssl.create_default_context(cafile=self._authority or None)
+            context = ssl.create_default_context(cafile=self._ca_file or None)
         except (ssl.SSLError, OSError) as error:
-            raise _bad(self._authority, error, "is not a PEM certificate") from None
+            raise _credentials_error(self._ca_file, error, "is not a PEM certificate") from None
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         # Debian 12's Python sets this option, with which a truncated response looks complete.
         context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as nodes and curl do
         context.set_alpn_protocols(["http/1.1"])
-        certificate, key = self._pair
+        certificate, key = self._cert_and_key
         if certificate:
             try:
                 context.load_cert_chain(certificate, key or None, password=lambda: b"")
             except (ssl.SSLError, OSError) as error:
                 if key:
-                    files, why = f"{certificate}, {key}", "are not a PEM certificate and its key"
+                    files, reason = f"{certificate}, {key}", "are not a PEM certificate and its key"
                 else:
-                    files, why = certificate, "contains no private key; specify the key file too"
-                raise _bad(files, error, why) from None
+                    files, reason = certificate, "contains no private key; specify the key file too"
+                raise _credentials_error(files, error, reason) from None
         return context
 
-    def proof(self) -> dict[str, str]:
+    def auth_headers(self) -> dict[str, str]:
         """Return the Authorization header, if there is a token. Raises BadCredentials."""
         token = self._token
         if self._token_file:
             try:
                 token = Path(self._token_file).read_text(encoding="ascii").strip()
             except (OSError, ValueError) as error:
-                raise _bad(self._token_file, error, "is not a valid token") from None
+                raise _credentials_error(self._token_file, error, "is not a valid token") from None
         elif not token:
             return {}
         if not (token and token.isascii() and token.isprintable() and " " not in token):
             raise BadCredentials(f"{self._token_file or 'the token'}: is not a valid token")
         return {"Authorization": f"Bearer {token}"}
 
-    def why_not(self, error: ssl.SSLError, endpoint: str) -> str:
+    def describe_tls_error(self, error: ssl.SSLError, endpoint: str) -> str:
         """Return a one-line explanation of a failed TLS handshake."""
-        plain = endpoint.removeprefix("https://")
+        address = endpoint.removeprefix("https://")
         if isinstance(error, ssl.SSLCertVerificationError):
-            return f"{endpoint}: {self._why_not_trusted(error, plain)}"
-        if speaks_no_tls(error):
-            return f"{endpoint} does not use TLS; connect to http://{plain} instead"
+            return f"{endpoint}: {self._describe_verify_error(error, address)}"
+        if is_not_tls(error):
+            return f"{endpoint} does not use TLS; connect to http://{address} instead"
         return f"{endpoint}: TLS handshake failed: {error.reason or error}"
 
-    def _why_not_trusted(self, error: ssl.SSLCertVerificationError, plain: str) -> str:
-        if error.verify_code in _OTHER_NAME:
-            host = split_address(plain)[0]
+    def _describe_verify_error(self, error: ssl.SSLCertVerificationError, address: str) -> str:
+        if error.verify_code in _HOST_MISMATCH:
+            host = split_address(address)[0]
             return f"its certificate is not valid for {host}; use a host name that it lists"
-        if error.verify_code in _HAS_ENDED:
+        if error.verify_code in _EXPIRED:
             return "its certificate has expired; see 'secure renew', and check this machine's clock"
-        if error.verify_code not in _UNKNOWN_AUTHORITY:
+        if error.verify_code not in _UNKNOWN_CA:
             return f"its certificate was rejected: {error.verify_message}"
-        if self._authority:
-            cure = f"; {_OTHER_AUTHORITY}" if self._is_remembered else ""
-            return f"its certificate is not signed by the CA in {self._authority}{cure}"
+        if self._ca_file:
+            hint = f"; {_OTHER_CA_HINT}" if self._is_default_ca else ""
+            return f"its certificate is not signed by the CA in {self._ca_file}{hint}"
         return "its certificate is signed by an unknown CA; set --ca or ANCHOR_CA"
 
 
 def find_credentials(
-    endpoints: tuple[str, ...], given: Mapping[str, StrPath | None]
+    endpoints: tuple[str, ...], arguments: Mapping[str, StrPath | None]
 ) -> tuple[tuple[str, ...], Credentials | None]:
     """Return the endpoints, with a scheme where it is known, and the credentials.
 
     The credentials are None if the client does not use TLS.
     """
-    told = {name: os.fspath(value) for name, value in given.items() if value}
-    if told.keys() >= _TOKENS:
+    settings = {name: os.fspath(value) for name, value in arguments.items() if value}
+    if settings.keys() >= _TOKEN_SETTINGS:
         raise ValueError("pass either token or token_file, not both")
     for name, variable in VARIABLES.items():
         value = os.environ.get(variable)
-        if value and name not in told and not (name in _TOKENS and _TOKENS & told.keys()):
-            told[name] = value
-    folder = default_directory.find_default_directory(os.environ)
-    if not (told or folder or any(each.startswith("https://") for each in endpoints)):
+        if (
+            value
+            and name not in settings
+            and not (name in _TOKEN_SETTINGS and _TOKEN_SETTINGS & settings.keys())
+        ):
+            settings[name] = value
+    directory = default_directory.find_default_directory(os.environ)
+    if not (settings or directory or any(each.startswith("https://") for each in endpoints)):
         return tuple(each.removeprefix("http://") for each in endpoints), None
-    credentials = Credentials(told, folder)
+    credentials = Credentials(settings, directory)
     return tuple(dict.fromkeys(map(credentials.resolve, endpoints))), credentials
 
 
 async def open_connection(
     endpoint: str,
     credentials: Credentials | None,
-    opened: Callable[[ssl.SSLContext | None], Awaitable[S]],
+    open_transport: Callable[[ssl.SSLContext | None], Awaitable[S]],
 ) -> tuple[S, dict[str, str]]:
     """Open a socket, with TLS if the endpoint uses it; return it and the auth headers.
 
@@ -177,29 +181,29 @@ async def open_connection(
     """
     with connecting(endpoint):
         if credentials is None or endpoint.startswith("http://"):
-            return await opened(None), {}
-        context, proof = credentials.context(), credentials.proof()
+            return await open_transport(None), {}
+        context, headers = credentials.context(), credentials.auth_headers()
         try:
-            return await opened(context), proof
+            return await open_transport(context), headers
         except ssl.SSLError as error:
-            if endpoint.startswith("https://") or not speaks_no_tls(error):
-                raise NotSent(credentials.why_not(error, endpoint)) from None
-        return await opened(None), {}
+            if endpoint.startswith("https://") or not is_not_tls(error):
+                raise NotSent(credentials.describe_tls_error(error, endpoint)) from None
+        return await open_transport(None), {}
 
 
-def speaks_no_tls(error: OSError) -> bool:
+def is_not_tls(error: OSError) -> bool:
     """Return whether the handshake failed because the server does not use TLS."""
-    return isinstance(error, ssl.SSLError) and error.reason in _SPEAKS_NO_TLS
+    return isinstance(error, ssl.SSLError) and error.reason in _NOT_TLS_REASONS
 
 
-def _are_alike(one: StrPath, other: StrPath) -> bool:
+def _same_content(one: StrPath, other: StrPath) -> bool:
     try:
         return Path(one).read_bytes() == Path(other).read_bytes()
     except OSError:
         return False
 
 
-def _is_here(endpoint: str) -> bool:
+def _is_loopback(endpoint: str) -> bool:
     host = split_address(endpoint)[0]
     try:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
@@ -207,11 +211,11 @@ def _is_here(endpoint: str) -> bool:
         return False
 
 
-def _bad(files: str, error: Exception, otherwise: str) -> BadCredentials:
-    is_of_system = isinstance(error, OSError) and not isinstance(error, ssl.SSLError)
-    return BadCredentials(f"{files}: {_why(error) if is_of_system else otherwise}")
+def _credentials_error(files: str, error: Exception, fallback_reason: str) -> BadCredentials:
+    is_os_error = isinstance(error, OSError) and not isinstance(error, ssl.SSLError)
+    return BadCredentials(f"{files}: {_read_error(error) if is_os_error else fallback_reason}")
 
 
-def _why(error: Exception) -> str:
+def _read_error(error: Exception) -> str:
     text = getattr(error, "strerror", None) or str(error)
     return f"cannot read the file: {text[:1].lower()}{text[1:]}"

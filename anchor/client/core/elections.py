@@ -5,16 +5,16 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from anchor.client.core.responses import may_pass
-from anchor.client.core.retry import Span
+from anchor.client.core.responses import is_transient
+from anchor.client.core.retry import TimeBudget
 from anchor.client.errors import ClientError, Compacted
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.client.connections import Stream
-    from anchor.client.core.lock_protocol import Lines
-    from anchor.client.core.retry import Backoff, Calls
-    from anchor.client.core.watch_resume import Following
+    from anchor.client.core.lock_protocol import LockQueue
+    from anchor.client.core.retry import Backoff, RetryingCaller
+    from anchor.client.core.watch_resume import ResumingWatch
     from anchor.client.entries import Entry
 
 
@@ -31,56 +31,56 @@ def leader_of(entry: Entry | None) -> Leader | None:
     return None if entry is None else Leader(entry.value, entry.create_revision)
 
 
-class Succession:
+class LeaderObserver:
     """Yields each new leader of an election. The caller must serialize calls.
 
     It watches the lock queue and rereads its head whenever the leader's key changes or is deleted.
     """
 
-    def __init__(self, calls: Calls, lines: Lines, following: Following) -> None:
-        self._calls = calls
-        self._lines = lines
-        self._following = following
+    def __init__(self, caller: RetryingCaller, queue: LockQueue, watch: ResumingWatch) -> None:
+        self._caller = caller
+        self._queue = queue
+        self._watch = watch
         self._first: Entry | None = None
         self._is_known = False  # whether ``_first`` is still the head of the queue
         self._closed = False
 
-    async def begin(self) -> None:
+    async def start(self) -> None:
         """Start the watch. Call it once, before ``next``."""
-        await self._following.begin()
+        await self._watch.start()
 
     async def next(self) -> Leader | None:
         """Wait for a leader that differs from the previous one; return None after ``close``."""
-        before = self._first
+        previous = self._first
         while not self._closed:
             if not self._is_known:
-                self._first = await self._look()
+                self._first = await self._read_head()
                 self._is_known = True
-                if self._first is not None and self._first != before:
+                if self._first is not None and self._first != previous:
                     return leader_of(self._first)
-            await self._follow()
+            await self._wait_for_change()
         return None
 
-    async def _follow(self) -> None:
+    async def _wait_for_change(self) -> None:
         """Wait for the next change, and note whether it may have changed the leader."""
         try:
-            change = await self._following.next()
+            change = await self._watch.next()
         except Compacted:
-            await self._following.begin_anew()
+            await self._watch.restart()
             self._is_known = False
         else:
             self._is_known = (
                 change is not None and self._first is not None and change.key != self._first.key
             )
 
-    async def _look(self) -> Entry | None:
+    async def _read_head(self) -> Entry | None:
         """Read the head of the queue, retrying transient errors indefinitely."""
-        backoff: Backoff = self._calls.backoff(Span.of(math.inf, math.inf))
+        backoff: Backoff = self._caller.backoff(TimeBudget.start(math.inf, math.inf))
         while not self._closed:
             try:
-                return await self._lines.first()
+                return await self._queue.first()
             except ClientError as error:
-                if not may_pass(error):
+                if not is_transient(error):
                     raise
             await backoff.pause()
         return None
@@ -88,12 +88,12 @@ class Succession:
     def close(self) -> None:
         """Stop observing, and wake a pending ``next``."""
         self._closed = True
-        self._following.close()
+        self._watch.close()
 
-    def let_go(self) -> None:
+    def disconnect(self) -> None:
         """Close the connection. No reader may be active."""
-        self._following.let_go()
+        self._watch.disconnect()
 
-    def leave(self) -> Stream | None:
+    def detach(self) -> Stream | None:
         """Detach the connection and return it."""
-        return self._following.leave()
+        return self._watch.detach()

@@ -11,24 +11,24 @@ import weakref
 from typing import Protocol
 
 
-class Forked(Protocol):
+class ForkAware(Protocol):
     """An object that resets itself in a forked child."""
 
     def forked(self) -> None:
         """Reset locks and shared state. Runs in the child, which has no other threads."""
 
 
-_known: weakref.WeakSet[Forked] = weakref.WeakSet()
+_registered: weakref.WeakSet[ForkAware] = weakref.WeakSet()
 
 
-def tell_in_child(owner: Forked) -> None:
+def reset_after_fork(owner: ForkAware) -> None:
     """Call ``owner.forked()`` in every forked child, for as long as ``owner`` is alive."""
-    _known.add(owner)
+    _registered.add(owner)
 
 
-def _tell() -> None:
-    for owner in list(_known):
+def _reset_all() -> None:
+    for owner in list(_registered):
         owner.forked()
 
 
-os.register_at_fork(after_in_child=_tell)
+os.register_at_fork(after_in_child=_reset_all)

@@ -11,7 +11,7 @@ def members_in(status: dict[str, Any]) -> list[dict[str, Any]]:
     lags = lag if isinstance(lag, dict) else {}
     members = [dict(peer) for peer in peers_in(status)]
     if not any(member.get("id") == status.get("node_id") for member in members):
-        members.insert(0, _itself(status))
+        members.insert(0, _own_member(status))
     for member in members:
         if member.get("id") in lags:
             member.setdefault("lag", lags[member["id"]])
@@ -24,7 +24,7 @@ def peers_in(status: dict[str, Any]) -> list[dict[str, Any]]:
     return [peer for peer in peers if isinstance(peer, dict)] if isinstance(peers, list) else []
 
 
-def _itself(status: dict[str, Any]) -> dict[str, Any]:
+def _own_member(status: dict[str, Any]) -> dict[str, Any]:
     """Return the member record of the node that reported the status."""
     return {
         "id": status.get("node_id"),

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 from urllib.parse import quote_from_bytes, urlencode
 
 from anchor.client.clock import clock
-from anchor.client.connections import Broken, NotSent, Request
-from anchor.client.core.elections import Succession
-from anchor.client.core.idempotent_writes import Writes
-from anchor.client.core.lock_protocol import Holding, Lines
+from anchor.client.connections import ConnectionBroken, NotSent, Request
+from anchor.client.core.elections import LeaderObserver
+from anchor.client.core.idempotent_writes import IdempotentWriter
+from anchor.client.core.lock_protocol import LockProtocol, LockQueue
 from anchor.client.core.members import members_in, peers_in
 from anchor.client.core.responses import TryAgain, json_object, mod_index_of, not_anchor
-from anchor.client.core.retry import MEMBERS, STATUS, Calls, Span
-from anchor.client.core.watch_resume import Following
+from anchor.client.core.retry import MEMBERS, STATUS, RetryingCaller, TimeBudget
+from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
 from anchor.client.entries import Entry, KeyPage, entry_of, page_of, path_of
 from anchor.client.errors import (
@@ -30,25 +30,25 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
-from anchor.client.sessions import TTL_SECONDS, TTL_SECONDS_MAX, Sessions
+from anchor.client.sessions import MAX_TTL_SECONDS, TTL_SECONDS, SessionPool
 from anchor.client.transactions import Outcome, outcome_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping
 
-    from anchor.client.connections import Answer, Connections
+    from anchor.client.connections import ConnectionPool, Response
     from anchor.client.core.credentials import Credentials
 
-ASK_LEADER_SECONDS = 1.0
+LEADER_STATUS_SECONDS = 1.0
 TIMEOUT_SECONDS = 10.0
 """Exceeds the 5 s that a node waits for a leader, so that its error response arrives."""
 
 W = TypeVar("W")
-Settle: TypeAlias = "Callable[[Request, Span], Awaitable[Answer]]"
+Send: TypeAlias = "Callable[[Request, TimeBudget], Awaitable[Response]]"
 """Retries a request until it has a final response."""
 
 
-class Asking(Generic[W]):
+class Operations(Generic[W]):
     """The API of a client. ``make_watch`` creates the client's type of watch iterator."""
 
     def __init__(  # noqa: PLR0913 - the client's options and its I/O
@@ -59,28 +59,28 @@ class Asking(Generic[W]):
         patience: float,
         sessions: bool,
         sleep: Callable[[float], Awaitable[None]],
-        connections: Connections,
+        connections: ConnectionPool,
         credentials: Credentials | None,
-        watch_of: Callable[[Following], W],
+        make_watch: Callable[[ResumingWatch], W],
     ) -> None:
         self.endpoints = endpoints
         self.timeout = timeout
         self.patience = patience
         self._endpoints = Endpoints(endpoints, None if credentials is None else credentials.resolve)
-        self._watch_of = watch_of
+        self._make_watch = make_watch
         self._connections = connections
-        self._calls = Calls(
+        self._caller = RetryingCaller(
             self._endpoints,
             self._connections,
             random.Random(),  # noqa: S311 - jitter, not a secret
             sleep,
-            looks_around=sessions,
+            discovers_members=sessions,
         )
-        ttl_seconds = min(max(TTL_SECONDS, 4 * timeout), TTL_SECONDS_MAX)
-        self._sessions = Sessions(self._calls, ttl_seconds) if sessions else None
-        self._writes = Writes(self._calls, self._sessions)
-        self._settle: Settle = self._calls.call
-        self._settle_write: Settle = self._writes.write
+        ttl_seconds = min(max(TTL_SECONDS, 4 * timeout), MAX_TTL_SECONDS)
+        self._sessions = SessionPool(self._caller, ttl_seconds) if sessions else None
+        self._writer = IdempotentWriter(self._caller, self._sessions)
+        self._send: Send = self._caller.call
+        self._send_write: Send = self._writer.write
 
     async def close(self) -> None:
         """Delete the sessions, within about a second, and close idle connections.
@@ -108,8 +108,8 @@ class Asking(Generic[W]):
         ``consistency`` is "linearizable" (the default), "lease" or "stale". ``revision`` reads the
         value at that revision, and raises Compacted if it was compacted.
         """
-        answer = await self._read(key, consistency, revision, timeout)
-        return None if answer is None else answer.body
+        response = await self._read(key, consistency, revision, timeout)
+        return None if response is None else response.body
 
     async def entry(
         self,
@@ -120,8 +120,8 @@ class Asking(Generic[W]):
         timeout: float | None = None,
     ) -> Entry | None:
         """Return a key's value and metadata, or None if the key does not exist."""
-        answer = await self._read(key, consistency, revision, timeout, Accept="application/json")
-        return None if answer is None else entry_of(answer)
+        response = await self._read(key, consistency, revision, timeout, Accept="application/json")
+        return None if response is None else entry_of(response)
 
     async def keys(  # noqa: PLR0913 - listing options
         self,
@@ -140,12 +140,14 @@ class Asking(Generic[W]):
         ``next`` is not None, pass it as ``after`` to get the next page. ``revision`` lists the keys
         at that revision.
         """
-        asked = {"prefix": prefix, "after": after, "limit": str(limit), "delimiter": delimiter}
+        parameters = {"prefix": prefix, "after": after, "limit": str(limit), "delimiter": delimiter}
         if revision is not None:
-            asked["revision"] = str(revision)
-        query = urlencode({name: value for name, value in asked.items() if value})
+            parameters["revision"] = str(revision)
+        query = urlencode({name: value for name, value in parameters.items() if value})
         headers = {} if consistency is None else {"X_Consistency": consistency}
-        return page_of(await self._call(Request("GET", f"/kv?{query}").having(**headers), timeout))
+        return page_of(
+            await self._call(Request("GET", f"/kv?{query}").with_headers(**headers), timeout)
+        )
 
     async def put(
         self,
@@ -176,8 +178,8 @@ class Asking(Generic[W]):
         """
         request = Request("PUT", _path(key, ttl), _body(value))
         if mod_index == 0:
-            return await self._put(request.having(If_None_Match="*"), timeout)
-        return await self._put(request.having(If_Match=_etag(mod_index)), timeout)
+            return await self._put(request.with_headers(If_None_Match="*"), timeout)
+        return await self._put(request.with_headers(If_Match=_etag(mod_index)), timeout)
 
     async def delete(self, key: str | bytes, *, timeout: float | None = None) -> None:
         """Delete a key. Deleting a missing key is not an error."""
@@ -187,7 +189,9 @@ class Asking(Generic[W]):
         self, key: str | bytes, mod_index: int, *, timeout: float | None = None
     ) -> None:
         """Delete a key only if it has this ``mod_index``. Raises PreconditionFailed."""
-        await self._write(Request("DELETE", _path(key)).having(If_Match=_etag(mod_index)), timeout)
+        await self._write(
+            Request("DELETE", _path(key)).with_headers(If_Match=_etag(mod_index)), timeout
+        )
 
     async def delete_prefix(self, prefix: str | bytes, *, timeout: float | None = None) -> int:
         """Delete all keys with a prefix and return their count.
@@ -200,13 +204,13 @@ class Asking(Generic[W]):
         request = Request("DELETE", f"/kv?{urlencode({'prefix': prefix})}")
         count = 0
         while True:
-            answer = await self._write(request, timeout)
-            told = json_object(answer)
-            deleted = told.get("deleted")
+            response = await self._write(request, timeout)
+            result = json_object(response)
+            deleted = result.get("deleted")
             if not isinstance(deleted, int):
-                raise not_anchor(answer)
+                raise not_anchor(response)
             count += deleted
-            if told.get("next") is None:
+            if result.get("next") is None:
                 return count
 
     async def txn(
@@ -222,8 +226,8 @@ class Asking(Generic[W]):
         Build conditions and operations with :class:`~anchor.client.transactions.Key`.
         """
         parts = {"if": if_, "then": then, "else": else_}
-        written = {name: [dict(each) for each in part] for name, part in parts.items()}
-        return outcome_of(await self._transact(json.dumps(written).encode(), timeout))
+        body = {name: [dict(each) for each in part] for name, part in parts.items()}
+        return outcome_of(await self._transact(json.dumps(body).encode(), timeout))
 
     async def txn_json(self, transaction: bytes, *, timeout: float | None = None) -> dict[str, Any]:
         """Run a transaction given as the JSON body of ``POST /txn``; return the JSON response."""
@@ -250,27 +254,29 @@ class Asking(Generic[W]):
         """
         if key is not None and prefix is not None:
             raise ValueError("watch either a key or a prefix")
-        asked = {"key": key, "prefix": prefix, "previous": "true" if previous else None}
+        parameters = {"key": key, "prefix": prefix, "previous": "true" if previous else None}
         if since is not None:
-            asked["since"] = str(since)
-        given = {name: value for name, value in asked.items() if value is not None}
-        seconds = (self.timeout, self.patience)
-        return self._watch_of(Following(self._calls, given, seconds, on_lost, on_quiet))
+            parameters["since"] = str(since)
+        query = {name: value for name, value in parameters.items() if value is not None}
+        timeouts = (self.timeout, self.patience)
+        return self._make_watch(ResumingWatch(self._caller, query, timeouts, on_lost, on_quiet))
 
-    def lines_of(self, name: str | bytes) -> Lines:
+    def lines_of(self, name: str | bytes) -> LockQueue:
         """Return a reader for a lock's queue of holder and waiters."""
-        return Lines(self._calls, name, (self.timeout, self.patience))
+        return LockQueue(self._caller, name, (self.timeout, self.patience))
 
-    def holding(self, name: str | bytes, value: str | bytes | None, ttl: float) -> Holding:
+    def holding(self, name: str | bytes, value: str | bytes | None, ttl: float) -> LockProtocol:
         """Return the object that acquires and renews a lock; ``value`` identifies the holder."""
-        who = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
-        return Holding(self._calls, self.lines_of(name), who, ttl)
+        holder = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
+        return LockProtocol(self._caller, self.lines_of(name), holder, ttl)
 
-    def succession(self, name: str | bytes) -> Succession:
+    def succession(self, name: str | bytes) -> LeaderObserver:
         """Return an observer of a lock's successive holders."""
-        lines = self.lines_of(name)
-        following = Following(self._calls, {"prefix": lines.prefix}, lines.seconds, None, None)
-        return Succession(self._calls, lines, following)
+        queue = self.lines_of(name)
+        watch_state = ResumingWatch(
+            self._caller, {"prefix": queue.prefix}, queue.timeouts, None, None
+        )
+        return LeaderObserver(self._caller, queue, watch_state)
 
     async def load(self, lines: bytes, *, timeout: float | None = None) -> None:
         """Write many keys, given as JSON lines in the format of ``POST /kv``.
@@ -291,23 +297,25 @@ class Asking(Generic[W]):
         """Return the status of the node at ``endpoint``, or of any node."""
         if endpoint is None:
             return json_object(await self._call(STATUS, timeout))
-        return await self._ask(endpoint, STATUS, self._seconds(timeout))
+        return await self._call_endpoint(endpoint, STATUS, self._seconds(timeout))
 
     async def see_that_it_works(self, endpoint: str) -> None:
         """Raise ConnectionBroken unless the endpoint responds to a status request promptly."""
-        await self._calls.see_that_it_works(self._endpoints.name(endpoint))
+        await self._caller.check_alive(self._endpoints.endpoint_for(endpoint))
 
     async def why_not_ready(self, endpoint: str, *, timeout: float | None = None) -> str | None:
         """Return why a node is not ready to serve, or None if it is ready."""
         try:
-            endpoint = self._endpoints.name(endpoint)
-            await self._calls.ask(endpoint, Request("GET", "/readyz"), self._seconds(timeout))
-        except (NotSent, Broken) as error:
+            endpoint = self._endpoints.endpoint_for(endpoint)
+            await self._caller.call_once(
+                endpoint, Request("GET", "/readyz"), self._seconds(timeout)
+            )
+        except (NotSent, ConnectionBroken) as error:
             raise Unreachable(str(error)) from None
-        except TryAgain as again:
-            return str(again.error)
-        except Refused as refused:
-            return str(refused)
+        except TryAgain as retry:
+            return str(retry.error)
+        except Refused as rejection:
+            return str(rejection)
         return None
 
     async def events(self, endpoint: str, since: int = 0, *, wait: float = 0.0) -> dict[str, Any]:
@@ -316,7 +324,7 @@ class Asking(Generic[W]):
         With ``wait``, this long-polls for up to that many seconds until there is an event.
         """
         request = Request("GET", f"/events?since={since}&wait={wait:g}")
-        return await self._ask(endpoint, request, wait + self.timeout)
+        return await self._call_endpoint(endpoint, request, wait + self.timeout)
 
     async def members(self, *, timeout: float | None = None) -> list[dict[str, Any]]:
         """List the members, as seen by the leader if it is reachable.
@@ -325,19 +333,19 @@ class Asking(Generic[W]):
         ``match_index`` and ``lag`` (in entries). Raises Refused (``wrong_cluster``) if every
         responding node appears to be in the wrong cluster.
         """
-        span = Span.of(self._seconds(timeout), self.patience)
+        budget = TimeBudget.start(self._seconds(timeout), self.patience)
         try:
-            status = json_object(await self._settle(STATUS, span))
-        except Refused as refused:
-            if refused.code != "forbidden":
+            status = json_object(await self._send(STATUS, budget))
+        except Refused as rejection:
+            if rejection.code != "forbidden":
                 raise
-            told = json_object(await self._settle(MEMBERS, span))  # allowed for any user
-            return list(told.get("members", ()))
-        if why := status.get("wrong_cluster"):
-            raise Refused("wrong_cluster", str(why), 503)
+            result = json_object(await self._send(MEMBERS, budget))  # allowed for any user
+            return list(result.get("members", ()))
+        if reason := status.get("wrong_cluster"):
+            raise Refused("wrong_cluster", str(reason), 503)
         leader = status.get("leader_id")
         if leader and leader != status.get("node_id"):
-            status = await self._status_of_leader(leader, status, span) or status
+            status = await self._status_of_leader(leader, status, budget) or status
         return members_in(status)
 
     async def join(
@@ -396,40 +404,44 @@ class Asking(Generic[W]):
     ) -> dict[str, Any]:
         """Send a request to a user or token route; see the manual's security page."""
         body = None if content is None else json.dumps(content).encode()
-        answer = await self._call(Request(method, path, body), timeout)
-        if answer.status == 404:
+        response = await self._call(Request(method, path, body), timeout)
+        if response.status == 404:
             raise Refused("not_found", f"{path} does not exist", 404)
-        return {} if answer.body == b"OK" else json_object(answer)
+        return {} if response.body == b"OK" else json_object(response)
 
-    async def _call(self, request: Request, timeout: float | None) -> Answer:
-        return await self._settle(request, Span.of(self._seconds(timeout), self.patience))
+    async def _call(self, request: Request, timeout: float | None) -> Response:
+        return await self._send(request, TimeBudget.start(self._seconds(timeout), self.patience))
 
-    async def _ask(self, endpoint: str, request: Request, seconds: float) -> dict[str, Any]:
+    async def _call_endpoint(
+        self, endpoint: str, request: Request, seconds: float
+    ) -> dict[str, Any]:
         """Send a request to one endpoint, without retries."""
         try:
-            endpoint = self._endpoints.name(endpoint)
-            return json_object(await self._calls.ask(endpoint, request, seconds))
-        except (NotSent, Broken) as error:
+            endpoint = self._endpoints.endpoint_for(endpoint)
+            return json_object(await self._caller.call_once(endpoint, request, seconds))
+        except (NotSent, ConnectionBroken) as error:
             raise Unreachable(str(error)) from None
-        except TryAgain as again:
-            raise again.error from None
+        except TryAgain as retry:
+            raise retry.error from None
 
-    async def _post(self, path: str, body: Mapping[str, Any], timeout: float | None) -> Answer:
+    async def _post(self, path: str, body: Mapping[str, Any], timeout: float | None) -> Response:
         return await self._call(Request("POST", path, json.dumps(body).encode()), timeout)
 
-    async def _write(self, request: Request, timeout: float | None) -> Answer:
-        answer = await self._settle_write(request, Span.of(self._seconds(timeout), self.patience))
-        if answer.status == 412:
-            raise PreconditionFailed(mod_index_of(answer))
-        return answer
+    async def _write(self, request: Request, timeout: float | None) -> Response:
+        response = await self._send_write(
+            request, TimeBudget.start(self._seconds(timeout), self.patience)
+        )
+        if response.status == 412:
+            raise PreconditionFailed(mod_index_of(response))
+        return response
 
-    async def _transact(self, transaction: bytes, timeout: float | None) -> Answer:
+    async def _transact(self, transaction: bytes, timeout: float | None) -> Response:
         headers = {"Content-Type": "application/json"}
         return await self._write(Request("POST", "/txn", transaction, headers), timeout)
 
     async def _put(self, request: Request, timeout: float | None) -> int:
-        answer = await self._write(request, timeout)
-        mod_index = mod_index_of(answer)
+        response = await self._write(request, timeout)
+        mod_index = mod_index_of(response)
         if mod_index is None:
             raise CommitUnknown("the response has no ETag; is this an anchor node?")
         return mod_index
@@ -441,36 +453,38 @@ class Asking(Generic[W]):
         revision: int | None,
         timeout: float | None,
         **headers: str,
-    ) -> Answer | None:
+    ) -> Response | None:
         if consistency is not None:
             headers["X_Consistency"] = consistency
         path = _path(key) if revision is None else f"{_path(key)}?revision={revision}"
-        answer = await self._call(Request("GET", path).having(**headers), timeout)
-        return None if answer.status == 404 else answer
+        response = await self._call(Request("GET", path).with_headers(**headers), timeout)
+        return None if response.status == 404 else response
 
     def _seconds(self, timeout: float | None) -> float:
         return self.timeout if timeout is None else timeout
 
     async def _status_of_leader(
-        self, leader: str, seen: dict[str, Any], span: Span
+        self, leader: str, known_status: dict[str, Any], budget: TimeBudget
     ) -> dict[str, Any] | None:
         """Fetch the leader's status from its advertised address, or from one of the endpoints."""
-        told = [
+        advertised = [
             str(peer["http_address"])
-            for peer in peers_in(seen)
+            for peer in peers_in(known_status)
             if peer.get("id") == leader and peer.get("http_address")
         ]
-        for endpoint in dict.fromkeys((*told, *self.endpoints)):
-            if clock() >= span.deadline:
+        for endpoint in dict.fromkeys((*advertised, *self.endpoints)):
+            if clock() >= budget.deadline:
                 break
             try:
-                status = await self.status(endpoint, timeout=min(span.left, ASK_LEADER_SECONDS))
+                status = await self.status(
+                    endpoint, timeout=min(budget.remaining, LEADER_STATUS_SECONDS)
+                )
             except (ClientError, ValueError):
                 continue
             # Another cluster may have a member with the same ID.
             if (status.get("node_id"), status.get("cluster_id")) == (
                 leader,
-                seen.get("cluster_id"),
+                known_status.get("cluster_id"),
             ):
                 return status
         return None

@@ -14,30 +14,32 @@ if TYPE_CHECKING:
 Address: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
 """An entry of ``socket.getaddrinfo``."""
 
-Found: TypeAlias = "Sequence[Address] | Exception"
+Resolution: TypeAlias = "Sequence[Address] | Exception"
 
 
-def look_up(host: str, port: int, tell: Callable[[Found], None]) -> threading.Thread | None:
+def resolve_host(
+    host: str, port: int, callback: Callable[[Resolution], None]
+) -> threading.Thread | None:
     """Resolve a host and call ``callback`` with its addresses or the exception.
 
     ``getaddrinfo`` has no timeout and cannot be interrupted, so it runs in a thread, which is
     returned. An IP address is resolved synchronously.
     """
 
-    def find() -> None:
-        found: Found
+    def resolve() -> None:
+        resolution: Resolution
         try:
-            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            resolution = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         except Exception as error:  # noqa: BLE001 - re-raised by the caller
-            found = error
-        tell(found)
+            resolution = error
+        callback(resolution)
 
     if _is_address(host):
-        find()
+        resolve()
         return None
-    looking = threading.Thread(target=find, daemon=True)
-    looking.start()
-    return looking
+    thread = threading.Thread(target=resolve, daemon=True)
+    thread.start()
+    return thread
 
 
 def _is_address(host: str) -> bool:
@@ -48,8 +50,8 @@ def _is_address(host: str) -> bool:
     return True
 
 
-async def first_to_accept(
-    found: Found,
+async def connect_to_first(
+    resolution: Resolution,
     deadline: float,
     connect: Callable[[socket.socket, Any, float], Awaitable[None]],
 ) -> socket.socket:
@@ -57,15 +59,15 @@ async def first_to_accept(
 
     Raises OSError or UnicodeError.
     """
-    if isinstance(found, Exception):
-        raise found
-    addresses = list(found)
+    if isinstance(resolution, Exception):
+        raise resolution
+    addresses = list(resolution)
     while True:
         family, kind, protocol, _, address = addresses.pop(0)
         sock = socket.socket(family, kind, protocol)
         try:
-            share = (deadline - time.monotonic()) / (len(addresses) + 1)
-            await connect(sock, address, max(share, 0.001))
+            timeout = (deadline - time.monotonic()) / (len(addresses) + 1)
+            await connect(sock, address, max(timeout, 0.001))
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except BaseException as error:
             sock.close()

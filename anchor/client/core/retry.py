@@ -20,8 +20,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.client.clock import clock
-from anchor.client.connections import Broken, NotHTTP, NotSent, Request, Resending
-from anchor.client.core.responses import SessionLost, TryAgain, json_object, judge, more_telling
+from anchor.client.connections import ConnectionBroken, NotHTTP, NotSent, Request, RetrySafety
+from anchor.client.core.responses import (
+    SessionLost,
+    TryAgain,
+    check_response,
+    json_object,
+    more_informative,
+)
 from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
 from anchor.frozen import frozen
 
@@ -29,66 +35,66 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Awaitable, Callable, Sequence
 
-    from anchor.client.connections import Answer, Connections
+    from anchor.client.connections import ConnectionPool, Response
     from anchor.client.endpoints import Endpoints
 
 BACKOFF_SECONDS = 0.05
-BACKOFF_SECONDS_MAX = 1.0
+MAX_BACKOFF_SECONDS = 1.0
 
 CONNECT_SECONDS = 1.5
 """The connect timeout when there are other endpoints to try."""
 
 # With several endpoints, an attempt gets this fraction of the remaining time, or the minimum.
-SHARE = 0.6
-SHARE_SECONDS_MIN = 0.2
+ATTEMPT_FRACTION = 0.6
+MIN_ATTEMPT_SECONDS = 0.2
 
 # A write that has had no effect is retried only if the remaining time is at least RETRY_MARGIN
 # times the last attempt's duration and RESERVE_FRACTION of the timeout. Otherwise the deadline
 # would probably interrupt it and turn a certain failure into an unknown outcome.
-MARGIN = 1.5
-RESERVE = 0.2
+RETRY_MARGIN = 1.5
+RESERVE_FRACTION = 0.2
 
-KEY_SECONDS = 300.0
+KEY_RETRY_SECONDS = 300.0
 """How long a write is retried with its idempotency key. The cluster retains keys twice as long."""
 
 # Member discovery: its timeout, and its minimum interval normally and while requests are failing.
-ASK_SECONDS = 0.5
-ASK_AGAIN_SECONDS = 60.0
-ASK_AGAIN_IN_NEED_SECONDS = 5.0
+DISCOVERY_TIMEOUT_SECONDS = 0.5
+DISCOVERY_INTERVAL_SECONDS = 60.0
+FAILURE_DISCOVERY_INTERVAL_SECONDS = 5.0
 
 STATUS = Request("GET", "/status")
 
 MEMBERS = Request("GET", "/members")
 """The fallback for a user who lacks the permission to read ``/status``."""
 
-_OF_MEMBERS = (STATUS.path, MEMBERS.path)
+_DISCOVERY_PATHS = (STATUS.path, MEMBERS.path)
 
-_OF_CLIENTS = ("/kv/", "/txn", "/watch")
+_DATA_PATHS = ("/kv/", "/txn", "/watch")
 
 
 @frozen
-class Span:
+class TimeBudget:
     """The time limits of one call, on the client's clock."""
 
-    began: float
+    started_at: float
     deadline: float
-    patience_ends: float
+    connect_deadline: float
     """The deadline that applies while no endpoint accepts a connection."""
 
     @classmethod
-    def of(cls, seconds: float, patience_seconds: float) -> Span:
+    def start(cls, seconds: float, connect_seconds: float) -> TimeBudget:
         now = clock()
-        return cls(now, now + seconds, now + min(seconds, patience_seconds))
+        return cls(now, now + seconds, now + min(seconds, connect_seconds))
 
     @property
-    def left(self) -> float:
+    def remaining(self) -> float:
         """Seconds until the deadline; at least 1 ms, so that every call makes one attempt."""
         return max(0.001, self.deadline - clock())
 
     @property
-    def suffices(self) -> bool:
+    def allows_write(self) -> bool:
         """Whether enough time remains to start a write."""
-        return self.left >= RESERVE * (self.deadline - self.began)
+        return self.remaining >= RESERVE_FRACTION * (self.deadline - self.started_at)
 
 
 class Backoff:
@@ -105,249 +111,268 @@ class Backoff:
     async def pause(self) -> None:
         """Sleep for the next delay, but not past the deadline."""
         seconds = self._rng.uniform(0, self._bound)
-        self._bound = min(BACKOFF_SECONDS_MAX, 2 * self._bound)
+        self._bound = min(MAX_BACKOFF_SECONDS, 2 * self._bound)
         await self._sleep(min(seconds, max(0.0, self._until - clock())))
 
 
 class Caller(Protocol):
     """The part of ``RetryingCaller`` that sessions and locks need."""
 
-    async def call(self, request: Request, span: Span) -> Answer:
+    async def call(self, request: Request, budget: TimeBudget) -> Response:
         """Retry until there is a final response. Raises SessionLost or ClientError."""
 
 
-class Calls:
+class RetryingCaller:
     """Sends requests with retries. ``discovers_members`` is for long-lived clients."""
 
     def __init__(
         self,
         endpoints: Endpoints,
-        connections: Connections,
+        connections: ConnectionPool,
         rng: random.Random,
         sleep: Callable[[float], Awaitable[None]],
         *,
-        looks_around: bool,
+        discovers_members: bool,
     ) -> None:
         self._endpoints = endpoints
         self._connections = connections
         self._rng = rng
         self._sleep = sleep
-        self._looks_around = looks_around
-        self._tells_members = STATUS
+        self._discovers_members = discovers_members
+        self._discovery_request = STATUS
 
-    def backoff(self, span: Span) -> Backoff:
+    def backoff(self, budget: TimeBudget) -> Backoff:
         """Return a new backoff for a call."""
-        return Backoff(self._rng, self._sleep, span.deadline)
+        return Backoff(self._rng, self._sleep, budget.deadline)
 
-    async def call(self, request: Request, span: Span, last: Sequence[str] = ()) -> Answer:
+    async def call(
+        self, request: Request, budget: TimeBudget, last: Sequence[str] = ()
+    ) -> Response:
         """Retry until there is a final response or the deadline passes.
 
         The endpoints in ``last`` are tried last. Raises SessionLost or ClientError; the request had
         no effect unless the error is CommitUnknown.
         """
-        if request.resending is not Resending.HARMLESS and not span.suffices:
+        if request.retry_safety is not RetrySafety.SAFE and not budget.allows_write:
             raise Unreachable("too little time is left to start the write")
-        tries = _Tries(request, span)
-        backoff = self.backoff(span)
+        attempts = _Attempts(request, budget)
+        backoff = self.backoff(budget)
         while True:
             tried: set[str] = set()
-            poor: dict[int, tuple[str, Answer]] = {}  # fallback statuses, by deficiency
-            while endpoint := self._endpoints.next(tried | tries.barred, last):
+            fallbacks: dict[int, tuple[str, Response]] = {}  # fallback statuses, by deficiency
+            while endpoint := self._endpoints.next(tried | attempts.excluded, last):
                 tried.add(endpoint)
-                began = clock()
+                started_at = clock()
                 try:
-                    answer = await self._try(endpoint, request, tries)
-                except (TryAgain, Refused, SessionLost) as turn:
-                    tries.go_on_after(turn, endpoint, began)
+                    response = await self._attempt(endpoint, request, attempts)
+                except (TryAgain, Refused, SessionLost) as failure:
+                    attempts.record_failure(failure, endpoint, started_at)
                 else:
-                    if request.path == STATUS.path and (lack := _lack(json_object(answer))):
-                        poor.setdefault(lack, (endpoint, answer))
+                    if request.path == STATUS.path and (
+                        deficiency := _deficiency(json_object(response))
+                    ):
+                        fallbacks.setdefault(deficiency, (endpoint, response))
                         continue
-                    await self._settled(endpoint, answer, request, span)
-                    return answer
-            if poor:
-                endpoint, answer = poor[min(poor)]
-                await self._settled(endpoint, answer, request, span)
-                return answer
-            tries.end_round()
-            if tries.answered:
-                await self._look_around(tries.answered[-1], ASK_AGAIN_IN_NEED_SECONDS, span)
+                    await self._on_success(endpoint, response, request, budget)
+                    return response
+            if fallbacks:
+                endpoint, response = fallbacks[min(fallbacks)]
+                await self._on_success(endpoint, response, request, budget)
+                return response
+            attempts.end_round()
+            if attempts.responded:
+                await self._discover(
+                    attempts.responded[-1], FAILURE_DISCOVERY_INTERVAL_SECONDS, budget
+                )
             await backoff.pause()
-            tries.check_time()
-            tries.answered.clear()
+            attempts.check_time()
+            attempts.responded.clear()
 
-    async def ask(self, endpoint: str, request: Request, seconds: float) -> Answer:
+    async def call_once(self, endpoint: str, request: Request, seconds: float) -> Response:
         """Send one attempt. Raises NotSent, ConnectionBroken and what ``check_response`` raises."""
-        answer = judge(
+        response = check_response(
             request, await self._connections.exchange(endpoint, request, seconds, seconds)
         )
-        if request.path in _OF_MEMBERS:
-            self._endpoints.learn(endpoint, json_object(answer))
-        return answer
+        if request.path in _DISCOVERY_PATHS:
+            self._endpoints.record_status(endpoint, json_object(response))
+        return response
 
-    async def _ask_for_members(self, endpoint: str, seconds: float) -> None:
+    async def _fetch_members(self, endpoint: str, seconds: float) -> None:
         """Fetch an endpoint's identity and member list, and record them."""
         try:
-            await self.ask(endpoint, self._tells_members, seconds)
-        except Refused as refused:
-            if refused.code != "forbidden" or self._tells_members is MEMBERS:
+            await self.call_once(endpoint, self._discovery_request, seconds)
+        except Refused as error:
+            if error.code != "forbidden" or self._discovery_request is MEMBERS:
                 raise
-            self._tells_members = MEMBERS  # avoid further denials, which the node logs
-            await self.ask(endpoint, MEMBERS, seconds)
+            self._discovery_request = MEMBERS  # avoid further denials, which the node logs
+            await self.call_once(endpoint, MEMBERS, seconds)
 
-    async def see_that_it_works(self, endpoint: str) -> None:
+    async def check_alive(self, endpoint: str) -> None:
         """Raise ConnectionBroken unless the endpoint responds, as even a busy node does."""
         try:
-            await self._ask_for_members(endpoint, ASK_SECONDS)
-        except (NotSent, Broken):
-            raise Broken(f"{endpoint} does not respond") from None
+            await self._fetch_members(endpoint, DISCOVERY_TIMEOUT_SECONDS)
+        except (NotSent, ConnectionBroken):
+            raise ConnectionBroken(f"{endpoint} does not respond") from None
         except (TryAgain, ClientError):
             return  # an error response still shows that it is alive
 
-    async def _try(self, endpoint: str, request: Request, tries: _Tries) -> Answer:
+    async def _attempt(self, endpoint: str, request: Request, attempts: _Attempts) -> Response:
         try:
-            await self._confirm(endpoint, min(SHARE * tries.span.left, ASK_SECONDS))
-            limit = tries.span.left
-            connect_limit = max(CONNECT_SECONDS, tries.span.patience_ends - clock())
-            when_silent = None
+            await self._verify_identity(
+                endpoint,
+                min(ATTEMPT_FRACTION * attempts.budget.remaining, DISCOVERY_TIMEOUT_SECONDS),
+            )
+            limit = attempts.budget.remaining
+            connect_limit = max(CONNECT_SECONDS, attempts.budget.connect_deadline - clock())
+            on_silence = None
             if len(self._endpoints.all()) > 1:
                 connect_limit = CONNECT_SECONDS
-                if request.resending is not Resending.UNSAFE:
-                    limit = max(SHARE * limit, min(SHARE_SECONDS_MIN, limit))
-                    when_silent = partial(self.see_that_it_works, endpoint)
-            answer = await self._connections.exchange(
-                endpoint, request, limit, connect_limit, when_silent
+                if request.retry_safety is not RetrySafety.UNSAFE:
+                    limit = max(ATTEMPT_FRACTION * limit, min(MIN_ATTEMPT_SECONDS, limit))
+                    on_silence = partial(self.check_alive, endpoint)
+            response = await self._connections.exchange(
+                endpoint, request, limit, connect_limit, on_silence
             )
         except NotSent as error:
             raise TryAgain(Unreachable(str(error)), connected=False) from None
-        except Broken as error:
+        except ConnectionBroken as error:
             # A port that does not serve HTTP counts as unreachable: waiting would not help.
             connected = not isinstance(error, NotHTTP)
-            fate_open = request.resending is not Resending.HARMLESS
+            outcome_unknown = request.retry_safety is not RetrySafety.SAFE
             unreachable = Unreachable(str(error))
-            raise TryAgain(unreachable, connected=connected, fate_open=fate_open) from None
-        tries.answered.append(endpoint)
+            raise TryAgain(
+                unreachable, connected=connected, outcome_unknown=outcome_unknown
+            ) from None
+        attempts.responded.append(endpoint)
         if request.path.startswith("/kv/"):
-            self._endpoints.heard(answer)
-        return judge(request, answer)
+            self._endpoints.record_leader(response)
+        return check_response(request, response)
 
-    async def _confirm(self, endpoint: str, seconds: float) -> None:
+    async def _verify_identity(self, endpoint: str, seconds: float) -> None:
         """Verify that a discovered endpoint is the member that the other nodes reported."""
-        if not self._endpoints.is_to_be_confirmed(endpoint):
+        if not self._endpoints.is_unverified(endpoint):
             return
         try:
-            await self._ask_for_members(endpoint, seconds)
-        except (Broken, TryAgain, ClientError) as error:
+            await self._fetch_members(endpoint, seconds)
+        except (ConnectionBroken, TryAgain, ClientError) as error:
             raise NotSent(f"{endpoint} could not be identified: {error}") from None
-        if self._endpoints.is_to_be_confirmed(endpoint):
+        if self._endpoints.is_unverified(endpoint):
             raise NotSent(f"{endpoint} is not the member that the cluster advertised")
 
-    async def _settled(self, endpoint: str, answer: Answer, request: Request, span: Span) -> None:
-        self._endpoints.answered(endpoint)
+    async def _on_success(
+        self, endpoint: str, response: Response, request: Request, budget: TimeBudget
+    ) -> None:
+        self._endpoints.record_success(endpoint)
         if request.path == STATUS.path:
-            self._endpoints.told_at = clock()
-            self._endpoints.learn(endpoint, json_object(answer))
-        elif request.is_endless or (self._looks_around and request.path.startswith(_OF_CLIENTS)):
+            self._endpoints.discovered_at = clock()
+            self._endpoints.record_status(endpoint, json_object(response))
+        elif request.is_streaming or (
+            self._discovers_members and request.path.startswith(_DATA_PATHS)
+        ):
             try:
-                await self.keep_up(endpoint, span)
+                await self.refresh_members(endpoint, budget)
             except BaseException:  # an interrupted caller never gets the response
-                if answer.rest is not None:
-                    answer.rest.close()
+                if response.stream is not None:
+                    response.stream.close()
                 raise
 
-    async def keep_up(self, endpoint: str, span: Span) -> None:
+    async def refresh_members(self, endpoint: str, budget: TimeBudget) -> None:
         """Refresh the member list from an endpoint, at most once a minute."""
-        await self._look_around(endpoint, ASK_AGAIN_SECONDS, span)
+        await self._discover(endpoint, DISCOVERY_INTERVAL_SECONDS, budget)
 
-    async def _look_around(self, endpoint: str, not_within_seconds: float, span: Span) -> None:
+    async def _discover(
+        self, endpoint: str, min_interval_seconds: float, budget: TimeBudget
+    ) -> None:
         """Refresh the member list from an endpoint, unless that was done recently."""
         now = clock()
-        if now < self._endpoints.told_at + not_within_seconds:
+        if now < self._endpoints.discovered_at + min_interval_seconds:
             return
-        self._endpoints.told_at = now
+        self._endpoints.discovered_at = now
         try:
-            await self._ask_for_members(endpoint, min(span.left, ASK_SECONDS))
-        except (NotSent, Broken, TryAgain, ClientError):
+            await self._fetch_members(endpoint, min(budget.remaining, DISCOVERY_TIMEOUT_SECONDS))
+        except (NotSent, ConnectionBroken, TryAgain, ClientError):
             return  # discovery is best-effort
 
 
-def _lack(status: dict[str, Any]) -> int:
+def _deficiency(status: dict[str, Any]) -> int:
     """Rank a status: 0 is complete, 1 has no leader, 2 is from the wrong cluster."""
     return 2 if status.get("wrong_cluster") else int(not status.get("leader_id"))
 
 
-class _Tries:
+class _Attempts:
     """The state of one call's attempts. It decides when the call fails, and with which error."""
 
-    def __init__(self, request: Request, span: Span) -> None:
-        self.barred: set[str] = set()  # endpoints that would repeat their error
-        self.answered: list[str] = []  # in this round
-        self.span = span
+    def __init__(self, request: Request, budget: TimeBudget) -> None:
+        self.excluded: set[str] = set()  # endpoints that would repeat their error
+        self.responded: list[str] = []  # in this round
+        self.budget = budget
         self._request = request
-        self._last: ClientError | None = None
-        self._ends = span.patience_ends
-        self._forgotten_at = math.inf  # when the idempotency key may expire
-        self._fate_is_open = False
-        self._needs = 0.0  # the seconds that another attempt needs
+        self._last_error: ClientError | None = None
+        self._deadline = budget.connect_deadline
+        self._key_expires_at = math.inf  # when the idempotency key may expire
+        self._is_outcome_unknown = False
+        self._needed_seconds = 0.0  # the seconds that another attempt needs
 
-    def go_on_after(
-        self, turn: TryAgain | Refused | SessionLost, endpoint: str, began: float
+    def record_failure(
+        self, failure: TryAgain | Refused | SessionLost, endpoint: str, started_at: float
     ) -> None:
         """Record a failed attempt. Raises the call's final error if it must not be retried."""
-        if isinstance(turn, TryAgain):
-            self._note(turn, endpoint, began)
-        elif not self._fate_is_open:
-            raise turn
-        elif isinstance(turn, SessionLost):
+        if isinstance(failure, TryAgain):
+            self._record_retry(failure, endpoint, started_at)
+        elif not self._is_outcome_unknown:
+            raise failure
+        elif isinstance(failure, SessionLost):
             # No later response can tell whether the earlier attempt was applied.
-            raise self._unknown(turn.error) from None
+            raise self._unknown(failure.error) from None
         else:
-            self._last = turn
+            self._last_error = failure
         # The connect deadline applies only between rounds, so that every endpoint gets an attempt.
-        self._check(self.span.deadline)
+        self._check(self.budget.deadline)
 
     def check_time(self) -> None:
         """Raise the final error if no time remains for another round."""
-        self._check(self._ends)
+        self._check(self._deadline)
 
-    def _check(self, ends: float) -> None:
-        ends = min(ends, self._forgotten_at)
-        needs = 0.0 if self._fate_is_open else self._needs
-        if self._last is not None and clock() + needs >= ends:
-            raise self._error(self._last) from None
+    def _check(self, deadline: float) -> None:
+        deadline = min(deadline, self._key_expires_at)
+        needed_seconds = 0.0 if self._is_outcome_unknown else self._needed_seconds
+        if self._last_error is not None and clock() + needed_seconds >= deadline:
+            raise self._error(self._last_error) from None
 
     def end_round(self) -> None:
         """Raise the final error if every endpoint that responded would repeat its error."""
-        settled = self.barred and self.barred.issuperset(self.answered)
-        if settled and self._last is not None:
-            raise self._error(self._last)
+        is_final = self.excluded and self.excluded.issuperset(self.responded)
+        if is_final and self._last_error is not None:
+            raise self._error(self._last_error)
 
-    def _note(self, again: TryAgain, endpoint: str, began: float) -> None:
-        self._last = more_telling(self._last, again.error)
-        if again.connected:
-            self._ends = self.span.deadline
-        if again.fate_open:
-            self._open_fate(again.error, began)
-        elif self._request.resending is not Resending.HARMLESS and again.connected:
-            took = clock() - began
-            whole = self.span.deadline - self.span.began
-            self._needs = max(self._needs, MARGIN * took, RESERVE * whole)
-        if again.elsewhere and not self._fate_is_open:
-            self.barred.add(endpoint)
+    def _record_retry(self, retry: TryAgain, endpoint: str, started_at: float) -> None:
+        self._last_error = more_informative(self._last_error, retry.error)
+        if retry.connected:
+            self._deadline = self.budget.deadline
+        if retry.outcome_unknown:
+            self._mark_outcome_unknown(retry.error, started_at)
+        elif self._request.retry_safety is not RetrySafety.SAFE and retry.connected:
+            duration = clock() - started_at
+            timeout = self.budget.deadline - self.budget.started_at
+            self._needed_seconds = max(
+                self._needed_seconds, RETRY_MARGIN * duration, RESERVE_FRACTION * timeout
+            )
+        if retry.skip_endpoint and not self._is_outcome_unknown:
+            self.excluded.add(endpoint)
 
-    def _open_fate(self, error: ClientError, began: float) -> None:
-        if self._request.resending is Resending.UNSAFE:
+    def _mark_outcome_unknown(self, error: ClientError, started_at: float) -> None:
+        if self._request.retry_safety is RetrySafety.UNSAFE:
             raise self._unknown(error) from None
-        self._fate_is_open = True
-        self.barred.clear()
+        self._is_outcome_unknown = True
+        self.excluded.clear()
         if "Idempotency-Key" in self._request.headers:
-            self._forgotten_at = min(self._forgotten_at, began + KEY_SECONDS)
+            self._key_expires_at = min(self._key_expires_at, started_at + KEY_RETRY_SECONDS)
 
     def _error(self, last: ClientError) -> ClientError:
-        return self._unknown(last) if self._fate_is_open else last
+        return self._unknown(last) if self._is_outcome_unknown else last
 
     def _unknown(self, last: ClientError) -> CommitUnknown:
         if isinstance(last, CommitUnknown):
             return last
-        what = "the write" if isinstance(last, Unreachable) else "an earlier attempt"
-        return CommitUnknown(f"{last}; {what} may have happened")
+        subject = "the write" if isinstance(last, Unreachable) else "an earlier attempt"
+        return CommitUnknown(f"{last}; {subject} may have happened")

@@ -24,30 +24,30 @@ from urllib.parse import urlencode
 
 from anchor.client.clock import clock
 from anchor.client.connections import Request
-from anchor.client.core.responses import NONSENSE, may_pass, not_anchor, revision_of
-from anchor.client.core.retry import Span
+from anchor.client.core.responses import PARSE_ERRORS, is_transient, not_anchor, revision_of
+from anchor.client.core.retry import TimeBudget
 from anchor.client.entries import Change, change_of
 from anchor.client.errors import ClientError, Unreachable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from anchor.client.connections import Answer, Stream
-    from anchor.client.core.retry import Calls
+    from anchor.client.connections import Response, Stream
+    from anchor.client.core.retry import RetryingCaller
 
-SILENCE_SECONDS_MAX = 12.0
+MAX_SILENCE_SECONDS = 12.0
 """The initial silence limit. A healthy node sends something every 5 seconds."""
 
-_FOR_EVER = Span.of(math.inf, math.inf)
+_UNLIMITED = TimeBudget.start(math.inf, math.inf)
 
 
 T_co = TypeVar("T_co", covariant=True)
 
 
-class Followed(Protocol[T_co]):
+class EventSource(Protocol[T_co]):
     """An unbounded source of events: :class:`ResumingWatch` or an election's observer."""
 
-    async def begin(self) -> None:
+    async def start(self) -> None:
         """Start the source. Call it once, before ``next``."""
 
     async def next(self) -> T_co | None:
@@ -56,14 +56,14 @@ class Followed(Protocol[T_co]):
     def close(self) -> None:
         """Stop the source, and wake a pending ``next``."""
 
-    def let_go(self) -> None:
+    def disconnect(self) -> None:
         """Close the connection. No reader may be active."""
 
-    def leave(self) -> Stream | None:
+    def detach(self) -> Stream | None:
         """Detach the connection and return it."""
 
 
-class Following:
+class ResumingWatch:
     """A watch that reconnects as needed. The caller must serialize calls.
 
     All changes up to ``revision`` have been delivered.
@@ -71,194 +71,205 @@ class Following:
 
     def __init__(
         self,
-        calls: Calls,
-        asked: Mapping[str, str | bytes],
-        seconds: tuple[float, float],
+        caller: RetryingCaller,
+        parameters: Mapping[str, str | bytes],
+        timeouts: tuple[float, float],
         on_lost: Callable[[ClientError], None] | None,
         on_quiet: Callable[[int], None] | None,
     ) -> None:
         self.revision = 0
-        self._calls = calls
-        self._asked = asked
-        self._seconds = seconds  # the client's ``timeout`` and ``patience``
+        self._caller = caller
+        self._parameters = parameters
+        self._timeouts = timeouts  # the client's ``timeout`` and ``patience``
         self._on_lost = on_lost
         self._on_quiet = on_quiet
         self._closed = False
         self._failed = False
-        self._backoff = calls.backoff(_FOR_EVER)
-        self._silence_seconds = SILENCE_SECONDS_MAX
+        self._backoff = caller.backoff(_UNLIMITED)
+        self._silence_seconds = MAX_SILENCE_SECONDS
         self._stream: Stream | None = None
-        self._heard_at = 0.0
-        self._told_by: list[str] = []  # endpoints used since the last line; the latest is last
-        self._was_heard = False  # on the current connection
-        self._is_loss_told = False
-        self._unread: list[bytes] = []  # the start of an incomplete line
+        self._received_at = 0.0
+        self._used_endpoints: list[
+            str
+        ] = []  # endpoints used since the last line; the latest is last
+        self._has_received_line = False  # on the current connection
+        self._is_loss_reported = False
+        self._partial_line: list[bytes] = []  # the start of an incomplete line
         self._incomplete: list[Change] = []  # the changes of an incomplete revision
         self._ready: deque[Change | int] = deque()  # an int is a progress notification
-        self._seen: int | None = None  # the last revision that was received in full
+        self._received_revision: int | None = None  # the last revision that was received in full
 
-    async def begin(self) -> None:
+    async def start(self) -> None:
         """Open the stream at ``since``, or at the current revision. Call it once, first."""
-        self._answer = await self._open()
-        self._seen = self.revision = revision_of(self._answer)
+        self._response = await self._open()
+        self._received_revision = self.revision = revision_of(self._response)
 
     async def next(self) -> Change | None:
         """Wait for the next change; return None after ``close``. Raises Compacted or Refused."""
         try:
             while not (self._closed or self._failed):
                 if not self._ready:
-                    await self._read_on()
-                elif (change := self._give_out()) is not None:
+                    await self._read()
+                elif (change := self._deliver()) is not None:
                     return change
         except ClientError:
             self._failed = True
             raise
         finally:
             if self._closed or self._failed:
-                self.let_go()
+                self.disconnect()
         return None
 
-    async def begin_anew(self) -> None:
+    async def restart(self) -> None:
         """Restart at the current revision, waiting indefinitely for the cluster."""
         self._failed = True  # until the new start revision is known
-        self.let_go()
-        self._asked = {name: each for name, each in self._asked.items() if name != "since"}
-        self._seen = None
+        self.disconnect()
+        self._parameters = {
+            name: each for name, each in self._parameters.items() if name != "since"
+        }
+        self._received_revision = None
         self._ready.clear()
-        await self._come_back()
+        await self._reconnect()
         if self._stream is not None:  # otherwise it was closed meanwhile
-            self._seen = self.revision = revision_of(self._answer)
+            self._received_revision = self.revision = revision_of(self._response)
             self._failed = False
         if self._closed:
-            self.let_go()
+            self.disconnect()
 
     def close(self) -> None:
         """Stop the watch. A pending ``next`` wakes up and closes the connection."""
         self._closed = True
         if (stream := self._stream) is not None:
-            stream.cut()
+            stream.abort()
 
-    def let_go(self) -> None:
+    def disconnect(self) -> None:
         """Close the connection. No reader may be active."""
-        if (stream := self.leave()) is not None:
-            stream.cut()  # a forked child may share the socket
+        if (stream := self.detach()) is not None:
+            stream.abort()  # a forked child may share the socket
             stream.close()
 
-    def leave(self) -> Stream | None:
+    def detach(self) -> Stream | None:
         """Detach the connection and return it. The next read reconnects."""
         stream, self._stream = self._stream, None
-        self._unread, self._incomplete = [], []
+        self._partial_line, self._incomplete = [], []
         return stream
 
-    def _give_out(self) -> Change | None:
-        found = self._ready.popleft()
-        if isinstance(found, int):
-            self.revision = found
+    def _deliver(self) -> Change | None:
+        event = self._ready.popleft()
+        if isinstance(event, int):
+            self.revision = event
             if self._on_quiet is not None:
-                self._on_quiet(found)
+                self._on_quiet(event)
             return None
-        if not found.more:
-            self.revision = found.revision
-        return found
+        if not event.more:
+            self.revision = event.revision
+        return event
 
     # ----------------------------------------------------------------- reading
 
-    async def _read_on(self) -> None:
+    async def _read(self) -> None:
         """Read the next chunk, or reconnect if there is no connection."""
         if self._stream is None:
-            await self._come_back()
+            await self._reconnect()
             return
         try:
-            piece = await self._stream.more(self._silence_seconds)
+            chunk = await self._stream.read_chunk(self._silence_seconds)
         except Unreachable:
-            piece = b""
-            if clock() >= self._heard_at + self._silence_seconds:
+            chunk = b""
+            if clock() >= self._received_at + self._silence_seconds:
                 self._silence_seconds *= 2
-        if not piece:
-            self.let_go()
+        if not chunk:
+            self.disconnect()
             return
-        self._heard_at = clock()
+        self._received_at = clock()
         try:
-            self._take_piece(piece)
+            self._process_chunk(chunk)
         except BaseException:
-            self.let_go()
+            self.disconnect()
             raise
         if self._ready and isinstance(self._ready[-1], int):
-            await self._keep_up()
+            await self._refresh_members()
 
-    def _take_piece(self, piece: bytes) -> None:
-        lines, end, rest = piece.rpartition(b"\n")
+    def _process_chunk(self, chunk: bytes) -> None:
+        lines, end, rest = chunk.rpartition(b"\n")
         if end:
-            whole = b"".join([*self._unread, lines])
-            self._unread = []
-            for line in whole.split(b"\n"):
-                self._take(line)
-        if self._unread or rest.lstrip():
-            self._unread.append(rest)
+            complete = b"".join([*self._partial_line, lines])
+            self._partial_line = []
+            for line in complete.split(b"\n"):
+                self._process_line(line)
+        if self._partial_line or rest.lstrip():
+            self._partial_line.append(rest)
 
-    def _take(self, line: bytes) -> None:
+    def _process_line(self, line: bytes) -> None:
         """Process one line. Raises Refused if it is malformed."""
         try:
-            told = json.loads(line)
-            if "error" in told:
+            message = json.loads(line)
+            if "error" in message:
                 return  # the stream ends; reconnecting succeeds or raises the error
-            self._was_heard = True
-            if "key" in told:
-                self._incomplete.append(change_of(told))
+            self._has_received_line = True
+            if "key" in message:
+                self._incomplete.append(change_of(message))
                 if self._incomplete[-1].more:
                     return
                 self._ready.extend(self._incomplete)
                 self._incomplete = []
             else:
-                self._ready.append(int(told["revision"]))
-            self._seen = int(told["revision"])
-        except NONSENSE:
-            raise not_anchor(self._answer) from None
+                self._ready.append(int(message["revision"]))
+            self._received_revision = int(message["revision"])
+        except PARSE_ERRORS:
+            raise not_anchor(self._response) from None
 
     # ----------------------------------------------------------------- connecting
 
-    async def _open(self) -> Answer:
+    async def _open(self) -> Response:
         """Open a stream at any node, after the last complete revision. Raises ClientError."""
-        asked = dict(self._asked)
-        if self._seen is not None:
-            asked["since"] = str(self._seen)
-        request = Request("GET", f"/watch?{urlencode(asked)}", is_endless=True)
-        answer = await self._calls.call(request, Span.of(*self._seconds), self._told_by)
-        if answer.rest is None:
-            raise not_anchor(answer)
-        if not answer.headers.get("X-Revision", "").isdecimal():
-            answer.rest.close()
-            raise not_anchor(answer)
-        self._stream = answer.rest
-        endpoint = answer.rest.endpoint
-        self._told_by = [*(each for each in self._told_by if each != endpoint), endpoint]
-        self._heard_at = clock()
-        self._was_heard = False
-        return answer
+        parameters = dict(self._parameters)
+        if self._received_revision is not None:
+            parameters["since"] = str(self._received_revision)
+        request = Request("GET", f"/watch?{urlencode(parameters)}", is_streaming=True)
+        response = await self._caller.call(
+            request, TimeBudget.start(*self._timeouts), self._used_endpoints
+        )
+        if response.stream is None:
+            raise not_anchor(response)
+        if not response.headers.get("X-Revision", "").isdecimal():
+            response.stream.close()
+            raise not_anchor(response)
+        self._stream = response.stream
+        endpoint = response.stream.endpoint
+        self._used_endpoints = [
+            *(each for each in self._used_endpoints if each != endpoint),
+            endpoint,
+        ]
+        self._received_at = clock()
+        self._has_received_line = False
+        return response
 
-    async def _keep_up(self) -> None:
+    async def _refresh_members(self) -> None:
         """Refresh the member list while the watch is idle, since it may run for months."""
         if self._stream is not None:
-            await self._calls.keep_up(self._stream.endpoint, Span.of(*self._seconds))
+            await self._caller.refresh_members(
+                self._stream.endpoint, TimeBudget.start(*self._timeouts)
+            )
 
-    async def _come_back(self) -> None:
+    async def _reconnect(self) -> None:
         """Reconnect, retrying transient errors indefinitely."""
-        if self._was_heard:
-            self._was_heard = self._is_loss_told = False
-            self._silence_seconds = SILENCE_SECONDS_MAX
-            self._backoff = self._calls.backoff(_FOR_EVER)
-            del self._told_by[:-1]
+        if self._has_received_line:
+            self._has_received_line = self._is_loss_reported = False
+            self._silence_seconds = MAX_SILENCE_SECONDS
+            self._backoff = self._caller.backoff(_UNLIMITED)
+            del self._used_endpoints[:-1]
         else:
             await self._backoff.pause()
         while not self._closed:
             try:
-                self._answer = await self._open()
+                self._response = await self._open()
             except ClientError as error:
-                if not may_pass(error):
+                if not is_transient(error):
                     raise
-                if self._on_lost is not None and not self._is_loss_told:
+                if self._on_lost is not None and not self._is_loss_reported:
                     self._on_lost(error)
-                self._is_loss_told = True
+                self._is_loss_reported = True
                 await self._backoff.pause()
             else:
                 return

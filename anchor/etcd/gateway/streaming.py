@@ -31,7 +31,7 @@ def encode_large_response(response: LargeResponse) -> ResponseStream:
 def _add_sections(
     part: Message | PartialMessage, sections: list[Section], context: ReadContext
 ) -> None:
-    context.yielder.take_turns()
+    context.yielder.maybe_yield()
     if not isinstance(part, PartialMessage):
         sections.append(encode_response(part))
         return

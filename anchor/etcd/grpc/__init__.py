@@ -23,7 +23,7 @@ have one of their own, which is killed when their client is gone.
 :mod:`.frames`      what we say, in bytes
 :mod:`.call`        one call: how much of it may come and go
 :mod:`.streaming`   one that streams: its requests and answers
-:mod:`.telling`     what a client is told, and who waits for it to read
+:mod:`.notifying`     what a client is told, and who waits for it to read
 :mod:`.intake`      how much it may say before it is dealt with
 :mod:`.write_gate`  starts large writes at the speed at which the node completes them
 :mod:`.responses`   the memory of responses that clients have not read yet

@@ -30,7 +30,7 @@ from anchor.etcd.grpc.flow_control import HALF_WINDOW, TOO_LARGE, ReceiveFlowCon
 from anchor.etcd.grpc.frames import DEFAULT_WINDOW, FRAME_BYTES, HEAD, MAX_STREAMS
 from anchor.etcd.grpc.headers import HeaderReader
 from anchor.etcd.grpc.response_memory import ResponseMemory
-from anchor.system.yielding import SHORTEST_SECONDS, TURN_SECONDS
+from anchor.system.yielding import MIN_SLEEP_SECONDS, YIELD_INTERVAL_SECONDS
 from anchor.transport.rpc import http2
 from anchor.transport.rpc.http2 import ProtocolError
 from anchor.transport.rpc.status import CallFailed
@@ -80,7 +80,7 @@ class Connection(ReceiveFlowControl):
         self._first_room = DEFAULT_WINDOW  # so much may be sent on a new stream
         loop = get_hub().loop
         self._readable = loop.io(client.socket.fileno(), _READ)
-        self._next_turn = loop.timer(SHORTEST_SECONDS)
+        self._next_turn = loop.timer(MIN_SLEEP_SECONDS)
 
     # ----------------------------------------------------------------- its life
 
@@ -208,7 +208,7 @@ class Connection(ReceiveFlowControl):
         if self._rest:
             heard = self._rest + heard
         at, end = 0, len(heard)
-        turn_ends = perf_counter() + TURN_SECONDS
+        turn_ends = perf_counter() + YIELD_INTERVAL_SECONDS
         while end - at >= 9:
             high, low, kind, flags, number = HEAD.unpack_from(heard, at)
             start = at + 9

@@ -20,7 +20,7 @@ from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import EMPTY
 from anchor.etcd.grpc.frames import DEFAULT_WINDOW, FRAME_BYTES, PREFIX_BYTES
 from anchor.etcd.responses.chunked import ChunkedMessage
-from anchor.system.yielding import give_way
+from anchor.system.yielding import yield_to_loop
 from anchor.transport.rpc import http2
 
 if TYPE_CHECKING:
@@ -147,7 +147,7 @@ class ResponseWriter:
         if self._bytes_since_yield > _BATCH_BYTES:
             self._bytes_since_yield = 0
             self.flush()
-            give_way()
+            yield_to_loop()
 
     def finish(self, call: Call, code: int = 0, text: str = "") -> None:
         """End a call with this status; the first one counts."""

@@ -53,7 +53,7 @@ class Records:
         """Yield the encoded records after a position, in blocks of about one chunk."""
         sent, key = position or (0, b"")
         records = self._context.cache.pop(self, None) or self._reread((sent, key))
-        encoded, size, maybe_yield = [b""] if sent else [], 0, self._context.yielder.take_turns
+        encoded, size, maybe_yield = [b""] if sent else [], 0, self._context.yielder.maybe_yield
         for key, record in islice(records, self.count - sent):
             encoded.append(encode(key, record))
             sent, size = sent + 1, size + len(encoded[-1])
@@ -90,7 +90,7 @@ def collect(
     """Iterate over records once. Return them if they are few, or else a ``Records`` descriptor.
 
     ``reread`` yields the same records from a position on, and may continue past their end. Unless
-    ``in_order``, only ``reread`` has the order of the response.
+    ``by_start_time``, only ``reread`` has the order of the response.
     """
     kept: list[Record] = []
     size, remaining = 0, iter(records)
@@ -105,7 +105,7 @@ def collect(
             context.inline_bytes += size
             return kept
     descriptor = Records(context, reread)
-    maybe_yield = context.yielder.take_turns
+    maybe_yield = context.yielder.maybe_yield
     for key, record in kept:
         descriptor.size_bytes += field_size(key, record)
         if len(kept) > _MAX_RECORDS_PER_STEP:
@@ -186,7 +186,7 @@ def _add_sections(
     part: Message | PartialMessage, sections: list[Section], context: ReadContext
 ) -> int:
     """Append the encoding of a message and return its length. Fields may come in any order."""
-    context.yielder.take_turns()
+    context.yielder.maybe_yield()
     head = (part.message if isinstance(part, PartialMessage) else part).SerializeToString()
     sections.append(head)
     if not isinstance(part, PartialMessage):

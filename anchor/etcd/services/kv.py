@@ -44,7 +44,7 @@ from anchor.fsm import (
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import INLINE_BYTES, ReadContext
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
-from anchor.system.yielding import line_up
+from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -98,7 +98,7 @@ class KvService:
             elif (answer := self._get(request.key, consistency)) is not None:
                 return answer
             else:
-                line_up()  # Many reads of a large value may have waited for the same read index.
+                yield_fairly()  # Many reads of a large value may have waited for the same read index.
                 revision = self._store.revision
             with ReadContext() as context:
                 while True:

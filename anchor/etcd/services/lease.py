@@ -36,7 +36,7 @@ from anchor.fsm import (
 )
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
-from anchor.system.context_spawn import spawn_on_behalf
+from anchor.system.context_spawn import spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -122,7 +122,7 @@ class LeaseService:
         would let the last ones expire.
         """
         renewals: Queue[Renewal | None] = Queue(MAX_CONCURRENT_RENEWALS)
-        reader = spawn_on_behalf(self._start_renewals, requests, renewals)
+        reader = spawn_with_context(self._start_renewals, requests, renewals)
         try:
             while (renewal := renewals.get()) is not None:
                 response = renewal if isinstance(renewal, Exception) else renewal.get()
@@ -137,7 +137,7 @@ class LeaseService:
     ) -> None:
         try:
             for request in requests:
-                renewals.put(spawn_on_behalf(self._try_to_renew, request))
+                renewals.put(spawn_with_context(self._try_to_renew, request))
         except Exception as error:  # noqa: BLE001 - any error ends the call
             renewals.put(error)
         renewals.put(None)

@@ -30,8 +30,8 @@ from anchor.etcd.watch.watcher import Watcher
 from anchor.node.consistency import Consistency
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, Forbidden, NodeError, NoLeader, Unauthenticated
-from anchor.system.context_spawn import spawn_on_behalf
-from anchor.system.yielding import give_way
+from anchor.system.context_spawn import spawn_with_context
+from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -111,7 +111,7 @@ class _WatchStream:
 
     def serve(self, requests: Iterator[pb.WatchRequest]) -> None:
         """Start handling requests, and send queued responses until the stream ends."""
-        reader = spawn_on_behalf(self._handle_requests, requests)
+        reader = spawn_with_context(self._handle_requests, requests)
         self._register_cancellation()
         try:
             while True:
@@ -336,7 +336,7 @@ class _WatchStream:
         watches.dispatch()
         yields = 0
         while watches.is_delivering and yields < MAX_PROGRESS_YIELDS:
-            give_way()
+            yield_to_loop()
             yields += 1
         synced = [watcher.is_synced for watcher in self._watchers.values()]
         if synced and all(synced) and not watches.is_delivering:

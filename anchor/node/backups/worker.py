@@ -25,7 +25,7 @@ from anchor.storage.errors import StorageError
 from anchor.storage.stable import Identity
 from anchor.storage.state import RocksState
 from anchor.system import gc_tuning
-from anchor.system.fsync import sync, whole_file
+from anchor.system.fsync import atomic_write, sync
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -149,7 +149,7 @@ def run_task(task: Task, report: Callable[..., None]) -> None:
 def create_backup(task: Task, progress: ProgressReporter) -> dict[str, int]:
     """Write the backup, verify it and rename it into place; return its size and log index."""
     delete_files(task.directory, task.leftovers)
-    with whole_file(task.path) as file:
+    with atomic_write(task.path) as file:
         header, written = write_backup(task, file, progress)
         progress.report(read=True)  # the node can release the snapshot
         verify(Path(file.name), written, progress)
@@ -324,7 +324,7 @@ class _OutputTail:
 
 def main() -> None:
     """Read a task from stdin and run it."""
-    gc_tuning.look_less_often()
+    gc_tuning.raise_threshold()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     fields = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_exit_on_stdin_eof, daemon=True).start()

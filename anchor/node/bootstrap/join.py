@@ -66,7 +66,7 @@ class Joiner:
         must not rejoin automatically. The exception is a rolled-back directory, which has lost its
         membership.
         """
-        is_outsider = not self._raft.configuration.members or self._directory.identity.forgotten
+        is_outsider = not self._raft.configuration.members or self._directory.identity.lost_state
         return bool(self._peers and is_outsider)
 
     @property
@@ -105,8 +105,8 @@ class Joiner:
                 logged |= reasons.keys()
             gevent.sleep(random.uniform(backoff_seconds / 2, backoff_seconds))  # noqa: S311
             backoff_seconds = min(max_backoff_seconds, backoff_seconds * 1.5)
-        if self._directory.identity.forgotten and self._is_member:
-            self._directory.be_let_in()
+        if self._directory.identity.lost_state and self._is_member:
+            self._directory.clear_stale()
 
     def _discover_cluster(self) -> bool:
         """Return whether a cluster exists, bootstrapping it if this node is the initiator."""

@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.storage import StorageError
-from anchor.storage.recovery import configuration_in_force
+from anchor.storage.recovery import latest_configuration
 from anchor.transport import Identification, TransportError
 
 if TYPE_CHECKING:
@@ -61,12 +61,12 @@ def check_directory(
     """
     responses: list[Identification] = []
     node_id, log = settings.node_id, directory.log
-    configuration, _ = configuration_in_force(log)
+    configuration, _ = latest_configuration(log)
     others = peer_addresses(configuration, settings.address, settings.peers)
     identity = directory.identity
-    if identity.forgotten and configuration.has_incarnation(node_id, identity.incarnation):
-        directory.be_let_in()  # it had rejoined, but stopped before recording that
-    if not directory.identity.forgotten:
+    if identity.lost_state and configuration.has_incarnation(node_id, identity.incarnation):
+        directory.clear_stale()  # it had rejoined, but stopped before recording that
+    if not directory.identity.lost_state:
         # The hub's cached time predates opening the directory, so timeouts would expire at once.
         gevent.get_hub().loop.update_now()
         seconds = max(RPC_TIMEOUT_SECONDS, settings.election_timeout_ms / 1000)
@@ -77,8 +77,8 @@ def check_directory(
             responses, node_id, log.hard_state().term, log.last_index()
         )
         if lost_state:
-            directory.disown(lost_state)
-    if directory.identity.forgotten and not settings.replace:
+            directory.mark_stale(lost_state)
+    if directory.identity.lost_state and not settings.replace:
         raise StorageError(stale_directory_message(directory, settings.peers or others))
     return responses
 
@@ -115,7 +115,7 @@ class StaleDirectoryMonitor:
             lost_state = describe_lost_state(responses, raft.id, raft.term, raft.last_log_index)
             if lost_state:
                 # blocks the hub, so nothing is acknowledged meanwhile
-                self._directory.disown(lost_state)
+                self._directory.mark_stale(lost_state)
                 self._die(stale_directory_message(self._directory, self._peers or others))
                 return
 
@@ -188,7 +188,7 @@ def stale_directory_message(directory: DataDirectory, addresses: Iterable[str]) 
     possibly under other host names.
     """
     return (
-        f"{directory.identity.forgotten}: {directory.path} was rolled back to an older copy, or "
+        f"{directory.identity.lost_state}: {directory.path} was rolled back to an older copy, or "
         "its disk has lost synced data. Start it once with --replace --peers "
         f"{','.join(addresses)}"
     )

@@ -62,7 +62,9 @@ class StateCompactor:
         )
 
     def _can_compact_slices(self) -> bool:
-        return self._directory.slice_bytes() > 0 and not self._directory.state.has_given_up()
+        return (
+            self._directory.slice_bytes() > 0 and not self._directory.state.has_stopped_compacting()
+        )
 
     def _can_compact_all(self, applied_index: int) -> bool:
         """Return whether a full compaction might fit now although the last attempt did not.
@@ -71,7 +73,7 @@ class StateCompactor:
         the spare space has doubled.
         """
         index, previous_spare_bytes = self._last_misfit
-        spare_bytes = self._directory.spare_for_all_bytes()
+        spare_bytes = self._directory.full_compaction_limit_bytes()
         return spare_bytes > 0 and (
             applied_index != index or spare_bytes > 2 * previous_spare_bytes
         )
@@ -127,7 +129,7 @@ class StateCompactor:
 
     def _compact_all(self, applied_index: int) -> bool:
         """Compact the whole state at once if no slice fits but the live data does; True if done."""
-        state, spare_bytes = self._directory.state, self._directory.spare_for_all_bytes()
+        state, spare_bytes = self._directory.state, self._directory.full_compaction_limit_bytes()
         if not spare_bytes or self._can_compact_slices():
             return False
         fits = False
@@ -140,10 +142,10 @@ class StateCompactor:
         if not fits:
             self._last_misfit = applied_index, spare_bytes
             return False
-        if state.has_given_up() and not self._snapshots.reopen_state():
+        if state.has_stopped_compacting() and not self._snapshots.reopen_state():
             return False
         self._snapshots.run_exclusive(state.compact)
-        return not state.has_given_up()
+        return not state.has_stopped_compacting()
 
     def _compact_slices(self) -> bool:
         """Compact slice by slice, releasing the file lock in between; return True if complete."""
@@ -156,6 +158,6 @@ class StateCompactor:
             end = state.end_of_slice(start, slice_bytes)
             self._snapshots.run_exclusive(partial(state.compact, start, end))
             if end is None:
-                return not state.has_given_up()
+                return not state.has_stopped_compacting()
             start = end
         return False

@@ -135,10 +135,10 @@ class DiskSpaceMonitor:
 
     def poll(self) -> None:
         """Measure free space and data size, and update the state. Hub-safe."""
-        disk = self._directory.room
+        disk = self._directory.disk
         if self._clock() - self._measured_at >= MEASURE_SECONDS:
             self._measured_at = self._clock()
-            history_bytes = int(self._history_bytes() * self._directory.state.packing())
+            history_bytes = int(self._history_bytes() * self._directory.state.compression_ratio())
             self.used_bytes = max(0, self._directory.state.live_bytes() - history_bytes)
             self.reserve_bytes = self._directory.reserve_bytes()
             self.table_bytes = self._directory.state.table_bytes()
@@ -164,14 +164,14 @@ class DiskSpaceMonitor:
 
     def _refill_ballast(self) -> None:
         """Refill the ballast file, in a native thread because the disk may be slow."""
-        disk = self._directory.room
-        gevent.get_hub().threadpool.apply(disk.hold)
+        disk = self._directory.disk
+        gevent.get_hub().threadpool.apply(disk.fill_ballast)
         if disk.ballast_left < disk.ballast_bytes:
             self._refill_at = self._clock() + BALLAST_RETRY_SECONDS
 
     def _can_refill_ballast(self) -> bool:
         """Return whether the ballast can be refilled without making the disk full again."""
-        return self.free_bytes > self.reserve_bytes * 5 // 4 + self._directory.room.ballast_bytes
+        return self.free_bytes > self.reserve_bytes * 5 // 4 + self._directory.disk.ballast_bytes
 
     def _update_level(self) -> None:
         previous, self.level = self.level, self._compute_level()
@@ -199,7 +199,7 @@ class DiskSpaceMonitor:
         # The reserve exists for compactions, so their temporary files do not count as used.
         if (
             self.free_bytes >= required_bytes
-            or self.free_bytes + self._directory.unfinished_bytes() >= required_bytes
+            or self.free_bytes + self._directory.compaction_bytes() >= required_bytes
         ):
             self._cleanup_since = None
             return FreeSpace.PLENTY
@@ -209,7 +209,7 @@ class DiskSpaceMonitor:
             return FreeSpace.LOW
         if (
             self.free_bytes >= self._required_bytes(FreeSpace.VOTES_ONLY)
-            or self._directory.room.ballast_left
+            or self._directory.disk.ballast_left
         ):
             return FreeSpace.VOTES_ONLY
         return FreeSpace.NONE
@@ -221,17 +221,17 @@ class DiskSpaceMonitor:
         directory = self._directory
         return (
             self._clock() < self._cleanup_since + CLEANUP_TIMEOUT_SECONDS
-            and self.free_bytes >= directory.room.reserve_bytes()
-            and self.free_bytes + directory.unfinished_bytes() + directory.untidied_bytes()
+            and self.free_bytes >= directory.disk.reserve_bytes()
+            and self.free_bytes + directory.compaction_bytes() + directory.reclaimable_bytes()
             >= required_bytes
         )
 
     def _required_bytes(self, level: FreeSpace) -> int:
         """Return the free bytes required for a level; returning to it takes an eighth more."""
-        disk = self._directory.room
+        disk = self._directory.disk
         required_bytes = {
             FreeSpace.PLENTY: self.reserve_bytes,
-            FreeSpace.LOW: disk.least_bytes,
+            FreeSpace.LOW: disk.flush_reserve_bytes,
             FreeSpace.VOTES_ONLY: disk.minimum_bytes,
         }[level]
         return required_bytes * 9 // 8 if self.level < level else required_bytes

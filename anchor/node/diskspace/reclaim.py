@@ -87,7 +87,9 @@ class SpaceReclaimer:
         before, (self._removed_bytes, _) = self._removed_bytes, self._machine.trimmed_history()
         if self._removed_bytes == before and self._dead_since is None:
             return False
-        min_bytes = max(MIN_GAIN_BYTES, MIN_DEAD_SHARE * state.table_bytes() / state.packing())
+        min_bytes = max(
+            MIN_GAIN_BYTES, MIN_DEAD_SHARE * state.table_bytes() / state.compression_ratio()
+        )
         if self._removed_bytes - _in_thread(partial(_read_count, state.path)) < min_bytes:
             self._dead_since = None
             return False
@@ -115,7 +117,7 @@ class SpaceReclaimer:
     def _snapshots_pin_space(self) -> bool:
         """Return whether snapshots have long kept replaced tables, and no new one was taken."""
         directory, newest = self._directory, self._snapshots.newest
-        own_bytes = partial(directory.snapshots.own_bytes, directory.state.path)
+        own_bytes = partial(directory.snapshots.pinned_bytes, directory.state.path)
         if newest is None or _in_thread(own_bytes) < MIN_GAIN_BYTES:
             self._pinned_since = None
             return False

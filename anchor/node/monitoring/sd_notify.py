@@ -27,13 +27,13 @@ def notify_until_stopped(node: Node, manager: ServiceManager) -> None:
     deadline = time.monotonic() + READY_TIMEOUT_SECONDS
     while not is_up(node) and time.monotonic() < deadline:
         gevent.sleep(POLL_SECONDS)
-    manager.tell("READY=1", f"STATUS={status_line(node)}")
+    manager.notify("READY=1", f"STATUS={status_line(node)}")
     pause_seconds = manager.watchdog_seconds * WATCHDOG_SHARE or STATUS_SECONDS
     while not node.events.has_ended:
-        manager.tell("WATCHDOG=1", f"STATUS={status_line(node)}")
+        manager.notify("WATCHDOG=1", f"STATUS={status_line(node)}")
         if node.events.await_after(node.events.last_number, pause_seconds):
             gevent.sleep(POLL_SECONDS)  # report a burst of events in one message
-    manager.tell("STOPPING=1", "STATUS=stopping")
+    manager.notify("STOPPING=1", "STATUS=stopping")
 
 
 def is_up(node: Node) -> bool:

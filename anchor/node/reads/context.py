@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.replica.errors import RequestTimeout
 from anchor.system.budget import Budget
 from anchor.system.requester import current_requester
-from anchor.system.yielding import Turns
+from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -74,7 +74,7 @@ class ReadContext:
         self.cached_bytes = 0
         self.inline_bytes = 0  # of the records that were put into the response itself
         self.read_bytes = 0  # of the records that were read without a snapshot
-        self.yielder = Turns()
+        self.yielder = Yielder()
         self.waits = 0  # how often it has waited for a budget, and lost its cache
         self._requester = current_requester.get()
         self._budget: Budget | None = None
@@ -112,7 +112,7 @@ class ReadContext:
             held = self._share[1] if self._budget is not None and self._share is not None else 0
             if size > held + held // 8:  # A value that has barely grown does not queue again.
                 self._acquire(CACHE_BYTES, size)
-        self.yielder.take_turns()
+        self.yielder.maybe_yield()
 
     def restart(self) -> None:
         """Forget what was read but keep the budget, so that the request can read again."""

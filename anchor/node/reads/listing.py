@@ -22,7 +22,7 @@ from anchor.fsm import (
 )
 from anchor.storage import StorageError
 from anchor.storage.backup import StateView
-from anchor.system.yielding import TURN_SECONDS, Turns, give_way
+from anchor.system.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -149,10 +149,10 @@ def with_yields(items: Iterable[_T], check_serving: Callable[[], None]) -> Itera
 
     A stopping node lets every greenlet run once before it closes its files.
     """
-    yielder = Turns()
+    yielder = Yielder()
     for item in items:
         yield item
-        if yielder.take_turns():
+        if yielder.maybe_yield():
             check_serving()
 
 
@@ -183,11 +183,11 @@ class EntryStream:
 
     def __next__(self) -> list[tuple[bytes, bytes]]:
         """Yield to other greenlets, then return the next chunk. Raises StorageError."""
-        give_way()
+        yield_to_loop()
         if self._entries is None:
             raise StorageError("the read was aborted because the node is stopping")
         chunk: list[tuple[bytes, bytes]] = []
-        size_bytes, deadline = 0, time.perf_counter() + TURN_SECONDS
+        size_bytes, deadline = 0, time.perf_counter() + YIELD_INTERVAL_SECONDS
         for entry in self._entries:
             chunk.append(entry)
             size_bytes += len(entry[0]) + len(entry[1])

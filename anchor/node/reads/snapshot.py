@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 from anchor.fsm import KEY_PREFIX, HistoryReader, KeysAtRevision, iterate_with_overlay
 from anchor.fsm.encoding.records import unpack_header
 from anchor.replica.errors import Compacted
-from anchor.system.yielding import Turns
+from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -104,7 +104,7 @@ class ReadSnapshot:
         self._check_serving = check_serving
         self._views = [open_view(), open_view()]
         self._history = HistoryReader(self._views[1])
-        self._yielder = Turns()
+        self._yielder = Yielder()
         self._oldest_read = self.revision
         # Consecutive reads mostly ask for the same revision, so the last result is kept.
         self._undone: tuple[int, dict[bytes, bytes | None]] | None = None
@@ -130,7 +130,7 @@ class ReadSnapshot:
                 yield start, record
             return
         prefix, prefix_bytes = KEY_PREFIX + common_prefix(key_range), len(KEY_PREFIX)
-        maybe_yield = self._yielder.take_turns
+        maybe_yield = self._yielder.maybe_yield
         for stored_key, record in self._iterate(prefix, KEY_PREFIX + start, revision):
             key = stored_key[prefix_bytes:]
             if end is not None and key >= end:
@@ -164,7 +164,7 @@ class ReadSnapshot:
         return self._undone[1]
 
     def _maybe_yield(self) -> None:
-        if self._yielder.take_turns():
+        if self._yielder.maybe_yield():
             self._check_serving()
 
     def close(self) -> None:

@@ -38,7 +38,7 @@ class ResponseStream:
         if self._index >= len(self._sections):
             raise StopIteration
         context.resume()
-        context.yielder.take_turns()
+        context.yielder.maybe_yield()
         while free_bytes and self._index < len(self._sections):
             piece = self._take(free_bytes)
             pieces.append(piece)

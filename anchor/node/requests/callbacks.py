@@ -19,7 +19,7 @@ from gevent import get_hub
 from anchor.fsm import FsmError
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError, Overloaded
-from anchor.system.yielding import SHORTEST_SECONDS
+from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -96,7 +96,7 @@ class Line:
         self._is_single = False  # whether who is told now is alone in it
         self._greenlets_answered = 0  # when it was told last
         self._told = 0  # times, in this turn
-        self._next_turn: Any = get_hub().loop.timer(SHORTEST_SECONDS)
+        self._next_turn: Any = get_hub().loop.timer(MIN_SLEEP_SECONDS)
 
     def add(self, asked: Asked, outcome: object) -> None:
         """Have somebody told soon."""

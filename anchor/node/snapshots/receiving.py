@@ -15,8 +15,8 @@ from anchor.replica.errors import Stopping
 from anchor.storage import (
     SNAPSHOT_FORMAT,
     CorruptionError,
-    Reception,
     SnapshotManifest,
+    SnapshotStaging,
     StorageError,
     checked_file,
 )
@@ -57,10 +57,10 @@ class SnapshotInbox:
                 raise self._no_space_error(needed)
             return sink
         self.discard()
-        needed = parsed.size_bytes + snapshots.placing_bytes(parsed)
+        needed = parsed.size_bytes + snapshots.install_bytes(parsed)
         try:
             if not self._has_space(needed):
-                self.run_exclusive(snapshots.make_room)
+                self.run_exclusive(snapshots.prune_for_new)
             if not self._has_space(needed):
                 raise self._no_space_error(needed)
             self._sink = IncomingSnapshot(self._directory, parsed)
@@ -70,7 +70,7 @@ class SnapshotInbox:
 
     def _available_bytes(self) -> int:
         """Return the free bytes above the reserve."""
-        return max(0, self._directory.free_bytes() - self._directory.room.reserve_bytes())
+        return max(0, self._directory.free_bytes() - self._directory.disk.reserve_bytes())
 
     def _has_space(self, needed: int) -> bool:
         return needed <= self._available_bytes()
@@ -134,7 +134,7 @@ class IncomingSnapshot:
         self._published: SnapshotMetadata | None = None  # the snapshot that this transfer created
         if directory.raise_format(manifest.metadata.configuration.protocol_version):
             _in_thread(directory.sync_format)
-        self._staging = _in_thread(lambda: Reception(directory.snapshots, manifest))
+        self._staging = _in_thread(lambda: SnapshotStaging(directory.snapshots, manifest))
 
     @property
     def position(self) -> SnapshotPosition:
@@ -146,7 +146,7 @@ class IncomingSnapshot:
         """The disk space needed for the remaining files and for the state built from them."""
         if self.installation is not None:
             return 0
-        install_bytes = self._directory.snapshots.placing_bytes(self.manifest)
+        install_bytes = self._directory.snapshots.install_bytes(self.manifest)
         return self._staging.missing_bytes + install_bytes
 
     def write(self, position: SnapshotPosition, content: bytes) -> None:  # noqa: ARG002 - always the next byte
@@ -166,7 +166,7 @@ class IncomingSnapshot:
     def _check_reserve(self) -> None:
         """Abort if the disk has filled up meanwhile, because the node needs some space itself."""
         free = self._directory.free_bytes()
-        if free < self._directory.room.least_bytes:
+        if free < self._directory.disk.flush_reserve_bytes:
             self.discard()
             raise SnapshotRejected(f"the disk has filled up: {free} bytes are free")
 
@@ -174,7 +174,7 @@ class IncomingSnapshot:
         """Publish the snapshot and prepare a state from it. Raises ``SnapshotRefused``."""
         if self.installation is None:
             try:
-                with self._directory.snapshots.keeping(self.manifest.metadata):
+                with self._directory.snapshots.holding(self.manifest.metadata):
                     self.installation = _in_thread(self._prepare)
             except StorageError as error:
                 self.discard()

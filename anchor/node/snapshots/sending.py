@@ -73,7 +73,7 @@ class SenderHost(Protocol):
     def is_busy(self) -> bool:
         """Return whether client writes are pending."""
 
-    def die(self, why: str) -> None:
+    def die(self, message: str) -> None:
         """Stop the node because of an unrecoverable error."""
 
 

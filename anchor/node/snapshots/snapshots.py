@@ -345,7 +345,7 @@ class SnapshotManager:
 
     def _check_space(self) -> None:
         """Raise DiskFullError if there is no space for the flush that starts a snapshot."""
-        if self._directory.free_bytes() < self._directory.room.least_bytes:
+        if self._directory.free_bytes() < self._directory.disk.flush_reserve_bytes:
             raise DiskFullError(f"{self._directory.path}: almost no space left on the disk")
 
     def _wait_for_space(self, error: DiskFullError) -> None:

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from gevent import get_hub
 
 from anchor.replica.errors import Compacted, Stopping
-from anchor.system.yielding import SHORTEST_SECONDS
+from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -344,7 +344,7 @@ class WatchHub:
 
         if not self._is_sending_later:
             self._is_sending_later = True
-            timer = get_hub().loop.timer(SHORTEST_SECONDS)
+            timer = get_hub().loop.timer(MIN_SLEEP_SECONDS)
             timer.start(resume)
 
     def _deliver(self, delivery: _Delivery) -> Iterator[None]:

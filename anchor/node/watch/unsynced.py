@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 from gevent.lock import BoundedSemaphore
 
 from anchor.system.time_slice import TimeSlice
-from anchor.system.yielding import Turns, give_way
+from anchor.system.yielding import Yielder, yield_to_loop
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -80,7 +80,7 @@ class ChunkCache:
     def yield_serially(self) -> None:
         """Yield to the event loop. Unsynced watchers do so one at a time."""
         with self._lock:
-            give_way()
+            yield_to_loop()
 
     def after(self, cursor: _Cursor, revision: int | None = None) -> HistoryChunk:
         """Return the next chunk at the cursor, ending at ``revision`` if that is given.
@@ -95,7 +95,7 @@ class ChunkCache:
             if chunk is None:
                 chunk = self._encode(cursor, revision)
                 self.put(cursor, chunk)
-                give_way()
+                yield_to_loop()
         return chunk
 
     def has(self, cursor: _Cursor, revision: int) -> bool:
@@ -124,11 +124,11 @@ class ChunkCache:
 
     def _encode(self, cursor: _Cursor, revision: int | None) -> HistoryChunk:
         scope, encoder, after = cursor
-        yielder = Turns()
+        yielder = Yielder()
         changes, reached = self._watches.changes_after(after, scope)
         if revision is not None:
             while reached < revision:
-                yielder.take_turns()
+                yielder.maybe_yield()
                 more, reached = self._watches.changes_after(reached, scope)
                 changes += more
             changes = [change for change in changes if change[0] <= revision]
@@ -138,7 +138,7 @@ class ChunkCache:
             if piece:
                 pieces.append(piece)
             else:
-                yielder.take_turns()
+                yielder.maybe_yield()
         return HistoryChunk(b"".join(pieces), reached)
 
 

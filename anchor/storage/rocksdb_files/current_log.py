@@ -20,7 +20,7 @@ class CurrentLog:
         self._database = database
         self._size_bytes = 0
         self._first = 1  # the writes from this number on are in the file
-        self._is_wanted = True
+        self._is_enabled = True
         self.file = -1
 
     def wrote(self, number: int) -> None:
@@ -30,15 +30,15 @@ class CurrentLog:
             if size_bytes > self._size_bytes:
                 self._size_bytes = size_bytes
                 return
-        self._look_for_another(number)
+        self._open_newest(number)
 
     def has_all_after(self, number: int) -> bool:
         """Return whether ``file`` holds all writes after this one."""
         return self._first <= number + 1 and self.file >= 0
 
-    def give_up(self) -> None:
+    def disable(self) -> None:
         """Stop tracking permanently."""
-        self._is_wanted = False
+        self._is_enabled = False
         self.close()
 
     def close(self) -> None:
@@ -47,9 +47,9 @@ class CurrentLog:
             os.close(self.file)
             self.file = -1
 
-    def _look_for_another(self, number: int) -> None:
+    def _open_newest(self, number: int) -> None:
         """Open the newest log. Only later writes are certain to be in it."""
-        if not self._is_wanted:
+        if not self._is_enabled:
             return
         self.close()
         self._first = number + 1

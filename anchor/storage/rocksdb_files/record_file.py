@@ -36,14 +36,14 @@ def records(path: Path, size_bytes: int | None = None) -> Iterator[bytes]:
     Checksums are left to RocksDB. Blocking. ``size_bytes`` limits the read to a prefix of the file.
     """
     content = path.read_bytes()[:size_bytes]
-    pieces: list[bytes] = []
-    for kind, piece in _pieces(path, content):
-        if (kind in (FULL, _FIRST)) == bool(pieces) or kind > LAST:
+    fragments: list[bytes] = []
+    for kind, fragment in _fragments(path, content):
+        if (kind in (FULL, _FIRST)) == bool(fragments) or kind > LAST:
             raise CorruptionError(path, f"has record fragments out of sequence ({kind})")
-        pieces.append(piece)
+        fragments.append(fragment)
         if kind in (FULL, LAST):
-            yield b"".join(pieces)
-            pieces.clear()
+            yield b"".join(fragments)
+            fragments.clear()
 
 
 def check_kinds(path: Path) -> None:
@@ -52,18 +52,18 @@ def check_kinds(path: Path) -> None:
     A flipped bit can produce a type of recycled logs. RocksDB 9.8 loops forever on such a record
     while holding the GIL, even if it is torn. A torn record of any other type is ignored.
     """
-    for kind, _ in _pieces(path, path.read_bytes()):
+    for kind, _ in _fragments(path, path.read_bytes()):
         if kind > LAST:
             raise CorruptionError(path, f"has a record of unknown kind {kind}")
 
 
 def check_checksums(path: Path) -> None:
     """Raise CorruptionError if a complete record is damaged. Blocking and slow: 10 MB/s."""
-    for _ in _pieces(path, path.read_bytes(), verify=True):
+    for _ in _fragments(path, path.read_bytes(), verify=True):
         pass
 
 
-def _pieces(path: Path, content: bytes, *, verify: bool = False) -> Iterator[tuple[int, bytes]]:
+def _fragments(path: Path, content: bytes, *, verify: bool = False) -> Iterator[tuple[int, bytes]]:
     """Yield the type and content of each complete fragment."""
     position = 0
     while position < len(content):

@@ -39,9 +39,9 @@ def find_tails(database: Path) -> list[Tail]:
     """
     manifest = current_manifest(database)
     intact_bytes = {manifest: _intact_bytes(manifest.read_bytes())}
-    known = read_manifest(manifest, intact_bytes[manifest])
-    logs = live_logs(database, known)
-    next_sequence = None if known is None else known.last_sequence + 1
+    parsed = read_manifest(manifest, intact_bytes[manifest])
+    logs = live_logs(database, parsed)
+    next_sequence = None if parsed is None else parsed.last_sequence + 1
     is_torn = False
     for log in logs:
         # The logs form one sequence, so every log after the first gap is a tail as a whole.

@@ -23,10 +23,10 @@ BATCH_HEADER = struct.Struct("<QI")
 def check_write_ahead_logs(database: Path) -> None:
     """Raise CorruptionError if synced writes are certainly missing from the logs. Blocking."""
     manifest = current_manifest(database)
-    known = read_manifest(manifest)
-    in_tables = None if known is None else known.last_sequence
+    parsed = read_manifest(manifest)
+    in_tables = None if parsed is None else parsed.last_sequence
     expected: int | None = None
-    for path in live_logs(database, known):
+    for path in live_logs(database, parsed):
         for record in records(path):
             if len(record) < BATCH_HEADER.size:
                 raise CorruptionError(path, f"has a record of only {len(record)} bytes")

@@ -34,7 +34,7 @@ from anchor.transport.rpc.window import INITIAL_WINDOW_BYTES
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.security.handshakes import Secured
+    from anchor.security.handshakes import TlsHandshake
     from anchor.transport.rpc.framing import Headers
 
 NativeSocket: type[socket.socket] = get_original("socket", "socket")
@@ -73,7 +73,7 @@ _SOCKET_ERRORS: dict[type[OSError], str] = {
 class Handshake(NamedTuple):
     """The result of setting up a connection, with or without TLS."""
 
-    tls_session: Secured | None = None
+    tls_session: TlsHandshake | None = None
     """None for plaintext."""
     received: bytes = b""
     """Bytes already read from a plaintext connection."""
@@ -127,7 +127,7 @@ class RpcConnection:
         if handshake.rejection and handshake.tls_session is not None:
             self.close(CallFailed(Status.UNAVAILABLE, handshake.rejection), INADEQUATE_SECURITY)
 
-    def _start_tls(self, tls_session: Secured) -> None:
+    def _start_tls(self, tls_session: TlsHandshake) -> None:
         native = self._socket
         try:
             stream, self._early_data = tls_session.into_stream(native)

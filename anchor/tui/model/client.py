@@ -7,22 +7,22 @@ from urllib.parse import quote_from_bytes, urlencode
 
 from anchor.client import Client
 from anchor.client.connections import Request
-from anchor.client.core.responses import NONSENSE, json_object, not_anchor
+from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
 from anchor.client.entries import entry_of
-from anchor.tui.model.key_history import Stage, stage_of
-from anchor.tui.model.locks import LockPage, locks_in
-from anchor.tui.model.ttl import Ending, ending_in
+from anchor.tui.model.key_history import KeyVersion, version_of
+from anchor.tui.model.locks import LockPage, parse_locks
+from anchor.tui.model.ttl import KeyExpiry, parse_expiry
 
 if TYPE_CHECKING:
     from anchor.client import Entry
-    from anchor.client.connections import Answer
+    from anchor.client.connections import Response
 
 
-class Look(NamedTuple):
+class KeyState(NamedTuple):
     """A key's current entry (None if it does not exist) and its expiry, if any."""
 
     entry: Entry | None
-    ending: Ending | None = None
+    expiry: KeyExpiry | None = None
 
 
 class DashboardClient(Client):
@@ -31,36 +31,36 @@ class DashboardClient(Client):
     All calls may raise ClientError.
     """
 
-    def look(self, key: bytes) -> Look:
+    def read_key(self, key: bytes) -> KeyState:
         """Read a key and its expiry."""
-        answer = self._read(key)
-        if answer.status == 404:
-            return Look(None)
-        entry = entry_of(answer)
+        response = self._read(key)
+        if response.status == 404:
+            return KeyState(None)
+        entry = entry_of(response)
         try:
-            return Look(entry, ending_in(json_object(answer)))
-        except NONSENSE:
-            raise not_anchor(answer) from None
+            return KeyState(entry, parse_expiry(json_object(response)))
+        except PARSE_ERRORS:
+            raise not_anchor(response) from None
 
-    def stage(self, key: bytes, revision: int) -> Stage:
+    def read_version(self, key: bytes, revision: int) -> KeyVersion:
         """Read a key as of a revision; may raise Compacted."""
-        answer = self._read(key, f"?revision={revision}")
-        if answer.status == 404:
-            deleted_revision = json_object(answer).get("deleted_revision")
-            return Stage(deleted_revision if isinstance(deleted_revision, int) else 0)
-        return stage_of(entry_of(answer))
+        response = self._read(key, f"?revision={revision}")
+        if response.status == 404:
+            deleted_revision = json_object(response).get("deleted_revision")
+            return KeyVersion(deleted_revision if isinstance(deleted_revision, int) else 0)
+        return version_of(entry_of(response))
 
     def locks(self, prefix: bytes = b"") -> LockPage | None:
         """Read the first page of locks with a prefix; None if the node has no ``/locks``."""
         request = Request("GET", f"/locks?{urlencode({'prefix': prefix})}")
-        answer = self._call(request.having(**{"X-Consistency": "stale"}), None)
-        if answer.status == 404:
+        response = self._call(request.with_headers(**{"X-Consistency": "stale"}), None)
+        if response.status == 404:
             return None
         try:
-            return locks_in(json_object(answer))
-        except NONSENSE:
-            raise not_anchor(answer) from None
+            return parse_locks(json_object(response))
+        except PARSE_ERRORS:
+            raise not_anchor(response) from None
 
-    def _read(self, key: bytes, query: str = "") -> Answer:
+    def _read(self, key: bytes, query: str = "") -> Response:
         path = f"/kv/{quote_from_bytes(key, safe='/')}{query}"
-        return self._call(Request("GET", path).having(Accept="application/json"), None)
+        return self._call(Request("GET", path).with_headers(Accept="application/json"), None)

@@ -28,13 +28,13 @@ CATCHING_UP_ENTRIES = 1000
 
 
 @frozen
-class Sighting:
+class Sample:
     """The result of polling one endpoint. Times are on the dashboard's monotonic clock."""
 
     endpoint: str
     status: Status | None = None
     """The last status received, however old."""
-    heard_at: float = 0.0
+    received_at: float = 0.0
     failing_since: float | None = None
     """When polls began to fail; None while they succeed."""
     error: str = ""
@@ -52,7 +52,7 @@ class Sighting:
         return self.failing_since is not None and self.error.endswith(REFUSED)
 
 
-class State(enum.Enum):
+class MemberState(enum.Enum):
     """A member's state, as shown in the table."""
 
     UP = "up"
@@ -72,10 +72,10 @@ class Member:
 
     id: str
     role: str
-    state: State
+    state: MemberState
     is_voter: bool
     status: Status | None = None
-    silent_seconds: float | None = None
+    unreachable_seconds: float | None = None
     """How long it has been unreachable; None while it responds."""
     peer: Peer | None = None
     """The member as the leader sees it."""
@@ -86,28 +86,28 @@ class Member:
     @property
     def http_address(self) -> str:
         """Its client address, as reported by a peer or by itself."""
-        told = self.peer.http_address if self.peer else ""
-        return told or (self.status.http_address if self.status else "")
+        reported = self.peer.http_address if self.peer else ""
+        return reported or (self.status.http_address if self.status else "")
 
     @property
     def status_is_fresh(self) -> bool:
         """Whether its last poll succeeded."""
-        return self.status is not None and self.silent_seconds is None
+        return self.status is not None and self.unreachable_seconds is None
 
     @property
     def is_up(self) -> bool:
         """Whether it currently counts towards a quorum."""
-        return self.state not in {State.DOWN, State.REMOVED, State.JOINING}
+        return self.state not in {MemberState.DOWN, MemberState.REMOVED, MemberState.JOINING}
 
 
-class Verdict(enum.Enum):
+class Health(enum.Enum):
     """The overall health of the cluster."""
 
     SAFE = "there is a leader, and a node may fail"
-    EDGE = "there is a leader, and no node may fail"
+    NO_SPARE = "there is a leader, and no node may fail"
     LEADERLESS = "enough voters are up, and none leads"
-    LOST = "too few voters are up"
-    FOUNDING = "nodes respond, but have not formed a cluster yet"
+    QUORUM_LOST = "too few voters are up"
+    BOOTSTRAPPING = "nodes respond, but have not formed a cluster yet"
     UNKNOWN = "no node responds"
 
 
@@ -119,7 +119,7 @@ class Cluster:
     leader_id: str | None = None
     term: int = 0
     cluster_id: str = ""
-    silent: tuple[Sighting, ...] = ()
+    unreachable: tuple[Sample, ...] = ()
     """The polled endpoints, if none of them has ever responded."""
 
     def member(self, member_id: str) -> Member | None:
@@ -133,8 +133,8 @@ class Cluster:
     @property
     def replicas(self) -> tuple[Member, ...]:
         """The members that should have the log, including the leader."""
-        strangers = {State.REMOVED, State.JOINING}
-        return tuple(member for member in self.members if member.state not in strangers)
+        excluded = {MemberState.REMOVED, MemberState.JOINING}
+        return tuple(member for member in self.members if member.state not in excluded)
 
     @property
     def voters(self) -> int:
@@ -147,93 +147,93 @@ class Cluster:
         return sum(member.is_voter and member.is_up for member in self.members)
 
     @property
-    def needed(self) -> int:
+    def quorum(self) -> int:
         """The number of voters that form a majority."""
         return self.voters // 2 + 1
 
     @property
-    def spare(self) -> int:
+    def fault_tolerance(self) -> int:
         """How many more voters may fail. Negative if the quorum is lost."""
-        return self.voters_up - self.needed
+        return self.voters_up - self.quorum
 
     @property
-    def verdict(self) -> Verdict:
+    def health(self) -> Health:
         """The overall health."""
         if not self.voters:
-            return Verdict.FOUNDING if self.members else Verdict.UNKNOWN
-        if self.spare < 0:
-            return Verdict.LOST
+            return Health.BOOTSTRAPPING if self.members else Health.UNKNOWN
+        if self.fault_tolerance < 0:
+            return Health.QUORUM_LOST
         if self.leader_id is None:
-            return Verdict.LEADERLESS
-        return Verdict.SAFE if self.spare else Verdict.EDGE
+            return Health.LEADERLESS
+        return Health.SAFE if self.fault_tolerance else Health.NO_SPARE
 
 
-def cluster_of(sightings: Sequence[Sighting], now: float) -> Cluster:
+def build_cluster(samples: Sequence[Sample], now: float) -> Cluster:
     """Derive the cluster from the samples of all endpoints."""
-    by_id = _believed(sightings)
-    witness = _witness(by_id)
-    if witness is None or witness.status is None:
-        return Cluster(silent=tuple(sightings))
-    status = witness.status
+    by_id = _best_samples(samples)
+    reference = _reference_sample(by_id)
+    if reference is None or reference.status is None:
+        return Cluster(unreachable=tuple(samples))
+    status = reference.status
     ids = {status.node_id, *(peer.id for peer in status.peers)}
-    ids |= {each for each, sighting in by_id.items() if _was_removed(sighting)}
+    ids |= {item for item, sample in by_id.items() if _was_removed(sample)}
     leader_id = _leader_id(by_id)
     members = [
-        _member(member_id, by_id.get(member_id), witness, by_id, now)
-        for member_id in sorted(ids, key=natural)
+        _build_member(member_id, by_id.get(member_id), reference, by_id, now)
+        for member_id in sorted(ids, key=natural_sort_key)
     ]
     return Cluster(tuple(members), leader_id, status.term, status.cluster_id)
 
 
-def natural(name: str) -> list[tuple[int, str]]:
+def natural_sort_key(name: str) -> list[tuple[int, str]]:
     """Return a sort key that puts node2 before node10."""
     return [(int(digits or 0), text) for digits, text in re.findall(r"([0-9]+)|([^0-9]+)", name)]
 
 
-def _believed(sightings: Sequence[Sighting]) -> dict[str, Sighting]:
+def _best_samples(samples: Sequence[Sample]) -> dict[str, Sample]:
     """Return the best sample of each member of one cluster: that of the first endpoint.
 
     Nodes that report being in the wrong cluster are considered last.
     """
-    known = [sighting for sighting in sightings if sighting.status is not None]
-    told = [each.status for each in known if each.status and each.status.cluster_id]
-    told.sort(key=lambda status: bool(status.wrong_cluster))
-    of_cluster = told[0].cluster_id if told else ""
-    best: dict[str, Sighting] = {}
-    for sighting in known:
-        status = sighting.status
-        if status is None or (sighting.member_id and sighting.member_id != status.node_id):
+    known = [sample for sample in samples if sample.status is not None]
+    reported = [item.status for item in known if item.status and item.status.cluster_id]
+    reported.sort(key=lambda status: bool(status.wrong_cluster))
+    cluster_id = reported[0].cluster_id if reported else ""
+    best: dict[str, Sample] = {}
+    for sample in known:
+        status = sample.status
+        if status is None or (sample.member_id and sample.member_id != status.node_id):
             continue
-        if status.cluster_id and status.cluster_id != of_cluster:
+        if status.cluster_id and status.cluster_id != cluster_id:
             continue
         other = best.get(status.node_id)
-        if other is None or _trust(sighting) > _trust(other):
-            best[status.node_id] = sighting
+        if other is None or _freshness(sample) > _freshness(other):
+            best[status.node_id] = sample
     return best
 
 
-def _trust(sighting: Sighting) -> tuple[bool, float]:
-    return sighting.is_fresh, sighting.heard_at
+def _freshness(sample: Sample) -> tuple[bool, float]:
+    return sample.is_fresh, sample.received_at
 
 
-def _witness(by_id: dict[str, Sighting]) -> Sighting | None:
+def _reference_sample(by_id: dict[str, Sample]) -> Sample | None:
     """Choose the member whose view of its peers is used: the leader, else the most up to date."""
 
-    def worth(sighting: Sighting) -> tuple[bool, bool, int, bool, int, float]:
-        status = sighting.status
+    def rank(sample: Sample) -> tuple[bool, bool, int, bool, int, float]:
+        status = sample.status
         assert status is not None  # noqa: S101 - only samples with a status are selected
         is_member = status.role not in {"joining", "removed"}
         leads = status.role == "leader"
         commit_index = status.commit_index or 0
-        fresh = sighting.is_fresh
-        return is_member, fresh, status.term, leads, commit_index, sighting.heard_at
+        fresh = sample.is_fresh
+        return is_member, fresh, status.term, leads, commit_index, sample.received_at
 
-    return max(by_id.values(), key=worth, default=None)
+    return max(by_id.values(), key=rank, default=None)
 
 
-def _leader_id(by_id: dict[str, Sighting]) -> str | None:
+def _leader_id(by_id: dict[str, Sample]) -> str | None:
     """Return the node that leads in the highest term, by its own status or a connected peer's."""
-    fresh = [each.status for each in by_id.values() if each.is_fresh and each.status]
+    fresh = [item.status for item in by_id.values() if item.is_fresh and item.status]
     term = max((status.term for status in fresh), default=0)
     for status in fresh:
         if status.role == "leader" and status.term == term:
@@ -241,84 +241,84 @@ def _leader_id(by_id: dict[str, Sighting]) -> str | None:
     for status in fresh:
         peer = status.peer(status.leader_id) if status.leader_id else None
         if status.term == term and peer is not None and peer.is_connected:
-            seen = by_id.get(peer.id)
+            peer_sample = by_id.get(peer.id)
             # A reachable node that does not claim to lead overrides its peers.
-            if seen is None or not (seen.is_fresh or seen.is_gone):
+            if peer_sample is None or not (peer_sample.is_fresh or peer_sample.is_gone):
                 return peer.id
     return None
 
 
-def _was_removed(sighting: Sighting) -> bool:
-    return sighting.is_fresh and sighting.status is not None and sighting.status.role == "removed"
+def _was_removed(sample: Sample) -> bool:
+    return sample.is_fresh and sample.status is not None and sample.status.role == "removed"
 
 
-def _member(
+def _build_member(
     member_id: str,
-    sighting: Sighting | None,
-    witness: Sighting,
-    by_id: dict[str, Sighting],
+    sample: Sample | None,
+    reference: Sample,
+    by_id: dict[str, Sample],
     now: float,
 ) -> Member:
-    told = witness.status
-    assert told is not None  # noqa: S101 - the reference sample always has a status
-    peer = told.peer(member_id)
-    status = sighting.status if sighting else None
-    is_fresh = sighting is not None and sighting.is_fresh
+    reported = reference.status
+    assert reported is not None  # noqa: S101 - the reference sample always has a status
+    peer = reported.peer(member_id)
+    status = sample.status if sample else None
+    is_fresh = sample is not None and sample.is_fresh
     role = peer.role if peer else ""
-    state = _state_from_afar(member_id, by_id)
-    lag = _lag(told, member_id) if witness.is_fresh else None
-    silent_seconds = None
+    state = _state_from_peers(member_id, by_id)
+    lag = _lag(reported, member_id) if reference.is_fresh else None
+    unreachable_seconds = None
     if is_fresh and status is not None:
         role, state = status.role, _state(status, lag)
     else:
-        since = sighting.failing_since if sighting else None
-        silent_seconds = 0.0 if since is None else now - since
+        since = sample.failing_since if sample else None
+        unreachable_seconds = 0.0 if since is None else now - since
     return Member(
         id=member_id,
         role=role,
         state=state,
         is_voter=(peer.role if peer else role) not in NOT_VOTING,
         status=status,
-        silent_seconds=silent_seconds,
+        unreachable_seconds=unreachable_seconds,
         peer=peer,
         lag=lag,
-        endpoint=sighting.endpoint if sighting else peer.http_address if peer else "",
+        endpoint=sample.endpoint if sample else peer.http_address if peer else "",
     )
 
 
-def _lag(told: Status, member_id: str) -> int | None:
-    if told.role != "leader" or told.last_log_index is None:
+def _lag(reported: Status, member_id: str) -> int | None:
+    if reported.role != "leader" or reported.last_log_index is None:
         return None
-    if member_id == told.node_id:
+    if member_id == reported.node_id:
         return 0
-    peer = told.peer(member_id)
+    peer = reported.peer(member_id)
     if peer is None or peer.match_index is None:
         return None
     if peer.match_index == 0 and not peer.is_connected:
         return None  # a new leader does not know its progress yet
-    return max(0, told.last_log_index - peer.match_index)
+    return max(0, reported.last_log_index - peer.match_index)
 
 
-def _state(status: Status, lag: int | None) -> State:
+def _state(status: Status, lag: int | None) -> MemberState:
     """Return the most severe state that applies to a reachable member."""
-    found = {
-        State.REMOVED: status.role == "removed",
-        State.JOINING: status.role == "joining",
-        State.DISK_FULL: status.disk.is_full,
-        State.OVER_QUOTA: status.disk.is_over_quota,
-        State.CAMPAIGNS: status.role.endswith("candidate"),
-        State.CATCHING_UP: (lag or 0) > CATCHING_UP_ENTRIES,
+    conditions = {
+        MemberState.REMOVED: status.role == "removed",
+        MemberState.JOINING: status.role == "joining",
+        MemberState.DISK_FULL: status.disk.is_full,
+        MemberState.OVER_QUOTA: status.disk.is_over_quota,
+        MemberState.CAMPAIGNS: status.role.endswith("candidate"),
+        MemberState.CATCHING_UP: (lag or 0) > CATCHING_UP_ENTRIES,
     }
-    return next((state for state, is_so in found.items() if is_so), State.UP)
+    return next((state for state, applies in conditions.items() if applies), MemberState.UP)
 
 
-def _state_from_afar(member_id: str, by_id: dict[str, Sighting]) -> State:
+def _state_from_peers(member_id: str, by_id: dict[str, Sample]) -> MemberState:
     """Return the state of a member that is unreachable from here but may not be from its peers."""
     own = by_id.get(member_id)
     if own is not None and own.is_gone:
-        return State.DOWN
-    for sighting in by_id.values():
-        peer = sighting.status.peer(member_id) if sighting.status and sighting.is_fresh else None
+        return MemberState.DOWN
+    for sample in by_id.values():
+        peer = sample.status.peer(member_id) if sample.status and sample.is_fresh else None
         if peer is not None and peer.is_connected:
-            return State.UNSEEN
-    return State.DOWN
+            return MemberState.UNSEEN
+    return MemberState.DOWN

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from anchor.client import Entry
     from anchor.tui.model.client import DashboardClient
 
-PAGE_STAGES, PAGE_BYTES = 10, 1 << 20
+PAGE_VERSIONS, PAGE_BYTES = 10, 1 << 20
 """The limits of one page, because values may be large and there may be thousands of versions."""
 
 KEPT_BYTES = 4 << 10
@@ -25,7 +25,7 @@ KEPT_BYTES = 4 << 10
 
 
 @frozen
-class Stage:
+class KeyVersion:
     """The state of a key from ``revision`` until its next change.
 
     ``entry`` holds the start of the value. It is None if the key was deleted at that revision, or,
@@ -37,67 +37,67 @@ class Stage:
     size_bytes: int = 0
 
     @property
-    def is_whole(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether ``entry`` holds the complete value."""
         return self.entry is None or len(self.entry.value) == self.size_bytes
 
 
-def stage_of(entry: Entry) -> Stage:
+def version_of(entry: Entry) -> KeyVersion:
     """Return the version for an entry, with its value truncated."""
-    kept = replace(entry, value=entry.value[:KEPT_BYTES])
-    return Stage(entry.mod_revision, kept, len(entry.value))
+    truncated = replace(entry, value=entry.value[:KEPT_BYTES])
+    return KeyVersion(entry.mod_revision, truncated, len(entry.value))
 
 
-class End(enum.Enum):
+class PageEnd(enum.Enum):
     """Why a page ends. The values of ABSENT and COMPACTED are shown to the user."""
 
     MORE = "more"
     KNOWN = "what was read before"
     ABSENT = "there was no such key"
-    FORGOTTEN = "history is compacted"
+    COMPACTED = "history is compacted"
 
 
 @frozen
-class Stretch:
+class HistoryPage:
     """Consecutive versions of a key, newest first."""
 
-    stages: tuple[Stage, ...]
-    end: End
+    versions: tuple[KeyVersion, ...]
+    end: PageEnd
 
 
-def read_back(client: DashboardClient, key: bytes, changed_at: int, known: int = 0) -> Stretch:
+def read_back(client: DashboardClient, key: bytes, changed_at: int, known: int = 0) -> HistoryPage:
     """Read the versions before ``changed_at`` and after ``known``; raises ClientError."""
-    stages: list[Stage] = []
-    taken_bytes = 0
-    while len(stages) < PAGE_STAGES and taken_bytes < PAGE_BYTES:
+    versions: list[KeyVersion] = []
+    read_bytes = 0
+    while len(versions) < PAGE_VERSIONS and read_bytes < PAGE_BYTES:
         try:
-            stage = client.stage(key, changed_at - 1)
+            version = client.read_version(key, changed_at - 1)
         except Compacted:
-            return Stretch(tuple(stages), End.FORGOTTEN)
-        if stage.revision == 0:
-            return Stretch(tuple(stages), End.ABSENT)
-        if stage.revision <= known:
-            return Stretch(tuple(stages), End.KNOWN)
-        stages.append(stage)
-        taken_bytes += stage.size_bytes
-        changed_at = stage.revision
-    return Stretch(tuple(stages), End.MORE)
+            return HistoryPage(tuple(versions), PageEnd.COMPACTED)
+        if version.revision == 0:
+            return HistoryPage(tuple(versions), PageEnd.ABSENT)
+        if version.revision <= known:
+            return HistoryPage(tuple(versions), PageEnd.KNOWN)
+        versions.append(version)
+        read_bytes += version.size_bytes
+        changed_at = version.revision
+    return HistoryPage(tuple(versions), PageEnd.MORE)
 
 
 def read_from_now(
-    client: DashboardClient, key: bytes, now: Stage | None, known: Stage | None
-) -> Stretch:
+    client: DashboardClient, key: bytes, now: KeyVersion | None, known: KeyVersion | None
+) -> HistoryPage:
     """Read the current version and earlier ones, back to ``known``; raises ClientError.
 
     If ``now`` is None the key does not exist, and the revision of its deletion is read first.
     """
-    present = now or client.stage(key, client.keys(key, limit=1).revision)
+    present = now or client.read_version(key, client.keys(key, limit=1).revision)
     if known is not None and known.revision == present.revision:
-        return Stretch((present,), End.KNOWN)
+        return HistoryPage((present,), PageEnd.KNOWN)
     if present.revision == 0:
-        return Stretch((present,), End.ABSENT)
+        return HistoryPage((present,), PageEnd.ABSENT)
     known_revision = known.revision if known else 0
     if known_revision > present.revision:  # another cluster has replaced the old one
         known_revision = 0
-    found = read_back(client, key, present.revision, known_revision)
-    return Stretch((present, *found.stages), found.end)
+    page = read_back(client, key, present.revision, known_revision)
+    return HistoryPage((present, *page.versions), page.end)

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
 
-class Place(NamedTuple):
+class LockEntry(NamedTuple):
     """The holder of a lock, or one of its waiters.
 
     ``label`` is the value that the client stored, or None if it is long. ``token`` is the fencing
@@ -19,7 +19,7 @@ class Place(NamedTuple):
 
     lock: bytes
     holds: bool
-    who: bytes | None
+    label: bytes | None
     token: int
     seconds_left: float
     key: bytes
@@ -28,25 +28,25 @@ class Place(NamedTuple):
 class LockPage(NamedTuple):
     """The queue entries of some locks, grouped by lock."""
 
-    places: tuple[Place, ...]
+    entries: tuple[LockEntry, ...]
     has_more: bool = False
 
 
-def locks_in(told: Mapping[str, Any]) -> LockPage:
+def parse_locks(document: Mapping[str, Any]) -> LockPage:
     """Parse a response; raises KeyError, TypeError or ValueError."""
-    places = (place for lock in told["locks"] for place in _line_of(lock))
-    return LockPage(tuple(places), told["next"] is not None)
+    entries = (entry for lock in document["locks"] for entry in _queue_of(lock))
+    return LockPage(tuple(entries), document["next"] is not None)
 
 
-def _line_of(lock: Mapping[str, Any]) -> Iterator[Place]:
+def _queue_of(lock: Mapping[str, Any]) -> Iterator[LockEntry]:
     name = bytes_of(lock["name"], lock["name_encoding"])
-    for place in (lock["holder"], *lock["waiting"]):
-        value = place["value"]
-        yield Place(
+    for entry in (lock["holder"], *lock["waiting"]):
+        value = entry["value"]
+        yield LockEntry(
             lock=name,
-            holds=place is lock["holder"],
-            who=None if value is None else bytes_of(value, place["encoding"]),
-            token=int(place["token"]),
-            seconds_left=seconds_left_in(place) or 0.0,
-            key=bytes_of(place["key"], place["key_encoding"]),
+            holds=entry is lock["holder"],
+            label=None if value is None else bytes_of(value, entry["encoding"]),
+            token=int(entry["token"]),
+            seconds_left=seconds_left_in(entry) or 0.0,
+            key=bytes_of(entry["key"], entry["key_encoding"]),
         )

@@ -13,28 +13,28 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from anchor.client import Client, ClientError, Refused
 from anchor.frozen import frozen
-from anchor.tui.model.status import Event, Status, read_events, read_status
+from anchor.tui.model.status import Event, Status, parse_events, parse_status
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-BEAT_SECONDS = 1.0
-HASTY_BEAT_SECONDS = 0.25
+POLL_SECONDS = 1.0
+FAST_POLL_SECONDS = 0.25
 """The poll interval while there is no leader."""
 
-PATIENCE_SECONDS = 1.0
+STATUS_TIMEOUT_SECONDS = 1.0
 """A node that takes longer to return its status counts as unreachable."""
 
-BACKOFF_BEATS_MAX = 4
+MAX_BACKOFF_INTERVALS = 4
 """The longest back-off for an unreachable node, in poll intervals."""
 
-LISTEN_SECONDS = 20.0
+LONG_POLL_SECONDS = 20.0
 NO_EVENTS_SECONDS = 60.0
 """The retry delay for an older node that has no ``/events``."""
 
 
 @frozen
-class Answered:
+class StatusReceived:
     """A node returned its status."""
 
     endpoint: str
@@ -43,7 +43,7 @@ class Answered:
 
 
 @frozen
-class Failed:
+class PollFailed:
     """A status request failed."""
 
     endpoint: str
@@ -52,17 +52,17 @@ class Failed:
 
 
 @frozen
-class Happened:
+class EventsReceived:
     """A node returned new events."""
 
     endpoint: str
     events: tuple[Event, ...]
 
 
-Finding: TypeAlias = Answered | Failed | Happened
+PollResult: TypeAlias = StatusReceived | PollFailed | EventsReceived
 
 
-class Nodes(Protocol):
+class NodeClient(Protocol):
     """The client methods that a poller uses."""
 
     def status(self, endpoint: str, *, timeout: float) -> dict[str, Any]:
@@ -75,97 +75,101 @@ class Nodes(Protocol):
         """Close the connections."""
 
 
-class Fetcher:
+class Poller:
     """Polls one endpoint."""
 
-    def __init__(self, endpoint: str, tell: Callable[[Finding], None], nodes: Nodes) -> None:
+    def __init__(
+        self, endpoint: str, callback: Callable[[PollResult], None], client: NodeClient
+    ) -> None:
         self.endpoint = endpoint
-        self.beat_seconds = BEAT_SECONDS
-        self._tell = tell
-        self._nodes = nodes
-        self._wanted = threading.Event()
-        self._answers = threading.Event()
-        self._ended = threading.Event()
-        for run in (self._watch, self._listen):
+        self.interval_seconds = POLL_SECONDS
+        self._callback = callback
+        self._client = client
+        self._poll_requested = threading.Event()
+        self._reachable = threading.Event()
+        self._stopped = threading.Event()
+        for run in (self._poll_status, self._poll_events):
             threading.Thread(target=run, daemon=True, name=f"{endpoint} {run.__name__}").start()
 
-    def hurry(self) -> None:
+    def poll_now(self) -> None:
         """Poll now instead of at the next interval."""
-        self._wanted.set()
+        self._poll_requested.set()
 
     def stop(self) -> None:
         """Stop polling, without waiting for a request in progress."""
-        self._ended.set()
-        self._wanted.set()
-        self._answers.set()
-        self._nodes.close()
+        self._stopped.set()
+        self._poll_requested.set()
+        self._reachable.set()
+        self._client.close()
 
-    def _watch(self) -> None:
+    def _poll_status(self) -> None:
         failures = 0
-        while not self._ended.is_set():
+        while not self._stopped.is_set():
             try:
-                status = read_status(self._nodes.status(self.endpoint, timeout=PATIENCE_SECONDS))
+                status = parse_status(
+                    self._client.status(self.endpoint, timeout=STATUS_TIMEOUT_SECONDS)
+                )
             except ClientError as error:
                 failures += 1
-                self._answers.clear()
-                self._tell(Failed(self.endpoint, time.monotonic(), str(error)))
+                self._reachable.clear()
+                self._callback(PollFailed(self.endpoint, time.monotonic(), str(error)))
             else:
                 failures = 0
-                self._answers.set()
-                self._tell(Answered(self.endpoint, time.monotonic(), status))
-            self._wanted.wait(self._until_next_beat(failures))
-            self._wanted.clear()
+                self._reachable.set()
+                self._callback(StatusReceived(self.endpoint, time.monotonic(), status))
+            self._poll_requested.wait(self._next_delay(failures))
+            self._poll_requested.clear()
 
-    def _until_next_beat(self, failures: int) -> float:
+    def _next_delay(self, failures: int) -> float:
         """Return the delay. Polls are aligned, so that a frame shows all nodes at one instant."""
-        beat = self.beat_seconds
-        more = min(failures // 2, BACKOFF_BEATS_MAX - 1) * BEAT_SECONDS
-        return beat - time.monotonic() % beat + more
+        interval = self.interval_seconds
+        backoff = min(failures // 2, MAX_BACKOFF_INTERVALS - 1) * POLL_SECONDS
+        return interval - time.monotonic() % interval + backoff
 
-    def _listen(self) -> None:
+    def _poll_events(self) -> None:
         since = 0
-        while not self._ended.is_set():
-            self._answers.wait()
-            if self._ended.is_set():
+        while not self._stopped.is_set():
+            self._reachable.wait()
+            if self._stopped.is_set():
                 return
             try:
-                told = self._nodes.events(self.endpoint, since, wait=LISTEN_SECONDS)
+                response = self._client.events(self.endpoint, since, wait=LONG_POLL_SECONDS)
             except Refused:
-                self._ended.wait(NO_EVENTS_SECONDS)
+                self._stopped.wait(NO_EVENTS_SECONDS)
                 continue
             except ClientError:
-                self._answers.clear()
-                self.hurry()  # the node may be down, so check its status
+                self._reachable.clear()
+                self.poll_now()  # the node may be down, so check its status
                 continue
-            events, since = read_events(told, since)
+            events, since = parse_events(response, since)
             if events:
-                self._tell(Happened(self.endpoint, events))
+                self._callback(EventsReceived(self.endpoint, events))
             else:
-                self._ended.wait(BEAT_SECONDS)  # a stopping node responds at once; do not spin
+                self._stopped.wait(POLL_SECONDS)  # a stopping node responds at once; do not spin
 
 
-class Fleet:
+class PollerGroup:
     """Keeps one poller for each endpoint."""
 
-    def __init__(self, tell: Callable[[Finding], None]) -> None:
-        self._tell = tell
-        self._fetchers: dict[str, Fetcher] = {}
+    def __init__(self, callback: Callable[[PollResult], None]) -> None:
+        self._callback = callback
+        self._pollers: dict[str, Poller] = {}
 
-    def watch(self, endpoints: Iterable[str], *, hastily: bool) -> None:
+    def set_endpoints(self, endpoints: Iterable[str], *, fast: bool) -> None:
         """Poll exactly these endpoints, at the short interval if ``fast``."""
         wanted = set(endpoints)
-        for endpoint in self._fetchers.keys() - wanted:
-            self._fetchers.pop(endpoint).stop()
-        for endpoint in wanted - self._fetchers.keys():
-            nodes = Client([endpoint], timeout=PATIENCE_SECONDS, sessions=False)
-            self._fetchers[endpoint] = Fetcher(endpoint, self._tell, nodes)
-        for fetcher in self._fetchers.values():
-            fetcher.beat_seconds = HASTY_BEAT_SECONDS if hastily else BEAT_SECONDS
+        for endpoint in self._pollers.keys() - wanted:
+            self._pollers.pop(endpoint).stop()
+        for endpoint in wanted - self._pollers.keys():
+            client = Client([endpoint], timeout=STATUS_TIMEOUT_SECONDS, sessions=False)
+            self._pollers[endpoint] = Poller(endpoint, self._callback, client)
+        for poller in self._pollers.values():
+            poller.interval_seconds = FAST_POLL_SECONDS if fast else POLL_SECONDS
 
-    def hurry(self) -> None:
+    def poll_now(self) -> None:
         """Poll all endpoints now."""
-        for fetcher in self._fetchers.values():
-            fetcher.hurry()
+        for poller in self._pollers.values():
+            poller.poll_now()
 
     def stop(self) -> None:
-        self.watch((), hastily=False)
+        self.set_endpoints((), fast=False)

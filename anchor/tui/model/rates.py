@@ -13,10 +13,10 @@ if TYPE_CHECKING:
 
     from anchor.tui.model.status import Requests
 
-KEPT_SECONDS = 600
+HISTORY_SECONDS = 600
 """How much history is kept."""
 
-GAP_SECONDS = 10.0
+MAX_GAP_SECONDS = 10.0
 """After a longer gap between polls, no rate is derived."""
 
 
@@ -26,11 +26,11 @@ class Series:
 
     values: dict[int, float] = field(default_factory=dict)
 
-    def note(self, first: int, last: int, value: float) -> None:
+    def record(self, first: int, last: int, value: float) -> None:
         """Set the value for the seconds from ``first`` to ``last``, inclusive."""
         for second in range(first, last + 1):
             self.values[second] = value
-        oldest = last - KEPT_SECONDS
+        oldest = last - HISTORY_SECONDS
         while self.values and (first_kept := next(iter(self.values))) < oldest:
             del self.values[first_kept]
 
@@ -46,18 +46,18 @@ class Series:
         ]
 
     def _mean(self, first: int, seconds: int) -> float | None:
-        found = [
+        known = [
             self.values[second] for second in range(first, first + seconds) if second in self.values
         ]
-        return sum(found) / len(found) if found else None
+        return sum(known) / len(known) if known else None
 
 
 @dataclass(slots=True)
-class Flow:
+class RequestStats:
     """The rate and latency of one kind of request on one node."""
 
     rates: Series = field(default_factory=Series)
-    slowness: Series = field(default_factory=Series)
+    p99_history: Series = field(default_factory=Series)
     """The 99th percentile latency, in milliseconds."""
     rate: float | None = None
     """Requests per second at the last poll."""
@@ -66,7 +66,7 @@ class Flow:
     _total: int | None = None
     _at: float = 0.0
 
-    def note(
+    def record(
         self, at: float, total: int | None, p50_ms: float | None, p99_ms: float | None
     ) -> None:
         """Record the node's request counter and latencies at time ``at``."""
@@ -74,44 +74,46 @@ class Flow:
         before, since = self._total, self._at
         self._total, self._at, self.rate = total, at, None
         if p99_ms is not None:
-            self.slowness.note(int(at), int(at), p99_ms)
-        if total is None or before is None or not 0 < at - since <= GAP_SECONDS:
+            self.p99_history.record(int(at), int(at), p99_ms)
+        if total is None or before is None or not 0 < at - since <= MAX_GAP_SECONDS:
             return
         # A lower counter means that the node has restarted.
         self.rate = (total - before if total >= before else total) / (at - since)
-        self.rates.note(int(since) + 1, int(at), self.rate)
+        self.rates.record(int(since) + 1, int(at), self.rate)
 
-    def fall_silent(self) -> None:
+    def mark_unreachable(self) -> None:
         """Clear the current values, keeping the history."""
         self.rate = self.p50_ms = self.p99_ms = None
 
 
 @dataclass(slots=True)
-class Traffic:
+class ClusterRates:
     """The write and read statistics of all members, by member id."""
 
-    writes: dict[str, Flow] = field(default_factory=dict)
-    reads: dict[str, Flow] = field(default_factory=dict)
+    writes: dict[str, RequestStats] = field(default_factory=dict)
+    reads: dict[str, RequestStats] = field(default_factory=dict)
 
-    def note(self, member_id: str, at: float, requests: Requests) -> None:
+    def record(self, member_id: str, at: float, requests: Requests) -> None:
         """Record a member's request counters at time ``at``."""
         write, read = requests.write, requests.read
-        self.writes.setdefault(member_id, Flow()).note(
+        self.writes.setdefault(member_id, RequestStats()).record(
             at, requests.writes, write.p50_ms, write.p99_ms
         )
-        self.reads.setdefault(member_id, Flow()).note(at, requests.reads, read.p50_ms, read.p99_ms)
+        self.reads.setdefault(member_id, RequestStats()).record(
+            at, requests.reads, read.p50_ms, read.p99_ms
+        )
 
-    def fall_silent(self, member_id: str) -> None:
+    def mark_unreachable(self, member_id: str) -> None:
         """Clear the current values of an unreachable member."""
-        for flows in (self.writes, self.reads):
-            if member_id in flows:
-                flows[member_id].fall_silent()
+        for stats_by_member in (self.writes, self.reads):
+            if member_id in stats_by_member:
+                stats_by_member[member_id].mark_unreachable()
 
-    def of(self, member_id: str) -> Traffic:
+    def for_member(self, member_id: str) -> ClusterRates:
         """Return the statistics of one member."""
-        return Traffic(
-            *({each: flow for each, flow in flows.items() if each == member_id}
-              for flows in (self.writes, self.reads))
+        return ClusterRates(
+            *({node_id: stats for node_id, stats in stats_by_member.items() if node_id == member_id}
+              for stats_by_member in (self.writes, self.reads))
         )  # fmt: skip
 
 
@@ -124,28 +126,36 @@ class Total:
     p99_ms: float | None
 
 
-def total_of(flows: Mapping[str, Flow]) -> Total:
+def total_of(stats_by_member: Mapping[str, RequestStats]) -> Total:
     """Combine the current values of all members."""
-    rates = [flow.rate for flow in flows.values() if flow.rate is not None]
+    rates = [stats.rate for stats in stats_by_member.values() if stats.rate is not None]
     return Total(
         sum(rates) if rates else None,
-        max((flow.p50_ms for flow in flows.values() if flow.p50_ms is not None), default=None),
-        max((flow.p99_ms for flow in flows.values() if flow.p99_ms is not None), default=None),
+        max(
+            (stats.p50_ms for stats in stats_by_member.values() if stats.p50_ms is not None),
+            default=None,
+        ),
+        max(
+            (stats.p99_ms for stats in stats_by_member.values() if stats.p99_ms is not None),
+            default=None,
+        ),
     )
 
 
-def columns_of(
-    flows: Mapping[str, Flow], now: float, count: int, minutes: int = 5
+def rate_columns(
+    stats_by_member: Mapping[str, RequestStats], now: float, count: int, minutes: int = 5
 ) -> list[float | None]:
     """Return the summed rate of all members over the last minutes, in ``count`` columns."""
-    return _columns([flow.rates for flow in flows.values()], now, count, minutes, sum)
+    return _columns([stats.rates for stats in stats_by_member.values()], now, count, minutes, sum)
 
 
-def slowness_of(
-    flows: Mapping[str, Flow], now: float, count: int, minutes: int = 5
+def p99_columns(
+    stats_by_member: Mapping[str, RequestStats], now: float, count: int, minutes: int = 5
 ) -> list[float | None]:
     """Return the highest p99 latency of any member over the last minutes, in ``count`` columns."""
-    return _columns([flow.slowness for flow in flows.values()], now, count, minutes, max)
+    return _columns(
+        [stats.p99_history for stats in stats_by_member.values()], now, count, minutes, max
+    )
 
 
 def _columns(
@@ -156,8 +166,8 @@ def _columns(
     combine: Callable[[list[float]], float],
 ) -> list[float | None]:
     seconds_each = max(1, math.ceil(60 * minutes / max(1, count)))
-    each = [one.columns(now, count, seconds_each) for one in series]
+    rows = [member_series.columns(now, count, seconds_each) for member_series in series]
     return [
         combine(known) if (known := [value for value in column if value is not None]) else None
-        for column in zip(*each, strict=True)
+        for column in zip(*rows, strict=True)
     ] or [None] * count

@@ -104,48 +104,48 @@ class Event:
     """Whether it only repeats another node's event, by naming the leader that this one follows."""
 
 
-def read_status(answer: Mapping[str, Any]) -> Status:
+def parse_status(response: Mapping[str, Any]) -> Status:
     """Parse a response of ``/status``."""
-    fields = _Fields(answer)
+    fields = _Fields(response)
     return Status(
         node_id=fields.text("node_id"),
         cluster_id=fields.text("cluster_id"),
         role=fields.text("role"),
-        term=fields.whole("term") or 0,
+        term=fields.integer("term") or 0,
         leader_id=fields.text("leader_id") or None,
-        peers=tuple(_peer(_Fields(peer)) for peer in fields.several("peers")),
+        peers=tuple(_peer(_Fields(peer)) for peer in fields.objects("peers")),
         address=fields.text("address"),
         http_address=fields.text("http_address"),
-        commit_index=fields.whole("commit_index"),
-        applied_index=fields.whole("applied_index"),
-        last_log_index=fields.whole("last_log_index"),
-        first_log_index=fields.whole("first_log_index"),
-        snapshot_index=fields.whole("snapshot_index"),
+        commit_index=fields.integer("commit_index"),
+        applied_index=fields.integer("applied_index"),
+        last_log_index=fields.integer("last_log_index"),
+        first_log_index=fields.integer("first_log_index"),
+        snapshot_index=fields.integer("snapshot_index"),
         snapshot_time=_time(fields.text("snapshot_time")),
-        sessions=fields.whole("sessions"),
+        sessions=fields.integer("sessions"),
         uptime_seconds=fields.number("uptime_seconds"),
         version=fields.text("version"),
-        protocol_version=fields.whole("protocol_version"),
-        disk=_disk(fields.within("disk")),
-        requests=_requests(fields.within("requests")),
+        protocol_version=fields.integer("protocol_version"),
+        disk=_disk(fields.nested("disk")),
+        requests=_requests(fields.nested("requests")),
         certificate_days_left=fields.number("certificate_days_left"),
         wrong_cluster=fields.text("wrong_cluster"),
     )
 
 
-def read_events(answer: Mapping[str, Any], since: int) -> tuple[tuple[Event, ...], int]:
+def parse_events(response: Mapping[str, Any], since: int) -> tuple[tuple[Event, ...], int]:
     """Parse a response of ``/events`` into its events and the next value of ``since``."""
-    fields = _Fields(answer)
-    following = fields.whole("next")
-    events = tuple(read_event(event, "") for event in fields.several("events"))
-    return events, since if following is None else following
+    fields = _Fields(response)
+    next_number = fields.integer("next")
+    events = tuple(parse_event(event, "") for event in fields.objects("events"))
+    return events, since if next_number is None else next_number
 
 
-def read_event(event: Mapping[str, Any], node_id: str) -> Event:
+def parse_event(event: Mapping[str, Any], node_id: str) -> Event:
     """Parse one event."""
     fields = _Fields(event)
     return Event(
-        number=fields.whole("number") or 0,
+        number=fields.integer("number") or 0,
         time=_time(fields.text("time")),
         kind=fields.text("kind"),
         message=fields.text("message"),
@@ -161,36 +161,36 @@ class _Fields:
         self._fields = fields
 
     def text(self, name: str) -> str:
-        found = self._fields.get(name)
-        return found if isinstance(found, str) else ""
+        value = self._fields.get(name)
+        return value if isinstance(value, str) else ""
 
     def number(self, name: str) -> float | None:
-        found = self._fields.get(name)
-        return found if isinstance(found, int | float) and not isinstance(found, bool) else None
+        value = self._fields.get(name)
+        return value if isinstance(value, int | float) and not isinstance(value, bool) else None
 
-    def whole(self, name: str) -> int | None:
-        found = self._fields.get(name)
-        return found if isinstance(found, int) and not isinstance(found, bool) else None
+    def integer(self, name: str) -> int | None:
+        value = self._fields.get(name)
+        return value if isinstance(value, int) and not isinstance(value, bool) else None
 
-    def truth(self, name: str) -> bool | None:
-        found = self._fields.get(name)
-        return found if isinstance(found, bool) else None
+    def boolean(self, name: str) -> bool | None:
+        value = self._fields.get(name)
+        return value if isinstance(value, bool) else None
 
-    def within(self, name: str) -> _Fields:
-        found = self._fields.get(name)
-        return _Fields(found if isinstance(found, dict) else {})
+    def nested(self, name: str) -> _Fields:
+        value = self._fields.get(name)
+        return _Fields(value if isinstance(value, dict) else {})
 
-    def several(self, name: str) -> list[Mapping[str, Any]]:
-        found = self._fields.get(name)
-        return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []
+    def objects(self, name: str) -> list[Mapping[str, Any]]:
+        value = self._fields.get(name)
+        return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []
 
 
 def _peer(fields: _Fields) -> Peer:
     return Peer(
         id=fields.text("id"),
         role=fields.text("role"),
-        is_connected=fields.truth("connected"),
-        match_index=fields.whole("match_index"),
+        is_connected=fields.boolean("connected"),
+        match_index=fields.integer("match_index"),
         last_contact_ms=fields.number("last_contact_ms"),
         round_trip_ms=fields.number("round_trip_ms"),
         address=fields.text("address"),
@@ -200,21 +200,21 @@ def _peer(fields: _Fields) -> Peer:
 
 def _disk(fields: _Fields) -> Disk:
     return Disk(
-        used_bytes=fields.whole("used_bytes"),
-        free_bytes=fields.whole("free_bytes"),
-        reserve_bytes=fields.whole("reserve_bytes"),
-        quota_bytes=fields.whole("quota_bytes"),
-        is_full=bool(fields.truth("full")),
-        is_over_quota=bool(fields.truth("over_quota")),
+        used_bytes=fields.integer("used_bytes"),
+        free_bytes=fields.integer("free_bytes"),
+        reserve_bytes=fields.integer("reserve_bytes"),
+        quota_bytes=fields.integer("quota_bytes"),
+        is_full=bool(fields.boolean("full")),
+        is_over_quota=bool(fields.boolean("over_quota")),
     )
 
 
 def _requests(fields: _Fields) -> Requests:
     return Requests(
-        writes=fields.whole("writes"),
-        reads=fields.whole("reads"),
-        write=_latency(fields.within("write_ms")),
-        read=_latency(fields.within("read_ms")),
+        writes=fields.integer("writes"),
+        reads=fields.integer("reads"),
+        write=_latency(fields.nested("write_ms")),
+        read=_latency(fields.nested("read_ms")),
     )
 
 

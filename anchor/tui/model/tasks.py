@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Errands(Protocol):
+class TaskRunner(Protocol):
     """Runs jobs with a client and passes each result or exception to a callback."""
 
     def run(
         self,
         purpose: str,
         job: Callable[[DashboardClient], T],
-        then: Callable[[T | Exception], None],
+        on_done: Callable[[T | Exception], None],
         *,
         latest: bool = False,
     ) -> None:
@@ -33,40 +33,40 @@ class Errands(Protocol):
 
 
 @frozen
-class Done:
+class TaskDone:
     """A message that a task has finished. ``deliver`` calls its callback."""
 
     purpose: str
     deliver: Callable[[], None]
 
 
-class ThreadedErrands:
+class ThreadedTaskRunner:
     """Runs each job in its own thread. Everything else happens on the UI thread."""
 
     def __init__(
-        self, tell: Callable[[Done], None], addresses: Callable[[], Sequence[str]]
+        self, post: Callable[[TaskDone], None], addresses: Callable[[], Sequence[str]]
     ) -> None:
-        self._tell = tell
+        self._post = post
         self._addresses = addresses
-        self._under_way: set[str] = set()
+        self._running: set[str] = set()
         self._waiting: dict[str, list[Callable[[], None]]] = {}
 
     def run(
         self,
         purpose: str,
         job: Callable[[DashboardClient], Any],
-        then: Callable[[Any], None],
+        on_done: Callable[[Any], None],
         *,
         latest: bool = False,
     ) -> None:
         """Start a job, or queue it if one with the same purpose is running."""
-        if purpose in self._under_way:
+        if purpose in self._running:
             waiting = self._waiting.setdefault(purpose, [])
             if latest:
                 waiting.clear()
-            waiting.append(lambda: self.run(purpose, job, then))
+            waiting.append(lambda: self.run(purpose, job, on_done))
             return
-        self._under_way.add(purpose)
+        self._running.add(purpose)
         addresses = self._addresses()
 
         def work() -> None:
@@ -75,14 +75,14 @@ class ThreadedErrands:
                     result: object = job(client)
             except Exception as error:  # noqa: BLE001 - the callback displays every error
                 result = error
-            self._tell(Done(purpose, lambda: then(result)))
+            self._post(TaskDone(purpose, lambda: on_done(result)))
 
         threading.Thread(target=work, daemon=True, name=f"{purpose} task").start()
 
-    def finish(self, done: Done) -> None:
+    def finish(self, done: TaskDone) -> None:
         """Deliver a result and start the next queued task with the same purpose."""
-        self._under_way.discard(done.purpose)
+        self._running.discard(done.purpose)
         done.deliver()
         waiting = self._waiting.get(done.purpose)
-        if waiting and done.purpose not in self._under_way:
+        if waiting and done.purpose not in self._running:
             waiting.pop(0)()

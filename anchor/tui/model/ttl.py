@@ -8,37 +8,41 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.tui.widgets.text import span
+from anchor.tui.widgets.text import format_duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-AGAIN_SECONDS_MIN = 1.0
+MIN_RECHECK_SECONDS = 1.0
 
 
-class Ending(NamedTuple):
+class KeyExpiry(NamedTuple):
     """The cause of a key's expiry, as text, and the seconds left unless it is renewed."""
 
-    by: str
+    cause: str
     seconds_left: float
 
-    def after(self, seconds: float) -> Ending:
+    def after(self, seconds: float) -> KeyExpiry:
         """Return the expiry as it will be after this many seconds."""
         return self._replace(seconds_left=self.seconds_left - seconds)
 
     def __str__(self) -> str:
-        return f"expires in {span(self.seconds_left)}  {self.by}"
+        return f"expires in {format_duration(self.seconds_left)}  {self.cause}"
 
 
-def ending_in(told: Mapping[str, Any]) -> Ending | None:
+def parse_expiry(document: Mapping[str, Any]) -> KeyExpiry | None:
     """Parse a key's expiry, or None if it has none. Raises KeyError, TypeError or ValueError."""
-    if "ends" not in told:
+    if "ends" not in document:
         return None
-    ends = told["ends"]
-    by = f"session {ends['session']}" if "session" in ends else f"ttl {span(ends['ttl_seconds'])}"
-    return Ending(by, float(ends["seconds_left"]))
+    ends = document["ends"]
+    cause = (
+        f"session {ends['session']}"
+        if "session" in ends
+        else f"ttl {format_duration(ends['ttl_seconds'])}"
+    )
+    return KeyExpiry(cause, float(ends["seconds_left"]))
 
 
-def again_after(seconds_left: float) -> float:
+def recheck_delay(seconds_left: float) -> float:
     """Return the seconds until the expiry should be read again."""
-    return max(AGAIN_SECONDS_MIN, seconds_left / 2)
+    return max(MIN_RECHECK_SECONDS, seconds_left / 2)

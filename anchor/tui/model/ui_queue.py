@@ -19,45 +19,47 @@ if TYPE_CHECKING:
 Message = TypeVar("Message")
 
 
-class Inbox(Generic[Message]):
+class UiQueue(Generic[Message]):
     """A FIFO queue. Any thread may ``put``; one thread takes and waits."""
 
     def __init__(self) -> None:
-        self._news: collections.deque[Message] = collections.deque()
-        self._awake, self._wake = socket.socketpair()
-        self._awake.setblocking(False)
-        self._wake.setblocking(False)
+        self._messages: collections.deque[Message] = collections.deque()
+        self._reader, self._writer = socket.socketpair()
+        self._reader.setblocking(False)
+        self._writer.setblocking(False)
 
-    def put(self, news: Message, *, wakes: bool = True) -> None:
+    def put(self, message: Message, *, wakes: bool = True) -> None:
         """Queue a message. Unless ``wakes`` is False, also wake the UI thread."""
-        self._news.append(news)
+        self._messages.append(message)
         if not wakes:
             return
         with contextlib.suppress(OSError):  # full: already woken; closed: no reader
-            self._wake.send(b"\0")
+            self._writer.send(b"\0")
 
     def listen_to_signals(self) -> None:
         """Make signals end ``wait``, so that the loop runs after each signal handler."""
-        signal.set_wakeup_fd(self._wake.fileno(), warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
 
     def take(self) -> Iterator[Message]:
         """Yield all queued messages."""
         with contextlib.suppress(OSError):
-            self._awake.recv(4096)
-        while self._news:
-            yield self._news.popleft()
+            self._reader.recv(4096)
+        while self._messages:
+            yield self._messages.popleft()
 
     def wait(self, descriptor: int, seconds: float) -> bool:
         """Wait for a message or for input on a descriptor. Return True if the descriptor closed."""
         poll = select.poll()
-        poll.register(self._awake, select.POLLIN)
+        poll.register(self._reader, select.POLLIN)
         poll.register(descriptor, select.POLLIN)
-        ended = select.POLLHUP | select.POLLERR | select.POLLNVAL
-        return any(at == descriptor and what & ended for at, what in poll.poll(1000 * seconds))
+        closed = select.POLLHUP | select.POLLERR | select.POLLNVAL
+        return any(
+            ready == descriptor and events & closed for ready, events in poll.poll(1000 * seconds)
+        )
 
     def close(self) -> None:
         """Stop listening to signals and close the sockets."""
         if threading.current_thread() is threading.main_thread():
             signal.set_wakeup_fd(-1)
-        self._awake.close()
-        self._wake.close()
+        self._reader.close()
+        self._writer.close()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.frozen import frozen
 from anchor.tui.model.cluster import Cluster
-from anchor.tui.model.rates import Traffic
+from anchor.tui.model.rates import ClusterRates
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 
 @frozen
-class Report:
+class ViewModel:
     """The state at one instant. ``now`` is monotonic time and ``clock`` is wall-clock time."""
 
     now: float
     clock: dt.datetime
     cluster: Cluster = field(default_factory=Cluster)
-    traffic: Traffic = field(default_factory=Traffic)
+    rates: ClusterRates = field(default_factory=ClusterRates)
     events: tuple[Event, ...] = ()
     """The events of all members, oldest first."""
     leader_since: float | None = None
     """When the leader last changed or was lost; None if that was before the dashboard started."""
-    has_paused: bool = False
+    is_paused: bool = False

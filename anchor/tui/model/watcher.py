@@ -17,7 +17,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlencode
 
-from anchor.client.core.responses import NONSENSE
+from anchor.client.core.responses import PARSE_ERRORS
 from anchor.client.entries import bytes_of
 from anchor.frozen import frozen
 from anchor.settings import split_address
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 WAKE_SECONDS = 0.25
 """Changes wake the UI thread at most this often. Others wait for its next iteration."""
 
-LINES_MAX, BYTES_MAX = 300, 256 << 10
+MAX_LINES, MAX_BYTES = 300, 256 << 10
 """If more than this arrives within a second, the watch pauses for ``PAUSE_SECONDS``."""
 
-DEAF_SECONDS = 2.0
+PAUSE_SECONDS = 2.0
 
-SILENCE_SECONDS = 15.0
+READ_TIMEOUT_SECONDS = 15.0
 """A node sends progress every 5 s. After this long without any, the watch starts afresh."""
 
 RETRY_SECONDS = 1.0
@@ -42,7 +42,7 @@ NO_WATCH_SECONDS = 60.0
 
 
 @frozen
-class Changed:
+class KeysChanged:
     """Keys under a prefix have changed. ``keys`` is None if any of them may have.
 
     ``revision`` is the revision that the node reported, or 0.
@@ -53,111 +53,117 @@ class Changed:
     revision: int = 0
 
 
-class Tell(Protocol):
+class ChangeCallback(Protocol):
     """A thread-safe callback for changes. With ``wakes=False``, the UI thread is not woken."""
 
-    def __call__(self, news: Changed, /, *, wakes: bool = True) -> None: ...
+    def __call__(self, change: KeysChanged, /, *, wakes: bool = True) -> None: ...
 
 
-class Follower:
+class WatchThread:
     """Watches one prefix on one endpoint until it is stopped.
 
     It reports the changes after revision ``since``, or from now on if that is None.
     """
 
-    def __init__(self, endpoint: str, prefix: bytes, tell: Tell, since: int | None = None) -> None:
+    def __init__(
+        self, endpoint: str, prefix: bytes, callback: ChangeCallback, since: int | None = None
+    ) -> None:
         self.endpoint = endpoint
         self.prefix = prefix
         self.since = since
-        self._tell = tell
+        self._callback = callback
         self._woke_at = 0.0
-        self._ended = threading.Event()
+        self._stopped = threading.Event()
         self._socket: socket.socket | None = None
         threading.Thread(target=self._run, daemon=True, name=f"{endpoint} watch").start()
 
     def stop(self) -> None:
         """Stop the watch without waiting for its thread."""
-        self._ended.set()
+        self._stopped.set()
         if self._socket is not None:
             with contextlib.suppress(OSError):  # already closed
                 self._socket.shutdown(socket.SHUT_RDWR)
 
     def _run(self) -> None:
-        while not self._ended.is_set():
+        while not self._stopped.is_set():
             pause_seconds = RETRY_SECONDS
             try:
-                pause_seconds = self._listen()
+                pause_seconds = self._read_stream()
             except TimeoutError:
                 self.since = None  # the revision may be from a cluster that was replaced
-            except (OSError, http.client.HTTPException, *NONSENSE):
+            except (OSError, http.client.HTTPException, *PARSE_ERRORS):
                 pass  # a broken connection, or not an anchor node; resume later
-            self._ended.wait(pause_seconds)
+            self._stopped.wait(pause_seconds)
 
-    def _listen(self) -> float:
+    def _read_stream(self) -> float:
         """Read one watch stream, and return the seconds to wait before the next."""
         host, port = split_address(self.endpoint)
-        with closing(http.client.HTTPConnection(host, port, timeout=SILENCE_SECONDS)) as connection:
+        with closing(
+            http.client.HTTPConnection(host, port, timeout=READ_TIMEOUT_SECONDS)
+        ) as connection:
             connection.connect()
             self._socket = connection.sock
-            if self._ended.is_set():
+            if self._stopped.is_set():
                 return 0.0
-            asked = {"prefix": self.prefix, "since": self.since}
-            query = urlencode({name: value for name, value in asked.items() if value is not None})
+            parameters = {"prefix": self.prefix, "since": self.since}
+            query = urlencode(
+                {name: value for name, value in parameters.items() if value is not None}
+            )
             connection.request("GET", f"/watch?{query}")
-            answer = connection.getresponse()
-            if answer.status == http.client.NOT_FOUND:
+            response = connection.getresponse()
+            if response.status == http.client.NOT_FOUND:
                 return NO_WATCH_SECONDS
-            if answer.status != http.client.OK:
-                return self._refused(json.loads(answer.read(1 << 16)).get("code"))
+            if response.status != http.client.OK:
+                return self._retry_delay(json.loads(response.read(1 << 16)).get("code"))
             if self.since is None:
-                self.since = int(answer.headers["X-Revision"])
+                self.since = int(response.headers["X-Revision"])
                 # Earlier changes were not observed.
-                self._say(Changed(self.prefix, None, self.since))
-            for line in _lines_of(answer):
-                told = json.loads(line)
-                if "error" in told:
-                    return self._refused(told["error"])
-                self._take(told)
+                self._notify(KeysChanged(self.prefix, None, self.since))
+            for line in _limited_lines(response):
+                event = json.loads(line)
+                if "error" in event:
+                    return self._retry_delay(event["error"])
+                self._on_event(event)
         self.since = None
-        self._say(Changed(self.prefix, None))
-        return DEAF_SECONDS
+        self._notify(KeysChanged(self.prefix, None))
+        return PAUSE_SECONDS
 
-    def _take(self, told: dict[str, Any]) -> None:
-        revision = int(told["revision"])
-        if "more" not in told:  # otherwise the revision is incomplete
+    def _on_event(self, event: dict[str, Any]) -> None:
+        revision = int(event["revision"])
+        if "more" not in event:  # otherwise the revision is incomplete
             self.since = revision
-        if "key" not in told:
-            self._tell(Changed(self.prefix, (), revision), wakes=False)
+        if "key" not in event:
+            self._callback(KeysChanged(self.prefix, (), revision), wakes=False)
             return
-        keys = (bytes_of(told["key"], told.get("key_encoding", "utf-8")),)
-        self._say(Changed(self.prefix, keys, revision))
+        keys = (bytes_of(event["key"], event.get("key_encoding", "utf-8")),)
+        self._notify(KeysChanged(self.prefix, keys, revision))
 
-    def _say(self, news: Changed) -> None:
+    def _notify(self, change: KeysChanged) -> None:
         now = time.monotonic()
         wakes = now >= self._woke_at + WAKE_SECONDS
         if wakes:
             self._woke_at = now
-        self._tell(news, wakes=wakes)
+        self._callback(change, wakes=wakes)
 
-    def _refused(self, code: object) -> float:
+    def _retry_delay(self, code: object) -> float:
         if code == "compacted" and self.since is not None:
             self.since = None
             return 0.0
         return NO_WATCH_SECONDS if code == "upgrade_in_progress" else RETRY_SECONDS
 
 
-def _lines_of(answer: http.client.HTTPResponse) -> Iterator[bytes]:
+def _limited_lines(response: http.client.HTTPResponse) -> Iterator[bytes]:
     """Yield lines until the rate limit is exceeded; raises OSError if the stream ends.
 
     Whitespace means that the node has not reached the start revision, and counts as a timeout.
     """
     second_ends_at, lines, size_bytes = 0.0, 0, 0
-    while lines < LINES_MAX and size_bytes < BYTES_MAX:
-        if answer.length != 0 and answer.peek(1)[:1].isspace():
+    while lines < MAX_LINES and size_bytes < MAX_BYTES:
+        if response.length != 0 and response.peek(1)[:1].isspace():
             raise TimeoutError
-        line = answer.readline(BYTES_MAX)
+        line = response.readline(MAX_BYTES)
         if not line.endswith(b"\n"):
-            if len(line) >= BYTES_MAX:  # http.client may return more than was requested
+            if len(line) >= MAX_BYTES:  # http.client may return more than was requested
                 return
             raise ConnectionError
         now = time.monotonic()
@@ -168,25 +174,25 @@ def _lines_of(answer: http.client.HTTPResponse) -> Iterator[bytes]:
         yield line
 
 
-class Following:
+class KeyWatch:
     """Manages the dashboard's single watch."""
 
-    def __init__(self, tell: Tell) -> None:
-        self._tell = tell
-        self._follower: Follower | None = None
+    def __init__(self, callback: ChangeCallback) -> None:
+        self._callback = callback
+        self._thread: WatchThread | None = None
 
-    def follow(self, endpoint: str, prefix: bytes) -> None:
+    def watch(self, endpoint: str, prefix: bytes) -> None:
         """Watch this prefix on this endpoint, replacing any other watch."""
-        before = self._follower
-        if before is not None:
-            if (before.endpoint, before.prefix) == (endpoint, prefix):
+        previous = self._thread
+        if previous is not None:
+            if (previous.endpoint, previous.prefix) == (endpoint, prefix):
                 return
-            before.stop()
-        since = before.since if before is not None and before.prefix == prefix else None
-        self._follower = Follower(endpoint, prefix, self._tell, since)
+            previous.stop()
+        since = previous.since if previous is not None and previous.prefix == prefix else None
+        self._thread = WatchThread(endpoint, prefix, self._callback, since)
 
     def stop(self) -> None:
         """Stop watching."""
-        if self._follower is not None:
-            self._follower.stop()
-            self._follower = None
+        if self._thread is not None:
+            self._thread.stop()
+            self._thread = None

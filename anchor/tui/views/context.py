@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.canvas import Style
 
 if TYPE_CHECKING:
-    from anchor.tui.model.tasks import Errands
-    from anchor.tui.model.view_model import Report
-    from anchor.tui.widgets.canvas import Picture
-    from anchor.tui.widgets.confirm import Question
+    from anchor.tui.model.tasks import TaskRunner
+    from anchor.tui.model.view_model import ViewModel
+    from anchor.tui.widgets.canvas import Canvas
+    from anchor.tui.widgets.confirm import ConfirmDialog
 
 Hint = tuple[str, str]
 """A key and its action, shown in the status line."""
 
 
-class Desk(Protocol):
+class ViewContext(Protocol):
     """The state and services that the dashboard offers to its views."""
 
-    report: Report
-    errands: Errands
+    model: ViewModel
+    tasks: TaskRunner
     is_read_only: bool
 
     @property
@@ -33,10 +33,10 @@ class Desk(Protocol):
     def show(self, name: str) -> View:
         """Switch to a view and return it."""
 
-    def say(self, text: str, ink: Ink = Ink.PLAIN) -> None:
+    def notify(self, text: str, style: Style = Style.PLAIN) -> None:
         """Show a message in the status line until the next key press."""
 
-    def ask(self, question: Question) -> None:
+    def confirm(self, dialog: ConfirmDialog) -> None:
         """Open a confirmation dialog."""
 
     def may_write(self) -> bool:
@@ -46,7 +46,7 @@ class Desk(Protocol):
 class View(Protocol):
     """One screen of the dashboard."""
 
-    def draw(self, picture: Picture) -> None:
+    def draw(self, canvas: Canvas) -> None:
         """Draw the view."""
 
     def press(self, key: str) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.text import clip, width_of
 
 if TYPE_CHECKING:
@@ -12,50 +12,50 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.tui.model.status import Event
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.canvas import Canvas
 
-NARROW = 70
-SAME_SECONDS = 10.0
+KIND_MIN_WIDTH = 70
+DUPLICATE_SECONDS = 10.0
 """Identical events from two nodes within this time count as one."""
 
 
 def draw_events(
-    picture: Picture, events: Sequence[Event], zone: dt.tzinfo | None, cursor: int | None = None
+    canvas: Canvas, events: Sequence[Event], zone: dt.tzinfo | None, cursor: int | None = None
 ) -> None:
     """Draw one event per row in the given order, with times in ``zone``."""
     node_cells = min(16, max((width_of(event.node_id) for event in events), default=0))
-    for y, event in enumerate(events[: picture.height]):
+    for y, event in enumerate(events[: canvas.height]):
         time = event.time.astimezone(zone) if event.time else None
-        x = picture.put(0, y, f"{time:%H:%M:%S}" if time else " " * 8, Ink.FAINT) + 2
-        if picture.width >= NARROW:
-            picture.put(x, y, event.kind, Ink.FAINT)
+        x = canvas.put(0, y, f"{time:%H:%M:%S}" if time else " " * 8, Style.FAINT) + 2
+        if canvas.width >= KIND_MIN_WIDTH:
+            canvas.put(x, y, event.kind, Style.FAINT)
             x += len("membership") + 2
-        picture.put(x, y, clip(event.node_id, node_cells), Ink.PLAIN)
+        canvas.put(x, y, clip(event.node_id, node_cells), Style.PLAIN)
         x += node_cells + 2
-        picture.put(x, y, clip(event.message, picture.width - x), ink_of(event))
+        canvas.put(x, y, clip(event.message, canvas.width - x), event_style(event))
         if y == cursor:
-            picture.mark(0, y, picture.width)
+            canvas.mark(0, y, canvas.width)
 
 
-def first_told(events: Sequence[Event]) -> list[Event]:
+def without_duplicates(events: Sequence[Event]) -> list[Event]:
     """Drop the events that repeat another node's, since every member logs most changes."""
-    told: dict[tuple[str, str], Event] = {}
+    last_seen: dict[tuple[str, str], Event] = {}
     kept = []
     for event in events:
-        before = told.get((event.kind, event.message))
-        if event.is_echo or (before is not None and _is_told_again(before, event)):
+        previous = last_seen.get((event.kind, event.message))
+        if event.is_echo or (previous is not None and _is_duplicate(previous, event)):
             continue
-        told[event.kind, event.message] = event
+        last_seen[event.kind, event.message] = event
         kept.append(event)
     return kept
 
 
-def _is_told_again(before: Event, event: Event) -> bool:
-    if before.node_id == event.node_id or before.time is None or event.time is None:
+def _is_duplicate(previous: Event, event: Event) -> bool:
+    if previous.node_id == event.node_id or previous.time is None or event.time is None:
         return False
-    return abs((event.time - before.time).total_seconds()) < SAME_SECONDS
+    return abs((event.time - previous.time).total_seconds()) < DUPLICATE_SECONDS
 
 
-def ink_of(event: Event) -> Ink:
+def event_style(event: Event) -> Style:
     """Return an event's style. Winning an election is emphasized."""
-    return Ink.STRONG if event.message.startswith("became leader") else Ink.PLAIN
+    return Style.STRONG if event.message.startswith("became leader") else Style.PLAIN

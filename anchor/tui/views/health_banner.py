@@ -4,108 +4,112 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.model.cluster import Cluster, Verdict
-from anchor.tui.widgets.canvas import Ink
+from anchor.tui.model.cluster import Cluster, Health
+from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.charts import NUMERALS
-from anchor.tui.widgets.text import clip, span
+from anchor.tui.widgets.text import clip, format_duration
 
 if TYPE_CHECKING:
-    from anchor.tui.model.view_model import Report
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.model.view_model import ViewModel
+    from anchor.tui.widgets.canvas import Canvas
 
 ROWS = 3
 NUMERAL_CELLS = 6  # including its margins
 
-_INKS = {
-    Verdict.SAFE: Ink.GOOD,
-    Verdict.EDGE: Ink.WARN,
-    Verdict.LEADERLESS: Ink.WARN,
-    Verdict.LOST: Ink.BAD,
-    Verdict.FOUNDING: Ink.WARN,
-    Verdict.UNKNOWN: Ink.BAD,
+_STYLES = {
+    Health.SAFE: Style.GOOD,
+    Health.NO_SPARE: Style.WARN,
+    Health.LEADERLESS: Style.WARN,
+    Health.QUORUM_LOST: Style.BAD,
+    Health.BOOTSTRAPPING: Style.WARN,
+    Health.UNKNOWN: Style.BAD,
 }
 
 
-def ink_of(verdict: Verdict) -> Ink:
+def health_style(health: Health) -> Style:
     """Return the style for a health state."""
-    return _INKS[verdict]
+    return _STYLES[health]
 
 
-def draw_verdict(picture: Picture, report: Report) -> None:
+def draw_banner(canvas: Canvas, model: ViewModel) -> None:
     """Draw a large numeral and three lines of text."""
-    cluster = report.cluster
-    ink = ink_of(cluster.verdict)
+    cluster = model.cluster
+    style = health_style(cluster.health)
     for y, row in enumerate(NUMERALS[_numeral(cluster)]):
-        picture.put(1, y, row, ink)
-    headline, meaning, reason = wording(report)
-    left, room = NUMERAL_CELLS, picture.width - NUMERAL_CELLS
-    picture.put(left, 0, clip(headline, room), Ink.STRONG)
-    picture.put(left, 1, clip(meaning, room), ink)
-    picture.put(left, 2, clip(reason, room), Ink.FAINT)
+        canvas.put(1, y, row, style)
+    headline, consequence, reason = banner_lines(model)
+    left, text_width = NUMERAL_CELLS, canvas.width - NUMERAL_CELLS
+    canvas.put(left, 0, clip(headline, text_width), Style.STRONG)
+    canvas.put(left, 1, clip(consequence, text_width), style)
+    canvas.put(left, 2, clip(reason, text_width), Style.FAINT)
 
 
 def _numeral(cluster: Cluster) -> str:
-    match cluster.verdict:
-        case Verdict.SAFE | Verdict.EDGE:
-            return str(cluster.spare) if cluster.spare <= 4 else "+"
-        case Verdict.LEADERLESS | Verdict.FOUNDING:
+    match cluster.health:
+        case Health.SAFE | Health.NO_SPARE:
+            return str(cluster.fault_tolerance) if cluster.fault_tolerance <= 4 else "+"
+        case Health.LEADERLESS | Health.BOOTSTRAPPING:
             return "?"
         case _:
             return "!"
 
 
-_REFUSALS = ("unauthenticated", "forbidden")  # error codes at the start of a message
+_DENIAL_CODES = ("unauthenticated", "forbidden")  # error codes at the start of a message
 
 
-def wording(report: Report) -> tuple[str, str, str]:
+def banner_lines(model: ViewModel) -> tuple[str, str, str]:
     """Return the banner's lines: the headline, its consequence and the details."""
-    cluster = report.cluster
-    since = report.leader_since
-    lasting = f" for {span(report.now - since)}" if since is not None else ""
-    up, voters, needed = cluster.voters_up, cluster.voters, cluster.needed
-    reason = f"{up} of {voters} voters up, {needed} needed"
-    match cluster.verdict:
-        case Verdict.SAFE | Verdict.EDGE:
+    cluster = model.cluster
+    since = model.leader_since
+    duration = f" for {format_duration(model.now - since)}" if since is not None else ""
+    up, voters, quorum = cluster.voters_up, cluster.voters, cluster.quorum
+    reason = f"{up} of {voters} voters up, {quorum} needed"
+    match cluster.health:
+        case Health.SAFE | Health.NO_SPARE:
             return (
                 f"{cluster.leader_id} leads",
-                _spare(cluster),
-                f"{reason} · term {cluster.term}{lasting}",
+                _describe_tolerance(cluster),
+                f"{reason} · term {cluster.term}{duration}",
             )
-        case Verdict.LEADERLESS:
-            return f"No leader{lasting}", "Writes wait for an election", reason
-        case Verdict.LOST:
-            missing = needed - up
+        case Health.LEADERLESS:
+            return f"No leader{duration}", "Writes wait for an election", reason
+        case Health.QUORUM_LOST:
+            missing = quorum - up
             nodes = "one more node" if missing == 1 else f"{missing} more nodes"
             return "Quorum lost", f"Writes wait until {nodes} can vote", reason
-        case Verdict.FOUNDING:
+        case Health.BOOTSTRAPPING:
             return "No cluster yet", "Nodes look for each other", "None of them has a vote"
-        case _ if any(sighting.error.startswith(_REFUSALS) for sighting in cluster.silent):
+        case _ if any(sample.error.startswith(_DENIAL_CODES) for sample in cluster.unreachable):
             return (
                 "Access denied",
                 "Permission to see the state is required; give a token with --token-file",
-                _silence(cluster),
+                _describe_errors(cluster),
             )
         case _:
             return (
                 "No node responds",
                 "Retrying; set the addresses with --endpoints",
-                _silence(cluster),
+                _describe_errors(cluster),
             )
 
 
-def _spare(cluster: Cluster) -> str:
+def _describe_tolerance(cluster: Cluster) -> str:
     if cluster.voters == 1:
         return "A single node: its failure stops everything"
-    if cluster.spare == 0:
+    if cluster.fault_tolerance == 0:
         return "No more node may fail"
-    return "1 more node may fail" if cluster.spare == 1 else f"{cluster.spare} more nodes may fail"
+    return (
+        "1 more node may fail"
+        if cluster.fault_tolerance == 1
+        else f"{cluster.fault_tolerance} more nodes may fail"
+    )
 
 
-def _silence(cluster: Cluster) -> str:
-    return "  ".join(sighting.error or sighting.endpoint for sighting in cluster.silent)
+def _describe_errors(cluster: Cluster) -> str:
+    return "  ".join(sample.error or sample.endpoint for sample in cluster.unreachable)
 
 
-def in_one_line(report: Report) -> str:
+def summary_line(model: ViewModel) -> str:
     """Return a one-line summary, for a terminal that is too small for anything else."""
-    headline, meaning, _ = wording(report)
-    return f"{headline}. {meaning}."
+    headline, consequence, _ = banner_lines(model)
+    return f"{headline}. {consequence}."

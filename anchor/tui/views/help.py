@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 from anchor.tui.commands import COMMANDS
 from anchor.tui.views.overview_panels import halves
-from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.tui.views.context import Desk, Hint
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.views.context import Hint, ViewContext
+    from anchor.tui.widgets.canvas import Canvas
 
 KEYS = (
     ("Everywhere", ""),
@@ -40,29 +40,29 @@ KEYS = (
 """Keys and their actions. A line without an action is a heading."""
 
 LEFT_CELLS = 25
-ROOMY = 96
+TWO_COLUMN_WIDTH = 96
 """From this width on, keys and commands are shown side by side."""
 
 
 class HelpView:
     """Lists all key bindings and commands."""
 
-    def __init__(self, desk: Desk) -> None:
-        self._desk = desk
+    def __init__(self, context: ViewContext) -> None:
+        self._context = context
         self._top = 0
 
-    def draw(self, picture: Picture) -> None:
+    def draw(self, canvas: Canvas) -> None:
         """Draw two columns, or one scrolling column on a narrow terminal."""
         commands = [("Commands", "")]
         commands += [(f":{command.synopsis}", command.summary) for command in COMMANDS.values()]
-        if picture.width >= ROOMY:
-            left, right = halves(picture)
+        if canvas.width >= TWO_COLUMN_WIDTH:
+            left, right = halves(canvas)
             _draw(left, KEYS)
             _draw(right, commands)
             return
         lines = [*KEYS, *commands]
-        self._top = max(0, min(self._top, len(lines) - picture.height))
-        _draw(picture, lines[self._top :])
+        self._top = max(0, min(self._top, len(lines) - canvas.height))
+        _draw(canvas, lines[self._top :])
 
     def press(self, key: str) -> bool:
         rows = {
@@ -79,11 +79,11 @@ class HelpView:
         return [("j k", "scroll"), ("Esc", "back")]
 
 
-def _draw(picture: Picture, lines: Sequence[tuple[str, str]]) -> None:
-    left = min(LEFT_CELLS, max(len(key) for key, _ in lines) + 2, picture.width // 2)
-    for y, (key, meaning) in enumerate(lines[: picture.height]):
-        if not meaning:
-            picture.put(0, y, key.upper(), Ink.FAINT)
+def _draw(canvas: Canvas, lines: Sequence[tuple[str, str]]) -> None:
+    left = min(LEFT_CELLS, max(len(key) for key, _ in lines) + 2, canvas.width // 2)
+    for y, (key, action) in enumerate(lines[: canvas.height]):
+        if not action:
+            canvas.put(0, y, key.upper(), Style.FAINT)
             continue
-        picture.put(1, y, clip(key, left - 1), Ink.STRONG)
-        picture.put(left + 1, y, clip(meaning, picture.width - left - 1))
+        canvas.put(1, y, clip(key, left - 1), Style.STRONG)
+        canvas.put(left + 1, y, clip(action, canvas.width - left - 1))

@@ -11,17 +11,17 @@ import math
 from bisect import bisect_left
 from typing import TYPE_CHECKING
 
-from anchor.tui.model.ttl import again_after
+from anchor.tui.model.ttl import recheck_delay
 from anchor.tui.widgets.cursor import Cursor
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.client import Client, KeyPage, ListedKey
-    from anchor.tui.views.context import Desk
+    from anchor.tui.views.context import ViewContext
 
-PAGE_KEYS, PAGE_KEYS_MAX = 200, 1000
-AHEAD_KEYS = 50
+PAGE_KEYS, MAX_PAGE_KEYS = 200, 1000
+PREFETCH_KEYS = 50
 DELIMITER = b"/"
 
 REREAD_SECONDS = 0.5
@@ -31,11 +31,11 @@ MARK_SECONDS = 3.0
 NEW, CHANGED = "+", "•"
 
 
-class Listing:
+class KeyList:
     """The loaded keys under ``prefix``, and the cursor among them."""
 
-    def __init__(self, desk: Desk) -> None:
-        self._desk = desk
+    def __init__(self, context: ViewContext) -> None:
+        self._context = context
         self.prefix = b""
         self.entries: list[ListedKey] = []
         self.cursor = Cursor()
@@ -47,18 +47,18 @@ class Listing:
         self._times_opened = 0
         self._is_rereading = False
         self._reread_at = 0.0
-        self._sure_from = 0  # earlier rows may be stale
+        self._fresh_from = 0  # earlier rows may be stale
         # keys changed since the last load; None if nothing changed
-        self._told: set[bytes] | None = None
-        self._ends_at: dict[bytes, float] = {}  # by key, on the view model's clock
-        self._again_at = math.inf  # when to reload the expiry times
+        self._changed_keys: set[bytes] | None = None
+        self._expires_at: dict[bytes, float] = {}  # by key, on the view model's clock
+        self._recheck_at = math.inf  # when to reload the expiry times
         # By key: the change marker and when it disappears; None until it is first drawn.
         self._marks: dict[bytes, tuple[str, float | None]] = {}
 
     @property
     def current(self) -> ListedKey | None:
         """The entry under the cursor."""
-        return self.entries[self.cursor.at] if 0 <= self.cursor.at < len(self.entries) else None
+        return self.entries[self.cursor.row] if 0 <= self.cursor.row < len(self.entries) else None
 
     def open(self, prefix: bytes, seek: bytes | None = None) -> None:
         """List a prefix, with the cursor on ``seek`` if that key is on the first page."""
@@ -71,17 +71,17 @@ class Listing:
         self.is_complete = False
         self.is_loading = False
         self._times_opened += 1
-        self._sure_from = 0
-        self._told = None
+        self._fresh_from = 0
+        self._changed_keys = None
         self._load()
 
     def reload(self) -> None:
         """Reload from the start, keeping the cursor on its key."""
         self.open(self.prefix, self.current.key if self.current else None)
 
-    def look_ahead(self) -> None:
+    def prefetch(self) -> None:
         """Load the next page if the cursor is near the end."""
-        near = self.cursor.at >= len(self.entries) - AHEAD_KEYS
+        near = self.cursor.row >= len(self.entries) - PREFETCH_KEYS
         if near and not self.is_complete and not self.is_loading and not self.error:
             self._load()
 
@@ -92,13 +92,13 @@ class Listing:
         def read(client: Client) -> KeyPage:
             return client.keys(prefix, after=after, limit=PAGE_KEYS, delimiter=DELIMITER)
 
-        def take(page: KeyPage | Exception) -> None:
+        def on_done(page: KeyPage | Exception) -> None:
             if (prefix, after) == (self.prefix, self._after):
-                self._take(page)
+                self._add_page(page)
 
-        self._desk.errands.run("keys", read, take, latest=True)
+        self._context.tasks.run("keys", read, on_done, latest=True)
 
-    def _take(self, page: KeyPage | Exception) -> None:
+    def _add_page(self, page: KeyPage | Exception) -> None:
         self.is_loading = False
         if isinstance(page, Exception):
             self.error = str(page)
@@ -106,101 +106,101 @@ class Listing:
         self.error = ""
         if self._after is None:
             self.entries = []
-            self._again_at = math.inf
-        self._count_down(self.entries, page.entries)
+            self._recheck_at = math.inf
+        self._record_expiry(self.entries, page.entries)
         self.entries += page.entries
         self._after = page.next
         self.is_complete = page.next is None
         if self._seek is not None:
             keys = [entry.key for entry in self.entries]
-            self.cursor.at = keys.index(self._seek) if self._seek in keys else 0
+            self.cursor.row = keys.index(self._seek) if self._seek in keys else 0
             self._seek = None
-        self.cursor.at = max(0, min(self.cursor.at, len(self.entries) - 1))
+        self.cursor.row = max(0, min(self.cursor.row, len(self.entries) - 1))
 
     # ----------------------------------------------------------------- live updates
 
     @property
     def has_changed(self) -> bool:
         """Whether anything has changed since the last load."""
-        return self._told is not None
+        return self._changed_keys is not None
 
-    def note(self, keys: Sequence[bytes]) -> None:
+    def mark_changed(self, keys: Sequence[bytes]) -> None:
         """Record that these keys, and possibly others, have changed."""
-        self._told = self._told or set()
+        self._changed_keys = self._changed_keys or set()
         for key in keys:
             end = key.find(DELIMITER, len(self.prefix))
-            self._told.add(key if end < 0 else key[: end + len(DELIMITER)])
+            self._changed_keys.add(key if end < 0 else key[: end + len(DELIMITER)])
 
-    def keep_up(self, now: float) -> None:
+    def refresh_if_stale(self, now: float) -> None:
         """Reload the visible keys if they may be stale."""
         self._marks = {
-            key: (sign, until or now + MARK_SECONDS)
-            for key, (sign, until) in self._marks.items()
+            key: (marker, until or now + MARK_SECONDS)
+            for key, (marker, until) in self._marks.items()
             if until is None or until > now
         }
-        is_old = self._told is not None or self.cursor.top < self._sure_from
-        is_old = is_old or now >= self._again_at
-        if not is_old or self._is_rereading or self.is_loading:
+        is_stale = self._changed_keys is not None or self.cursor.top < self._fresh_from
+        is_stale = is_stale or now >= self._recheck_at
+        if not is_stale or self._is_rereading or self.is_loading:
             return
         if now < self._reread_at + REREAD_SECONDS:
             return
         self._reread_at = now
         self._is_rereading = True
-        told, self._told = self._told or set(), None
-        prefix, start = self.prefix, max(0, self.cursor.top - AHEAD_KEYS)
+        changed_keys, self._changed_keys = self._changed_keys or set(), None
+        prefix, start = self.prefix, max(0, self.cursor.top - PREFETCH_KEYS)
         after = self.entries[start - 1].key if start else None
-        limit = min(PAGE_KEYS_MAX, max(PAGE_KEYS, self.cursor.at - start + 2 * AHEAD_KEYS))
+        limit = min(MAX_PAGE_KEYS, max(PAGE_KEYS, self.cursor.row - start + 2 * PREFETCH_KEYS))
         times_opened = self._times_opened
 
         def read(client: Client) -> KeyPage:
             return client.keys(prefix, after=after, limit=limit, delimiter=DELIMITER)
 
-        def take(page: KeyPage | Exception) -> None:
+        def on_done(page: KeyPage | Exception) -> None:
             self._is_rereading = False
             if isinstance(page, Exception):
-                self.note(tuple(told))  # retry later
+                self.mark_changed(tuple(changed_keys))  # retry later
             elif times_opened == self._times_opened:
-                self._put(start, page, told)
+                self._replace_from(start, page, changed_keys)
 
-        self._desk.errands.run("changes", read, take)
+        self._context.tasks.run("changes", read, on_done)
 
-    def _put(self, start: int, page: KeyPage, told: set[bytes]) -> None:
+    def _replace_from(self, start: int, page: KeyPage, changed_keys: set[bytes]) -> None:
         """Replace the entries from ``start`` on, keeping the cursor and scroll on their keys."""
         entries, cursor = self.entries, self.cursor
-        self._mark(entries[start:], page, told)
-        at, top = (
-            entries[row].key if row < len(entries) else b"" for row in (cursor.at, cursor.top)
+        self._mark(entries[start:], page, changed_keys)
+        cursor_key, top_key = (
+            entries[row].key if row < len(entries) else b"" for row in (cursor.row, cursor.top)
         )
-        self._again_at = math.inf
-        self._count_down(entries[:start], page.entries)
+        self._recheck_at = math.inf
+        self._record_expiry(entries[:start], page.entries)
         self.entries = [*entries[:start], *page.entries]
         self._after = page.next
         self.is_complete = page.next is None
         self.is_loading = False
         self.error = ""
-        self._sure_from = start
-        cursor.at = self._row_of(at)
-        cursor.top = self._row_of(top) if cursor.top else 0
+        self._fresh_from = start
+        cursor.row = self._row_of(cursor_key)
+        cursor.top = self._row_of(top_key) if cursor.top else 0
 
-    def _count_down(self, kept: Sequence[ListedKey], read: Sequence[ListedKey]) -> None:
+    def _record_expiry(self, kept: Sequence[ListedKey], loaded: Sequence[ListedKey]) -> None:
         """Record the expiry times of newly loaded entries, and retain those of ``kept``."""
-        now = self._desk.report.now
-        before = self._ends_at
-        self._ends_at = {
+        now = self._context.model.now
+        before = self._expires_at
+        self._expires_at = {
             entry.key: before[entry.key] for entry in kept if entry.seconds_left is not None
         }
-        for entry in read:
+        for entry in loaded:
             if entry.seconds_left is not None:
-                self._ends_at[entry.key] = now + entry.seconds_left
-                self._again_at = min(self._again_at, now + again_after(entry.seconds_left))
+                self._expires_at[entry.key] = now + entry.seconds_left
+                self._recheck_at = min(self._recheck_at, now + recheck_delay(entry.seconds_left))
 
     def seconds_left(self, entry: ListedKey) -> float | None:
         """Return the seconds until a key expires, or None if it does not."""
         if entry.seconds_left is None:
             return None
-        return self._ends_at[entry.key] - self._desk.report.now
+        return self._expires_at[entry.key] - self._context.model.now
 
-    def _mark(self, before: Sequence[ListedKey], page: KeyPage, told: set[bytes]) -> None:
+    def _mark(self, before: Sequence[ListedKey], page: KeyPage, changed_keys: set[bytes]) -> None:
         """Mark the new and the changed keys for a few seconds."""
         known = {entry.key: entry for entry in before}
         last = before[-1].key if before else b""
@@ -208,7 +208,7 @@ class Listing:
             if entry.key not in known:
                 if self.is_complete or entry.key < last:  # otherwise it just had not been loaded
                     self._marks[entry.key] = NEW, None
-            elif entry != known[entry.key] or entry.key in told:
+            elif entry != known[entry.key] or entry.key in changed_keys:
                 self._marks[entry.key] = CHANGED, None
 
     def mark_of(self, key: bytes) -> str:

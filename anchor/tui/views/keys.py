@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.model.revision_times import Ages
-from anchor.tui.views.key_list import DELIMITER, Listing, parent_of
-from anchor.tui.views.overview_panels import ROOMY, halves
+from anchor.tui.model.revision_times import RevisionTimes
+from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
+from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, halves
 from anchor.tui.views.value_pane import ValuePane
-from anchor.tui.widgets.canvas import Ink
-from anchor.tui.widgets.confirm import Question
-from anchor.tui.widgets.line_input import Line
-from anchor.tui.widgets.text import clip, size, span
+from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.confirm import ConfirmDialog
+from anchor.tui.widgets.line_input import LineInput
+from anchor.tui.widgets.text import clip, format_duration, format_size
 
 if TYPE_CHECKING:
     from anchor.client import Client, ListedKey
-    from anchor.tui.model.watcher import Changed
-    from anchor.tui.views.context import Desk, Hint
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.model.watcher import KeysChanged
+    from anchor.tui.views.context import Hint, ViewContext
+    from anchor.tui.widgets.canvas import Canvas
 
 HEADING_ROWS = 2
 SIZE_CELLS = 10
@@ -27,50 +27,50 @@ SIZE_CELLS = 10
 class KeysView:
     """Browses keys like files: a prefix that ends in a slash opens like a directory."""
 
-    def __init__(self, desk: Desk) -> None:
-        self._desk = desk
-        self._listing = Listing(desk)
-        self._ages = Ages()
-        self._value = ValuePane(desk, self._ages)
-        self._filter: Line | None = None
+    def __init__(self, context: ViewContext) -> None:
+        self._context = context
+        self._key_list = KeyList(context)
+        self._revision_times = RevisionTimes()
+        self._value = ValuePane(context, self._revision_times)
+        self._filter: LineInput | None = None
         self._base = b""  # the prefix at which the filter was started
-        self._reads_value = False  # whether key presses scroll the value
+        self._value_has_focus = False  # whether key presses scroll the value
         self._is_open = False
         self._shown_key: bytes | None = None
 
     def open(self, prefix: bytes, key: bytes | None = None) -> None:
         """List a prefix, and optionally show one key's value."""
         self._is_open = True
-        self._reads_value = key is not None
-        self._listing.open(prefix, key)
+        self._value_has_focus = key is not None
+        self._key_list.open(prefix, key)
         if key is not None:
             self._shown_key = key
             self._value.open(key)
 
     def refresh(self) -> None:
         """Reload the list and the value."""
-        self._listing.reload()
+        self._key_list.reload()
         if self._shown_key is not None and not self._value.is_editing:
             self._value.open(self._shown_key)
 
     @property
     def prefix(self) -> bytes:
         """The prefix of the listed keys."""
-        return self._listing.prefix
+        return self._key_list.prefix
 
     @property
-    def is_behind(self) -> bool:
+    def is_stale(self) -> bool:
         """Whether something has changed since it was loaded."""
-        return self._listing.has_changed or self._value.is_behind
+        return self._key_list.has_changed or self._value.is_stale
 
-    def note(self, changed: Changed) -> None:
+    def on_keys_changed(self, changed: KeysChanged) -> None:
         """Record that keys have changed; they are reloaded before the next frame."""
-        self._ages.note(changed.revision, self._desk.report.now)
+        self._revision_times.record(changed.revision, self._context.model.now)
         if changed.prefix != self.prefix or changed.keys == ():
             return
-        self._listing.note(changed.keys or ())
+        self._key_list.mark_changed(changed.keys or ())
         if changed.keys is None or self._shown_key in changed.keys:
-            self._value.note()
+            self._value.mark_changed()
 
     # ----------------------------------------------------------------- input
 
@@ -86,17 +86,17 @@ class KeysView:
     def _act(self, key: str) -> bool:
         match key:
             case "/":
-                self._filter, self._base = Line(), self._listing.prefix
+                self._filter, self._base = LineInput(), self._key_list.prefix
             case "b":
                 self._value.go_back()
-                self._reads_value = self._value.is_looking_back or self._reads_value
+                self._value_has_focus = self._value.shows_history or self._value_has_focus
             case "a":
                 self._value.go_forward()
             case "v":
-                self._value.change_form()
+                self._value.next_format()
             case "e":
                 self._value.edit()
-                self._reads_value = self._value.is_editing or self._reads_value
+                self._value_has_focus = self._value.is_editing or self._value_has_focus
             case "d" | "delete":
                 self._delete()
             case _:
@@ -104,18 +104,18 @@ class KeysView:
         return True
 
     def _move(self, key: str) -> bool:
-        listing = self._listing
+        key_list = self._key_list
         if key in {"esc", "left", "h", "backspace"}:
-            if self._value.is_looking_back:
-                self._value.return_to_now()
-            elif self._reads_value:
-                self._reads_value = False
-            elif listing.prefix:
-                listing.open(parent_of(listing.prefix), listing.prefix)
+            if self._value.shows_history:
+                self._value.show_current()
+            elif self._value_has_focus:
+                self._value_has_focus = False
+            elif key_list.prefix:
+                key_list.open(parent_of(key_list.prefix), key_list.prefix)
             else:
                 return False
             return True
-        if self._reads_value:
+        if self._value_has_focus:
             rows = {"j": 1, "down": 1, "k": -1, "up": -1, "pagedown": 10, "pageup": -10,
                     "g": -1 << 30, "home": -1 << 30, "G": 1 << 30, "end": 1 << 30}  # fmt: skip
             self._value.scroll(rows.get(key, 0))
@@ -123,136 +123,140 @@ class KeysView:
         if key in {"enter", "right", "l"}:
             self._enter()
             return True
-        return listing.cursor.press(key, len(listing.entries))
+        return key_list.cursor.press(key, len(key_list.entries))
 
     def _enter(self) -> None:
-        current = self._listing.current
+        current = self._key_list.current
         if current is not None and current.is_prefix:
-            self._listing.open(current.key)
-            self._listing.cursor.at = 0
+            self._key_list.open(current.key)
+            self._key_list.cursor.row = 0
         elif current is not None:
-            self._reads_value = True
+            self._value_has_focus = True
 
-    def _type(self, line: Line, key: str) -> None:
+    def _type(self, line: LineInput, key: str) -> None:
         if key == "enter":
             self._filter = None
         elif key == "esc":
             self._filter = None
-            self._listing.open(self._base)
+            self._key_list.open(self._base)
         elif line.press(key):
-            self._listing.open(self._base + line.text.encode(errors="surrogateescape"))
+            self._key_list.open(self._base + line.text.encode(errors="surrogateescape"))
 
     def _delete(self) -> None:
         entry = self._value.entry
-        if entry is None or not self._desk.may_write():
+        if entry is None or not self._context.may_write():
             return
         name = entry.key.decode(errors="backslashreplace")
 
         def delete(client: Client) -> None:
             client.delete_if(entry.key, entry.mod_index)
 
-        def take(failed: Exception | None) -> None:
-            if failed:
-                self._desk.say(f"Not deleted: {failed}", Ink.BAD)
+        def on_done(error: Exception | None) -> None:
+            if error:
+                self._context.notify(f"Not deleted: {error}", Style.BAD)
             else:
-                self._desk.say(f"{name} is deleted", Ink.GOOD)
-            self._reads_value = False
+                self._context.notify(f"{name} is deleted", Style.GOOD)
+            self._value_has_focus = False
             self.refresh()
 
-        what = f"This deletes {size(len(entry.value))}, unless the key has changed meanwhile"
-        question = Question(
-            f"Delete {name}?", [(what, Ink.WARN)], "yes",
-            lambda: self._desk.errands.run("save", delete, take),
+        consequence = (
+            f"This deletes {format_size(len(entry.value))}, unless the key has changed meanwhile"
+        )
+        dialog = ConfirmDialog(
+            f"Delete {name}?", [(consequence, Style.WARN)], "yes",
+            lambda: self._context.tasks.run("save", delete, on_done),
         )  # fmt: skip
-        self._desk.ask(question)
+        self._context.confirm(dialog)
 
     def click(self, _x: int, y: int) -> None:
         """Move the cursor to the clicked key, or open it if the cursor is already there."""
-        at = self._listing.cursor.top + y - HEADING_ROWS
-        if y < HEADING_ROWS or at >= len(self._listing.entries) or self._value.is_editing:
+        index = self._key_list.cursor.top + y - HEADING_ROWS
+        if y < HEADING_ROWS or index >= len(self._key_list.entries) or self._value.is_editing:
             return
-        self._reads_value = False
-        if at == self._listing.cursor.at:
+        self._value_has_focus = False
+        if index == self._key_list.cursor.row:
             self._enter()
-        self._listing.cursor.at = at
+        self._key_list.cursor.row = index
 
     def hints(self) -> list[Hint]:
         if self._value.is_editing:
             return [("Ctrl-S", "save"), ("Esc", "cancel")]
         if self._filter is not None:
             return [("↵", "keep"), ("Esc", "all keys")]
-        if self._value.is_looking_back:
+        if self._value.shows_history:
             return [("b a", "before, after"), ("Esc", "now"), ("v", "form"), ("e", "edit")]
-        if self._reads_value:
-            before = [("b", "before")] if self._value.has_past else []
+        if self._value_has_focus:
+            before = [("b", "before")] if self._value.has_history else []
             return [("Esc", "back"), *before, ("v", "form"), ("e", "edit"), ("d", "delete")]
-        back = [("Esc", "back")] if self._listing.prefix else []
+        back = [("Esc", "back")] if self._key_list.prefix else []
         return [("↵", "open"), *back, ("/", "find"), ("v", "form"), ("e", "edit"), ("d", "delete")]
 
     # ----------------------------------------------------------------- drawing
 
-    def draw(self, picture: Picture) -> None:
+    def draw(self, canvas: Canvas) -> None:
         """Draw the list and the value side by side, or only one of them on a narrow terminal."""
         if not self._is_open:
             self.open(b"")
-        self._listing.look_ahead()
-        if not self._desk.report.has_paused:
-            self._listing.keep_up(self._desk.report.now)
-            self._value.keep_up(self._desk.report.now)
+        self._key_list.prefetch()
+        if not self._context.model.is_paused:
+            self._key_list.refresh_if_stale(self._context.model.now)
+            self._value.refresh_if_stale(self._context.model.now)
         self._follow_cursor()
-        if picture.width >= ROOMY:
-            left, right = halves(picture)
+        if canvas.width >= TWO_COLUMN_WIDTH:
+            left, right = halves(canvas)
             self._draw_keys(left)
             self._value.draw(right)
-        elif self._reads_value:
-            self._value.draw(picture)
+        elif self._value_has_focus:
+            self._value.draw(canvas)
         else:
-            self._draw_keys(picture)
+            self._draw_keys(canvas)
 
     def _follow_cursor(self) -> None:
         """Load the value of the key under the cursor."""
-        if self._reads_value or self._listing.is_loading:
+        if self._value_has_focus or self._key_list.is_loading:
             return
-        current = self._listing.current
+        current = self._key_list.current
         key = current.key if current is not None and not current.is_prefix else None
         if key != self._shown_key:
             self._shown_key = key
             self._value.open(key)
 
-    def _draw_keys(self, picture: Picture) -> None:
-        listing = self._listing
-        x = picture.put(0, 0, "KEYS", Ink.FAINT) + 2
+    def _draw_keys(self, canvas: Canvas) -> None:
+        key_list = self._key_list
+        x = canvas.put(0, 0, "KEYS", Style.FAINT) + 2
         if self._filter is None:
-            where = listing.prefix.decode(errors="backslashreplace")
-            picture.put(x, 0, clip(where, picture.width - x), Ink.STRONG)
+            prefix_text = key_list.prefix.decode(errors="backslashreplace")
+            canvas.put(x, 0, clip(prefix_text, canvas.width - x), Style.STRONG)
         else:
             base = self._base.decode(errors="backslashreplace")
-            self._filter.draw(picture.part(x, 0, picture.width - x, 1), 0, base)
-        rows = picture.part(0, HEADING_ROWS, picture.width, picture.height - HEADING_ROWS)
-        if not listing.entries:
-            text = listing.error or ("reading…" if listing.is_loading else "There are no keys here")
-            rows.put(0, 0, clip(text, rows.width), Ink.FAINT)
+            self._filter.draw(canvas.part(x, 0, canvas.width - x, 1), 0, base)
+        rows = canvas.part(0, HEADING_ROWS, canvas.width, canvas.height - HEADING_ROWS)
+        if not key_list.entries:
+            text = key_list.error or (
+                "reading…" if key_list.is_loading else "There are no keys here"
+            )
+            rows.put(0, 0, clip(text, rows.width), Style.FAINT)
             return
-        shown = listing.cursor.window(len(listing.entries), rows.height)
-        for y, at in enumerate(shown):
-            self._draw_key(rows, y, listing.entries[at])
-        rows.mark(0, listing.cursor.at - shown.start, rows.width)
+        visible = key_list.cursor.window(len(key_list.entries), rows.height)
+        for y, index in enumerate(visible):
+            self._draw_key(rows, y, key_list.entries[index])
+        rows.mark(0, key_list.cursor.row - visible.start, rows.width)
 
-    def _draw_key(self, picture: Picture, y: int, entry: ListedKey) -> None:
+    def _draw_key(self, canvas: Canvas, y: int, entry: ListedKey) -> None:
         """Draw one key's row, without the parent prefix."""
-        below = parent_of(self._listing.prefix + b"." + DELIMITER)
-        name = entry.key[len(below) :].decode(errors="backslashreplace")
-        sign = self._listing.mark_of(entry.key)
-        if sign:
-            picture.put(0, y, sign, Ink.ACCENT)
+        parent = parent_of(self._key_list.prefix + b"." + DELIMITER)
+        name = entry.key[len(parent) :].decode(errors="backslashreplace")
+        marker = self._key_list.mark_of(entry.key)
+        if marker:
+            canvas.put(0, y, marker, Style.ACCENT)
         if entry.is_prefix:
-            if not sign:
-                picture.put(0, y, "▸", Ink.FAINT)
-            picture.put(2, y, clip(name, picture.width - 2), Ink.ACCENT)
+            if not marker:
+                canvas.put(0, y, "▸", Style.FAINT)
+            canvas.put(2, y, clip(name, canvas.width - 2), Style.ACCENT)
             return
-        x = picture.put_right(picture.width, y, size(entry.size_bytes), Ink.FAINT)
-        seconds_left = self._listing.seconds_left(entry)
+        x = canvas.put_right(canvas.width, y, format_size(entry.size_bytes), Style.FAINT)
+        seconds_left = self._key_list.seconds_left(entry)
         if seconds_left is not None:
-            left = f"{span(seconds_left)} left"
-            x = picture.put_right(picture.width - SIZE_CELLS, y, left, Ink.FAINT)
-        picture.put(2, y, clip(name, x - 3), Ink.STRONG if sign else Ink.PLAIN)
+            left = f"{format_duration(seconds_left)} left"
+            x = canvas.put_right(canvas.width - SIZE_CELLS, y, left, Style.FAINT)
+        canvas.put(2, y, clip(name, x - 3), Style.STRONG if marker else Style.PLAIN)

@@ -5,19 +5,19 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.cursor import Cursor
-from anchor.tui.widgets.line_input import Line
+from anchor.tui.widgets.line_input import LineInput
 from anchor.tui.widgets.table import Column, draw_table
-from anchor.tui.widgets.text import UNKNOWN, clip, count, span
+from anchor.tui.widgets.text import UNKNOWN, clip, format_count, format_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.tui.model.client import DashboardClient
-    from anchor.tui.model.locks import LockPage, Place
-    from anchor.tui.views.context import Desk, Hint
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.model.locks import LockEntry, LockPage
+    from anchor.tui.views.context import Hint, ViewContext
+    from anchor.tui.widgets.canvas import Canvas
 
 REREAD_SECONDS = 1.0
 REREAD_SHARE = 1 / 20
@@ -29,64 +29,64 @@ HEADING_ROWS = 2
 class LocksView:
     """Polls the locks while it is visible, because session renewals produce no watch events."""
 
-    def __init__(self, desk: Desk, show_key: Callable[[bytes], None]) -> None:
-        self._desk = desk
+    def __init__(self, context: ViewContext, show_key: Callable[[bytes], None]) -> None:
+        self._context = context
         self._show_key = show_key
-        self._places: Sequence[Place] = ()
+        self._entries: Sequence[LockEntry] = ()
         self._has_more = False
-        self._trouble = "reading…"
+        self._message = "reading…"
         self._cursor = Cursor()
-        self._filter = Line()
+        self._filter = LineInput()
         self._is_typing = False
         self._is_reading = False
         self._read_at = 0.0
-        self._again_at = 0.0
+        self._next_poll_at = 0.0
 
     def refresh(self) -> None:
         """Reload before the next frame."""
-        self._again_at = 0.0
+        self._next_poll_at = 0.0
 
-    def _keep_up(self, now: float) -> None:
-        if self._is_reading or now < self._again_at:
+    def _poll(self, now: float) -> None:
+        if self._is_reading or now < self._next_poll_at:
             return
         self._is_reading = True
         prefix = self._filter.text.encode(errors="surrogateescape")
 
         def read(client: DashboardClient) -> tuple[LockPage | None, float]:
-            began = monotonic()
-            return client.locks(prefix), monotonic() - began
+            started_at = monotonic()
+            return client.locks(prefix), monotonic() - started_at
 
-        def take(found: tuple[LockPage | None, float] | Exception) -> None:
+        def on_done(result: tuple[LockPage | None, float] | Exception) -> None:
             self._is_reading = False
-            self._again_at = now + REREAD_SECONDS
-            if isinstance(found, Exception):
-                self._trouble = str(found)
+            self._next_poll_at = now + REREAD_SECONDS
+            if isinstance(result, Exception):
+                self._message = str(result)
                 return
-            page, seconds = found
-            self._again_at = now + max(REREAD_SECONDS, seconds / REREAD_SHARE)
+            page, seconds = result
+            self._next_poll_at = now + max(REREAD_SECONDS, seconds / REREAD_SHARE)
             if prefix != self._filter.text.encode(errors="surrogateescape"):
-                self._again_at = 0.0
+                self._next_poll_at = 0.0
             elif page is None:
-                self._trouble = "This cluster's version cannot list locks"
+                self._message = "This cluster's version cannot list locks"
             else:
-                self._take(page)
+                self._set_page(page)
 
-        self._desk.errands.run("locks", read, take)
+        self._context.tasks.run("locks", read, on_done)
 
-    def _take(self, page: LockPage) -> None:
+    def _set_page(self, page: LockPage) -> None:
         """Show a new page, keeping the cursor on the same entry."""
         current = self._current
-        self._places, self._has_more = page
-        self._trouble = "" if self._places else "No locks are held"
-        self._read_at = self._desk.report.now
-        keys = [place.key for place in self._places]
+        self._entries, self._has_more = page
+        self._message = "" if self._entries else "No locks are held"
+        self._read_at = self._context.model.now
+        keys = [entry.key for entry in self._entries]
         if current is not None and current.key in keys:
-            self._cursor.at = keys.index(current.key)
+            self._cursor.row = keys.index(current.key)
 
     @property
-    def _current(self) -> Place | None:
-        at = self._cursor.at
-        return self._places[at] if 0 <= at < len(self._places) else None
+    def _current(self) -> LockEntry | None:
+        index = self._cursor.row
+        return self._entries[index] if 0 <= index < len(self._entries) else None
 
     # ----------------------------------------------------------------- input
 
@@ -100,7 +100,7 @@ class LocksView:
         elif key in {"enter", "right", "l"}:
             self._open()
         else:
-            return self._cursor.press(key, len(self._places))
+            return self._cursor.press(key, len(self._entries))
         return True
 
     def _type(self, key: str) -> None:
@@ -118,12 +118,12 @@ class LocksView:
 
     def click(self, _x: int, y: int) -> None:
         """Move the cursor to the clicked entry, or open it if the cursor is already there."""
-        at = self._cursor.top + y - HEADING_ROWS - 1
-        if y <= HEADING_ROWS or at >= len(self._places):
+        index = self._cursor.top + y - HEADING_ROWS - 1
+        if y <= HEADING_ROWS or index >= len(self._entries):
             return
-        if at == self._cursor.at:
+        if index == self._cursor.row:
             self._open()
-        self._cursor.at = at
+        self._cursor.row = index
 
     def hints(self) -> list[Hint]:
         if self._is_typing:
@@ -132,41 +132,42 @@ class LocksView:
 
     # ----------------------------------------------------------------- drawing
 
-    def draw(self, picture: Picture) -> None:
+    def draw(self, canvas: Canvas) -> None:
         """Draw one row for each holder and waiter."""
-        if not self._desk.report.has_paused:
-            self._keep_up(self._desk.report.now)
-        x = picture.put(0, 0, "LOCKS", Ink.FAINT) + 2
+        if not self._context.model.is_paused:
+            self._poll(self._context.model.now)
+        x = canvas.put(0, 0, "LOCKS", Style.FAINT) + 2
         if self._is_typing:
-            self._filter.draw(picture.part(x, 0, picture.width - x, 1))
+            self._filter.draw(canvas.part(x, 0, canvas.width - x, 1))
         else:
-            picture.put(x, 0, clip(self._filter.text, picture.width - x), Ink.STRONG)
-        rows = picture.part(0, HEADING_ROWS, picture.width, picture.height - HEADING_ROWS)
-        if not self._places:
-            rows.put(0, 0, clip(self._trouble, rows.width), Ink.FAINT)
+            canvas.put(x, 0, clip(self._filter.text, canvas.width - x), Style.STRONG)
+        rows = canvas.part(0, HEADING_ROWS, canvas.width, canvas.height - HEADING_ROWS)
+        if not self._entries:
+            rows.put(0, 0, clip(self._message, rows.width), Style.FAINT)
             return
-        shown = self._cursor.window(len(self._places), rows.height - 1 - self._has_more)
-        draw_table(rows, self._columns(self._places[shown.start : shown.stop]))
-        rows.mark(0, 1 + self._cursor.at - shown.start, rows.width)
+        visible = self._cursor.window(len(self._entries), rows.height - 1 - self._has_more)
+        draw_table(rows, self._columns(self._entries[visible.start : visible.stop]))
+        rows.mark(0, 1 + self._cursor.row - visible.start, rows.width)
         if self._has_more:
-            rows.put(0, rows.height - 1, "There are more: / finds them by name", Ink.FAINT)
+            rows.put(0, rows.height - 1, "There are more: / finds them by name", Style.FAINT)
 
-    def _columns(self, places: Sequence[Place]) -> list[Column]:
-        passed = self._desk.report.now - self._read_at
-        inks = [Ink.PLAIN if place.holds else Ink.FAINT for place in places]
+    def _columns(self, entries: Sequence[LockEntry]) -> list[Column]:
+        elapsed = self._context.model.now - self._read_at
+        styles = [Style.PLAIN if entry.holds else Style.FAINT for entry in entries]
         names = [
-            _text(place.lock) if place.holds or at == 0 else "" for at, place in enumerate(places)
+            _text(entry.lock) if entry.holds or index == 0 else ""
+            for index, entry in enumerate(entries)
         ]
-        states = ["held by" if place.holds else "waits" for place in places]
-        whos = [UNKNOWN if place.who is None else _text(place.who) for place in places]
-        tokens = [count(place.token) for place in places]
-        times = [span(place.seconds_left - passed) for place in places]
+        states = ["held by" if entry.holds else "waits" for entry in entries]
+        labels = [UNKNOWN if entry.label is None else _text(entry.label) for entry in entries]
+        tokens = [format_count(entry.token) for entry in entries]
+        times = [format_duration(entry.seconds_left - elapsed) for entry in entries]
         return [
-            Column("LOCK", [(name, Ink.STRONG) for name in names], 5, to_the_right=False),
-            Column("", list(zip(states, inks, strict=True)), 3, to_the_right=False),
-            Column("WHO", list(zip(whos, inks, strict=True)), 4, to_the_right=False),
-            Column("TOKEN", list(zip(tokens, inks, strict=True)), 1),
-            Column("TIME LEFT", list(zip(times, inks, strict=True)), 2),
+            Column("LOCK", [(name, Style.STRONG) for name in names], 5, align_right=False),
+            Column("", list(zip(states, styles, strict=True)), 3, align_right=False),
+            Column("WHO", list(zip(labels, styles, strict=True)), 4, align_right=False),
+            Column("TOKEN", list(zip(tokens, styles, strict=True)), 1),
+            Column("TIME LEFT", list(zip(times, styles, strict=True)), 2),
         ]
 
 

@@ -6,28 +6,28 @@ import shlex
 from typing import TYPE_CHECKING
 
 from anchor.tui.commands import COMMANDS
-from anchor.tui.widgets.line_input import Line
+from anchor.tui.widgets.line_input import LineInput
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.client import Client, KeyPage
-    from anchor.tui.views.context import Desk
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.views.context import ViewContext
+    from anchor.tui.widgets.canvas import Canvas
 
 HISTORY_LINES = 200
 COMPLETED_KEYS = 100
-_TAKE_KEYS = ("get", "put", "del", "ls")
-_TAKE_MEMBERS = ("member remove", "transfer")
+_KEY_COMMANDS = ("get", "put", "del", "ls")
+_MEMBER_COMMANDS = ("member remove", "transfer")
 
 
 class Prompt:
     """Edits a command line and runs it on Enter."""
 
-    def __init__(self, desk: Desk, run: Callable[[str], None]) -> None:
-        self._desk = desk
+    def __init__(self, context: ViewContext, run: Callable[[str], None]) -> None:
+        self._context = context
         self._run = run
-        self._line = Line()
+        self._line = LineInput()
         self._history: list[str] = []
         self._back = 0  # the position in the history, counted from the end
         self._choices = ""
@@ -36,7 +36,7 @@ class Prompt:
     def open(self) -> None:
         """Open the prompt with an empty line."""
         self.is_open = True
-        self._line = Line()
+        self._line = LineInput()
         self._back = 0
         self._choices = ""
 
@@ -54,14 +54,14 @@ class Prompt:
         else:
             self._line.press(key)
 
-    def draw(self, picture: Picture) -> None:
+    def draw(self, canvas: Canvas) -> None:
         """Draw the prompt in the last row, and any completions above it."""
-        row = picture.height - 1
-        picture.part(0, row, picture.width, 1).clear()
-        self._line.draw(picture, row, ":")
+        row = canvas.height - 1
+        canvas.part(0, row, canvas.width, 1).clear()
+        self._line.draw(canvas, row, ":")
         if self._choices:
-            picture.part(0, row - 1, picture.width, 1).clear()
-            picture.put(1, row - 1, self._choices)
+            canvas.part(0, row - 1, canvas.width, 1).clear()
+            canvas.put(1, row - 1, self._choices)
 
     def _enter(self, text: str) -> None:
         if text.strip() and text not in self._history[-1:]:
@@ -81,10 +81,10 @@ class Prompt:
             self._offer(text, [f"{name} " for name in COMMANDS])
             return
         typed = text.removeprefix(f"{command} ")
-        if command in _TAKE_MEMBERS:
-            ids = [member.id for member in self._desk.report.cluster.members]
+        if command in _MEMBER_COMMANDS:
+            ids = [member.id for member in self._context.model.cluster.members]
             self._offer(text, [f"{command} {member_id}" for member_id in ids])
-        elif command in _TAKE_KEYS and " " not in typed:
+        elif command in _KEY_COMMANDS and " " not in typed:
             self._complete_key(command, typed)
 
     def _complete_key(self, command: str, typed: str) -> None:
@@ -93,24 +93,28 @@ class Prompt:
         def read(client: Client) -> KeyPage:
             return client.keys(typed, limit=COMPLETED_KEYS, delimiter=b"/")
 
-        def take(page: KeyPage | Exception) -> None:
+        def on_done(page: KeyPage | Exception) -> None:
             if isinstance(page, Exception) or text != self._line.text or not self.is_open:
                 return
             keys = [entry.key.decode(errors="surrogateescape") for entry in page.entries]
             self._offer(text, [f"{command} {shlex.quote(key)}" for key in keys])
 
-        self._desk.errands.run("completion", read, take, latest=True)
+        self._context.tasks.run("completion", read, on_done, latest=True)
 
     def _offer(self, text: str, lines: Iterable[str]) -> None:
         """Extend the line to the common prefix of its completions, and list them if several."""
-        fitting = [line for line in lines if line.startswith(text)]
-        if not fitting:
+        matches = [line for line in lines if line.startswith(text)]
+        if not matches:
             return
-        first, last = min(fitting), max(fitting)  # their common prefix is that of all
+        first, last = min(matches), max(matches)  # their common prefix is that of all
         length = next(
-            (at for at, pair in enumerate(zip(first, last, strict=False)) if pair[0] != pair[1]),
+            (
+                index
+                for index, pair in enumerate(zip(first, last, strict=False))
+                if pair[0] != pair[1]
+            ),
             len(first),
         )
         self._line.replace(first[:length])
-        if len(fitting) > 1:
-            self._choices = "  ".join(line.split()[-1] for line in fitting)
+        if len(matches) > 1:
+            self._choices = "  ".join(line.split()[-1] for line in matches)

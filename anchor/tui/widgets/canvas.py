@@ -9,10 +9,10 @@ from __future__ import annotations
 import enum
 from typing import TypeAlias
 
-from anchor.tui.widgets.text import cells_of, shown
+from anchor.tui.widgets.text import cells_of, escape
 
 
-class Ink(enum.Enum):
+class Style(enum.Enum):
     """The meaning of a cell."""
 
     PLAIN = "text"
@@ -24,13 +24,13 @@ class Ink(enum.Enum):
     BAD = "error"
 
 
-Cell: TypeAlias = tuple[str, Ink, bool]
+Cell: TypeAlias = tuple[str, Style, bool]
 """A character, its style and whether it is highlighted. An empty one follows a wide character."""
 
-BLANK: Cell = (" ", Ink.PLAIN, False)
+BLANK: Cell = (" ", Style.PLAIN, False)
 
 
-class Picture:
+class Canvas:
     """A rectangle of cells. Drawing outside it is clipped and never fails."""
 
     def __init__(self, width: int, height: int) -> None:
@@ -40,52 +40,52 @@ class Picture:
         self._left = 0
         self._top = 0
 
-    def part(self, x: int, y: int, width: int, height: int) -> Picture:
+    def part(self, x: int, y: int, width: int, height: int) -> Canvas:
         """Return a sub-canvas that shares its cells with this one."""
-        part = Picture(0, 0)
+        part = Canvas(0, 0)
         part.rows = self.rows
         part.width = max(0, min(width, self.width - x))
         part.height = max(0, min(height, self.height - y))
         part._left, part._top = self._left + x, self._top + y
         return part
 
-    def put(self, x: int, y: int, text: str, ink: Ink = Ink.PLAIN) -> int:
+    def put(self, x: int, y: int, text: str, style: Style = Style.PLAIN) -> int:
         """Write text starting at a cell, and return the column after it."""
         end = x
         if not 0 <= y < self.height:
-            return x + sum(width for _, width in cells_of(shown(text)))
+            return x + sum(width for _, width in cells_of(escape(text)))
         row = self.rows[self._top + y]
-        for character, width in cells_of(shown(text)):
+        for character, width in cells_of(escape(text)):
             if end >= 0 and end + width <= self.width:
-                at = self._left + end
-                marked = row[at][2]
-                row[at] = (character, ink, marked)
+                column = self._left + end
+                marked = row[column][2]
+                row[column] = (character, style, marked)
                 if width == 2:
-                    row[at + 1] = ("", ink, marked)
+                    row[column + 1] = ("", style, marked)
             end += width
         return end
 
-    def put_right(self, x: int, y: int, text: str, ink: Ink = Ink.PLAIN) -> int:
+    def put_right(self, x: int, y: int, text: str, style: Style = Style.PLAIN) -> int:
         """Write text that ends just before column ``x``, and return its first column."""
-        begin = x - sum(width for _, width in cells_of(shown(text)))
-        self.put(begin, y, text, ink)
+        begin = x - sum(width for _, width in cells_of(escape(text)))
+        self.put(begin, y, text, style)
         return begin
 
     def mark(self, x: int, y: int, width: int) -> None:
         """Highlight cells. The highlight stays when they are overwritten."""
         if 0 <= y < self.height:
             row = self.rows[self._top + y]
-            for at in range(max(0, x), min(x + width, self.width)):
-                character, ink, _ = row[self._left + at]
-                row[self._left + at] = (character, ink, True)
+            for column in range(max(0, x), min(x + width, self.width)):
+                character, style, _ = row[self._left + column]
+                row[self._left + column] = (character, style, True)
 
     def fade(self, x: int, y: int, width: int) -> None:
         """Dim cells to show that their content is stale."""
         if 0 <= y < self.height:
             row = self.rows[self._top + y]
-            for at in range(max(0, x), min(x + width, self.width)):
-                character, _, marked = row[self._left + at]
-                row[self._left + at] = (character, Ink.FAINT, marked)
+            for column in range(max(0, x), min(x + width, self.width)):
+                character, _, marked = row[self._left + column]
+                row[self._left + column] = (character, Style.FAINT, marked)
 
     def clear(self) -> None:
         """Reset all cells to blank."""

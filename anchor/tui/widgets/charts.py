@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 _EIGHTHS = " ▁▂▃▄▅▆▇█"
 
-BELOW_ANOTHER = 8 / 6
+HEADROOM = 8 / 6
 """Multiply a chart's maximum by this to keep it from touching the row above."""
 
 NUMERALS: Mapping[str, tuple[str, str, str]] = {

@@ -4,28 +4,28 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.widgets.canvas import Ink
-from anchor.tui.widgets.line_input import Line
+from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.line_input import LineInput
 from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.canvas import Canvas
     from anchor.tui.widgets.table import Text
 
 
-class Question:
+class ConfirmDialog:
     """Shows the consequences of an action, and runs it only if the user types ``word``."""
 
     def __init__(
-        self, title: str, consequences: Sequence[Text], word: str, then: Callable[[], None]
+        self, title: str, consequences: Sequence[Text], word: str, on_confirm: Callable[[], None]
     ) -> None:
         self._title = title
         self._consequences = consequences
         self._word = word
-        self._then = then
-        self._line = Line()
+        self._on_confirm = on_confirm
+        self._line = LineInput()
 
     def press(self, key: str) -> bool:
         """Handle a key press; return True if the dialog should close."""
@@ -34,22 +34,22 @@ class Question:
         if key == "enter":
             if self._line.text != self._word:
                 return False
-            self._then()
+            self._on_confirm()
             return True
         self._line.press(key)
         return False
 
-    def draw(self, picture: Picture) -> None:
+    def draw(self, canvas: Canvas) -> None:
         """Draw the dialog over the last rows of the canvas."""
         rows = len(self._consequences) + 4
-        top = max(0, picture.height - rows)
-        box = picture.part(0, top, picture.width, rows)
+        top = max(0, canvas.height - rows)
+        box = canvas.part(0, top, canvas.width, rows)
         box.clear()
-        box.put(0, 0, "─" * box.width, Ink.WARN)
-        box.put(1, 1, clip(self._title, box.width - 2), Ink.STRONG)
-        for y, (text, ink) in enumerate(self._consequences, 2):
-            box.put(1, y, clip(text, box.width - 2), ink)
-        x = box.put(1, rows - 2, "Type ", Ink.FAINT)
-        x = box.put(x, rows - 2, self._word, Ink.STRONG)
-        box.put(x, rows - 2, " to confirm, Esc to cancel", Ink.FAINT)
+        box.put(0, 0, "─" * box.width, Style.WARN)
+        box.put(1, 1, clip(self._title, box.width - 2), Style.STRONG)
+        for y, (text, style) in enumerate(self._consequences, 2):
+            box.put(1, y, clip(text, box.width - 2), style)
+        x = box.put(1, rows - 2, "Type ", Style.FAINT)
+        x = box.put(x, rows - 2, self._word, Style.STRONG)
+        box.put(x, rows - 2, " to confirm, Esc to cancel", Style.FAINT)
         self._line.draw(box.part(1, rows - 1, box.width - 2, 1), 0, "> ")

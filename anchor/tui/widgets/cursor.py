@@ -9,7 +9,7 @@ class Cursor:
     """The selected row and the first visible row."""
 
     def __init__(self) -> None:
-        self.at = 0
+        self.row = 0
         self.top = 0
 
     def press(self, key: str, count: int) -> bool:
@@ -21,12 +21,12 @@ class Cursor:
         }  # fmt: skip
         if key not in steps:
             return False
-        self.at = max(0, min(count - 1, self.at + steps[key]))
+        self.row = max(0, min(count - 1, self.row + steps[key]))
         return True
 
     def window(self, count: int, rows: int) -> range:
         """Scroll so that the cursor is visible, and return the visible rows."""
-        self.at = max(0, min(count - 1, self.at))
-        self.top = max(self.at - rows + 1, min(self.top, self.at))
+        self.row = max(0, min(count - 1, self.row))
+        self.top = max(self.row - rows + 1, min(self.top, self.row))
         self.top = max(0, min(self.top, count - rows))
         return range(self.top, min(count, self.top + rows))

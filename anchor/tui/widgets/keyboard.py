@@ -31,7 +31,7 @@ _NAMES = {
 }
 
 
-def name_of(code: int) -> str:
+def key_name(code: int) -> str:
     """Return the name for an asciimatics key code, or "" if the dashboard does not use it."""
     if code in _NAMES:
         return _NAMES[code]

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.text import width_of
 
 if TYPE_CHECKING:
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.canvas import Canvas
 
 
-class Line:
+class LineInput:
     """Text with a cursor and shell-style editing keys."""
 
     def __init__(self, text: str = "") -> None:
@@ -20,12 +20,12 @@ class Line:
 
     def press(self, key: str) -> bool:
         """Handle a key press; return False if it is not an editing key."""
-        places = {
+        positions = {
             "left": self.cursor - 1, "right": self.cursor + 1, "home": 0, "end": len(self.text),
             "ctrl-a": 0, "ctrl-e": len(self.text),
         }  # fmt: skip
-        if key in places:
-            self.cursor = max(0, min(len(self.text), places[key]))
+        if key in positions:
+            self.cursor = max(0, min(len(self.text), positions[key]))
             return True
         before, after = self.text[: self.cursor], self.text[self.cursor :]
         match key:
@@ -53,16 +53,16 @@ class Line:
         """Replace the text and move the cursor to its end."""
         self._set(text, "")
 
-    def draw(self, picture: Picture, y: int = 0, label: str = "") -> None:
+    def draw(self, canvas: Canvas, y: int = 0, label: str = "") -> None:
         """Draw the text in one row, scrolled so that the cursor is visible."""
-        x = picture.put(0, y, label, Ink.STRONG)
+        x = canvas.put(0, y, label, Style.STRONG)
         text = self.text
         skipped = 0
         while (
-            skipped < self.cursor and width_of(text[skipped : self.cursor]) > picture.width - x - 2
+            skipped < self.cursor and width_of(text[skipped : self.cursor]) > canvas.width - x - 2
         ):
             skipped += 1
-        at = picture.put(x, y, text[skipped : self.cursor])
-        end = picture.put(at, y, text[self.cursor : self.cursor + 1] or " ")
-        picture.put(end, y, text[self.cursor + 1 :])
-        picture.mark(at, y, end - at)
+        cursor_x = canvas.put(x, y, text[skipped : self.cursor])
+        end = canvas.put(cursor_x, y, text[self.cursor : self.cursor + 1] or " ")
+        canvas.put(end, y, text[self.cursor + 1 :])
+        canvas.mark(cursor_x, y, end - cursor_x)

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.frozen import frozen
-from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.text import clip, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.canvas import Canvas
 
-Text = tuple[str, Ink]
+Text = tuple[str, Style]
 
 
 @frozen
@@ -22,44 +22,46 @@ class Column:
 
     heading: str
     cells: Sequence[Text]
-    worth: int
-    to_the_right: bool = True
-    narrowest: int = 0
+    priority: int
+    align_right: bool = True
+    min_width: int = 0
     """Keeps the neighbouring columns in place when this one's content changes often."""
-    widest: int = 32
+    max_width: int = 32
     gap: int = 2
     """The blank cells after the column."""
 
     @property
     def width(self) -> int:
         """The column's width in cells."""
-        widest = max((width_of(text) for text, _ in self.cells), default=0)
-        return min(self.widest, max(widest, width_of(self.heading), self.narrowest))
+        content_width = max((width_of(text) for text, _ in self.cells), default=0)
+        return min(self.max_width, max(content_width, width_of(self.heading), self.min_width))
 
 
-def fitting(columns: Sequence[Column], width: int) -> list[Column]:
+def fit_columns(columns: Sequence[Column], width: int) -> list[Column]:
     """Return the columns that fit into the width, in their original order."""
     kept = list(columns)
-    while len(kept) > 1 and sum(each.width + each.gap for each in kept) - kept[-1].gap > width:
-        kept.remove(min(kept, key=lambda column: column.worth))
+    while (
+        len(kept) > 1 and sum(column.width + column.gap for column in kept) - kept[-1].gap > width
+    ):
+        kept.remove(min(kept, key=lambda column: column.priority))
     return kept
 
 
-def draw_table(picture: Picture, columns: Sequence[Column]) -> int:
+def draw_table(canvas: Canvas, columns: Sequence[Column]) -> int:
     """Draw the headings and rows, and return the table's width."""
     x = end = 0
-    for column in fitting(columns, picture.width):
-        _put(picture, x, 0, (column.heading, Ink.FAINT), column)
+    for column in fit_columns(columns, canvas.width):
+        _put(canvas, x, 0, (column.heading, Style.FAINT), column)
         for y, cell in enumerate(column.cells, 1):
-            _put(picture, x, y, cell, column)
+            _put(canvas, x, y, cell, column)
         end = x + column.width
         x = end + column.gap
     return end
 
 
-def _put(picture: Picture, x: int, y: int, cell: Text, column: Column) -> None:
-    text, ink = clip(cell[0], column.width), cell[1]
-    if column.to_the_right:
-        picture.put_right(x + column.width, y, text, ink)
+def _put(canvas: Canvas, x: int, y: int, cell: Text, column: Column) -> None:
+    text, style = clip(cell[0], column.width), cell[1]
+    if column.align_right:
+        canvas.put_right(x + column.width, y, text, style)
     else:
-        picture.put(x, y, text, ink)
+        canvas.put(x, y, text, style)

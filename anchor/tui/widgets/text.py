@@ -17,12 +17,12 @@ _SIZE_UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
-def shown(text: str) -> str:
+def escape(text: str) -> str:
     """Escape control characters, direction overrides and other unprintable characters."""
-    return text if text.isprintable() else "".join(map(_shown, text))
+    return text if text.isprintable() else "".join(map(_escape_character, text))
 
 
-def _shown(character: str) -> str:
+def _escape_character(character: str) -> str:
     if character.isprintable():
         return character
     if character in _ESCAPES:
@@ -52,7 +52,7 @@ def width_of(text: str) -> int:
 
 def clip(text: str, width: int) -> str:
     """Escape text and truncate it to ``width`` cells, ending with an ellipsis if cut."""
-    text = shown(text)
+    text = escape(text)
     if width_of(text) <= width:
         return text
     kept, used = [], 0
@@ -64,12 +64,12 @@ def clip(text: str, width: int) -> str:
     return "".join(kept) + "…" if width > 0 else ""
 
 
-def count(number: float | None) -> str:
+def format_count(number: float | None) -> str:
     """Format an integer: ``1,234,567``."""
     return UNKNOWN if number is None else f"{number:,.0f}"
 
 
-def size(size_bytes: float | None) -> str:
+def format_size(size_bytes: float | None) -> str:
     """Format a size: ``512 B``, ``1.5 MiB``, ``120 GiB``."""
     if size_bytes is None:
         return UNKNOWN
@@ -80,17 +80,21 @@ def size(size_bytes: float | None) -> str:
     return f"{size_bytes:.{1 if exact else 0}f} {_SIZE_UNITS[unit]}"
 
 
-def milliseconds(duration_ms: float | None) -> str:
+def format_latency(duration_ms: float | None) -> str:
     """Format a latency: ``0.35 ms``, ``4.2 ms``, ``120 ms``, ``2.5 s``."""
     if duration_ms is None:
         return UNKNOWN
     if duration_ms >= 999.5:
-        return f"{duration_ms / 1000:.1f} s" if duration_ms < 99_500 else span(duration_ms / 1000)
+        return (
+            f"{duration_ms / 1000:.1f} s"
+            if duration_ms < 99_500
+            else format_duration(duration_ms / 1000)
+        )
     digits = 0 if duration_ms >= 99.95 else 1 if duration_ms >= 0.995 else 2
     return f"{duration_ms:.{digits}f} ms"
 
 
-def span(seconds: float | None) -> str:
+def format_duration(seconds: float | None) -> str:
     """Format a duration in one unit: ``12 s``, ``4 min``, ``5 h``, ``3 days``."""
     if seconds is None:
         return UNKNOWN

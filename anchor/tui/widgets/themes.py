@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.frozen import frozen
-from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.text import width_of
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 DEFAULT = -1  # the terminal's own colour
 NORMAL, BOLD, REVERSE = 0, 1, 3  # attributes, as asciimatics numbers them
 
-Look = tuple[int, int, int]
+Colours = tuple[int, int, int]
 """Foreground, attribute, background."""
 
 
@@ -26,12 +26,12 @@ Look = tuple[int, int, int]
 class Theme:
     """The foreground and attribute of each style, and the background of highlighted cells."""
 
-    inks: Mapping[Ink, tuple[int, int]]
+    styles: Mapping[Style, tuple[int, int]]
     marked: int | None  # None means reverse video
 
-    def look(self, ink: Ink, *, marked: bool) -> Look:
+    def colours_for(self, style: Style, *, marked: bool) -> Colours:
         """Return the colours for a cell."""
-        colour, attribute = self.inks[ink]
+        colour, attribute = self.styles[style]
         if not marked:
             return colour, attribute, DEFAULT
         if self.marked is None:
@@ -40,19 +40,22 @@ class Theme:
 
 
 MONOCHROME = Theme(
-    {ink: (DEFAULT, BOLD if ink in {Ink.STRONG, Ink.WARN, Ink.BAD} else NORMAL) for ink in Ink},
+    {
+        style: (DEFAULT, BOLD if style in {Style.STRONG, Style.WARN, Style.BAD} else NORMAL)
+        for style in Style
+    },
     marked=None,
 )
 
 _FEW_COLOURS = Theme(
     {
-        Ink.PLAIN: (DEFAULT, NORMAL),
-        Ink.FAINT: (DEFAULT, NORMAL),
-        Ink.STRONG: (DEFAULT, BOLD),
-        Ink.ACCENT: (6, NORMAL),
-        Ink.GOOD: (2, NORMAL),
-        Ink.WARN: (3, BOLD),
-        Ink.BAD: (1, BOLD),
+        Style.PLAIN: (DEFAULT, NORMAL),
+        Style.FAINT: (DEFAULT, NORMAL),
+        Style.STRONG: (DEFAULT, BOLD),
+        Style.ACCENT: (6, NORMAL),
+        Style.GOOD: (2, NORMAL),
+        Style.WARN: (3, BOLD),
+        Style.BAD: (1, BOLD),
     },
     marked=None,
 )
@@ -60,25 +63,25 @@ _FEW_COLOURS = Theme(
 _MANY_COLOURS = {
     "dark": Theme(
         {
-            Ink.PLAIN: (252, NORMAL),
-            Ink.FAINT: (244, NORMAL),
-            Ink.STRONG: (255, BOLD),
-            Ink.ACCENT: (74, NORMAL),
-            Ink.GOOD: (78, NORMAL),
-            Ink.WARN: (221, NORMAL),
-            Ink.BAD: (203, NORMAL),
+            Style.PLAIN: (252, NORMAL),
+            Style.FAINT: (244, NORMAL),
+            Style.STRONG: (255, BOLD),
+            Style.ACCENT: (74, NORMAL),
+            Style.GOOD: (78, NORMAL),
+            Style.WARN: (221, NORMAL),
+            Style.BAD: (203, NORMAL),
         },
         marked=238,
     ),
     "light": Theme(
         {
-            Ink.PLAIN: (236, NORMAL),
-            Ink.FAINT: (243, NORMAL),
-            Ink.STRONG: (232, BOLD),
-            Ink.ACCENT: (25, NORMAL),
-            Ink.GOOD: (28, NORMAL),
-            Ink.WARN: (130, BOLD),
-            Ink.BAD: (160, BOLD),
+            Style.PLAIN: (236, NORMAL),
+            Style.FAINT: (243, NORMAL),
+            Style.STRONG: (232, BOLD),
+            Style.ACCENT: (25, NORMAL),
+            Style.GOOD: (28, NORMAL),
+            Style.WARN: (130, BOLD),
+            Style.BAD: (160, BOLD),
         },
         marked=253,
     ),
@@ -102,7 +105,7 @@ _ASCII = {
 }  # fmt: skip
 
 
-def in_ascii(character: str) -> str:
+def to_ascii(character: str) -> str:
     """Return an ASCII replacement with the same width as the character."""
     if character.isascii():
         return character

@@ -5,44 +5,44 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.tui.widgets.text import cells_of, shown
+from anchor.tui.widgets.text import cells_of, escape
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-FORMS = ("JSON", "text", "hex")
+FORMATS = ("JSON", "text", "hex")
 
-SHOWN_BYTES_MAX = 64 << 10
+MAX_DISPLAY_BYTES = 64 << 10
 """Longer values are truncated for display."""
 
 _HEX_BYTES = 8  # per group
 
 
-def form_of(value: bytes) -> str:
+def detect_format(value: bytes) -> str:
     """Return the most suitable display format for a value."""
     try:
         text = value.decode()
     except UnicodeDecodeError:
         return "hex"
-    if text[:1] in {"{", "["} and _laid_out(text) is not None:
+    if text[:1] in {"{", "["} and _indent_json(text) is not None:
         return "JSON"
     printable = all(line.isprintable() for line in text.replace("\t", "").splitlines())
     return "text" if printable else "hex"
 
 
-def lines_of(value: bytes, form: str, width: int) -> list[str]:
+def format_value(value: bytes, display_format: str, width: int) -> list[str]:
     """Format a value as lines of at most ``width`` cells."""
-    value = value[:SHOWN_BYTES_MAX]
-    if form == "hex":
+    value = value[:MAX_DISPLAY_BYTES]
+    if display_format == "hex":
         return list(_hex(value, width))
     text = value.decode(errors="backslashreplace")
-    if form == "JSON":
-        text = _laid_out(text) or text
+    if display_format == "JSON":
+        text = _indent_json(text) or text
     lines = text.replace("\t", "    ").split("\n")
-    return [piece for line in lines for piece in _wrapped(shown(line), width)]
+    return [piece for line in lines for piece in _wrapped(escape(line), width)]
 
 
-def _laid_out(text: str) -> str | None:
+def _indent_json(text: str) -> str | None:
     try:
         return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
     except (ValueError, RecursionError):
@@ -67,7 +67,8 @@ def _hex(value: bytes, width: int) -> Iterator[str]:
     for start in range(0, len(value), step):
         part = value[start : start + step]
         digits = "  ".join(
-            part[at : at + _HEX_BYTES].hex(" ") for at in range(0, len(part), _HEX_BYTES)
+            part[offset : offset + _HEX_BYTES].hex(" ")
+            for offset in range(0, len(part), _HEX_BYTES)
         )
         text = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)
         yield f"{start:06x}  {digits:<{groups * (3 * _HEX_BYTES + 1) - 2}}  {text}"

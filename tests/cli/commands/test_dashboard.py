@@ -30,10 +30,10 @@ def plan(*arguments: str, **environ: str) -> Plan:
     return parse_command_line(arguments, environ, "anchor")
 
 
-def test_the_dashboard_takes_endpoints_and_its_looks() -> None:
+def test_dashboard_options_come_from_flags_and_environment() -> None:
     assert plan("dashboard") == RunDashboard(("localhost:8001",))
-    made = plan("--theme", "light", "dashboard", "--endpoints=h:1,i:2", "--ascii", "--read-only")
-    assert made == RunDashboard(("h:1", "i:2"), "light", ascii_only=True, is_read_only=True)
+    parsed = plan("--theme", "light", "dashboard", "--endpoints=h:1,i:2", "--ascii", "--read-only")
+    assert parsed == RunDashboard(("h:1", "i:2"), "light", ascii_only=True, is_read_only=True)
     assert plan("dashboard", ANCHOR_THEME="mono", ANCHOR_ENDPOINTS="h:1") == RunDashboard(
         ("h:1",), "mono"
     )
@@ -42,34 +42,43 @@ def test_the_dashboard_takes_endpoints_and_its_looks() -> None:
         assert plan("dashboard", "--theme", name) == RunDashboard(("localhost:8001",), name)
 
 
-def test_what_is_wrong_with_it_is_told_at_once() -> None:
-    made = plan("dashboard", "h:1", "--theme", "pink", "--port", "1")
-    assert isinstance(made, UsageErrors)
-    assert made.lines == (
+def test_all_usage_errors_are_reported_together() -> None:
+    parsed = plan("dashboard", "h:1", "--theme", "pink", "--port", "1")
+    assert isinstance(parsed, UsageErrors)
+    assert parsed.lines == (
         "--port: is a node option; use --endpoints with dashboard",
         "--theme pink: must be one of dark, light, mono",
         "h:1: unexpected argument; use --endpoints HOST:PORT",
     )
 
 
-def test_a_node_behind_the_dashboard_is_started_by_the_same_command() -> None:
-    given = ("--tui", "--id", "n", "--theme", "mono", "--host=0.0.0.0", "--ascii", "--advertise=h")
-    made = plan(*given)
-    assert isinstance(made, RunDashboard)
-    assert isinstance(made.background, RunNode)
-    assert made.arguments == ("--id", "n", "--host=0.0.0.0", "--advertise=h")
-    assert made.endpoints == ("127.0.0.1:8001",)
+def test_background_node_gets_the_arguments_without_dashboard_flags() -> None:
+    arguments = (
+        "--tui",
+        "--id",
+        "n",
+        "--theme",
+        "mono",
+        "--host=0.0.0.0",
+        "--ascii",
+        "--advertise=h",
+    )
+    parsed = plan(*arguments)
+    assert isinstance(parsed, RunDashboard)
+    assert isinstance(parsed.background, RunNode)
+    assert parsed.arguments == ("--id", "n", "--host=0.0.0.0", "--advertise=h")
+    assert parsed.endpoints == ("127.0.0.1:8001",)
 
 
-def test_a_cluster_behind_the_dashboard_is_watched_whole() -> None:
-    made = plan("--cluster", "3", ANCHOR_TUI="yes")
-    assert isinstance(made, RunDashboard)
-    assert isinstance(made.background, RunCluster)
-    assert made.endpoints == ("127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003")
+def test_dashboard_connects_to_every_node_of_a_background_cluster() -> None:
+    parsed = plan("--cluster", "3", ANCHOR_TUI="yes")
+    assert isinstance(parsed, RunDashboard)
+    assert isinstance(parsed.background, RunCluster)
+    assert parsed.endpoints == ("127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003")
 
 
 @pytest.mark.parametrize(
-    ("environ", "does"),
+    ("environ", "expected"),
     [
         ({}, True),  # as in a container, which has no locale
         ({"LANG": "de_DE.UTF-8"}, True),
@@ -77,11 +86,13 @@ def test_a_cluster_behind_the_dashboard_is_watched_whole() -> None:
         ({"TERM": "linux", "LANG": "C.UTF-8"}, False),
     ],
 )
-def test_unicode_is_drawn_where_the_terminal_has_it(environ: dict[str, str], *, does: bool) -> None:
-    assert supports_unicode(environ) == does
+def test_unicode_support_is_detected_from_the_environment(
+    environ: dict[str, str], *, expected: bool
+) -> None:
+    assert supports_unicode(environ) == expected
 
 
-def test_a_node_runs_behind_the_dashboard_and_stops_with_it(tmp_path: Path) -> None:
+def test_background_node_serves_logs_to_a_file_and_stops_with_the_dashboard(tmp_path: Path) -> None:
     port, http_port = free_ports(2)
     flags = (f"--port={port}", f"--http-port={http_port}", f"--dir={tmp_path / 'n1'}")
     with Terminal("--id=n1", *flags, "--tui") as terminal:
@@ -100,7 +111,7 @@ def test_a_node_runs_behind_the_dashboard_and_stops_with_it(tmp_path: Path) -> N
         assert probe.connect_ex(("127.0.0.1", http_port)) != 0
 
 
-def test_a_node_that_cannot_start_says_why(tmp_path: Path) -> None:
+def test_start_failure_of_background_node_is_shown_on_the_terminal(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         flags = (f"--port={port}", f"--http-port={free_ports(1)[0]}", f"--dir={tmp_path / 'n1'}")

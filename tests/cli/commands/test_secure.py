@@ -31,41 +31,41 @@ def contents(directory: Path) -> dict[str, bytes]:
     return {str(path.relative_to(directory)): path.read_bytes() for path in paths}
 
 
-def test_new_makes_all_that_a_cluster_needs(tmp_path: Path) -> None:
+def test_new_creates_the_ca_token_and_node_directories(tmp_path: Path) -> None:
     """Secrets are private, and a node's directory has only its own key."""
-    made = run(
+    created = run(
         "secure", "new", "./s", "--node", "a=10.0.0.1,a.example", "--node=b=::1", cwd=tmp_path
     )
-    assert (made.returncode, made.stderr) == (0, b"")
-    assert made.stdout.startswith(b"Created ./s/a, ./s/b.\n")
-    found = contents(tmp_path / "s")
-    in_folders = ["admin.hash", "ca.crt", "node.crt", "node.key"]
-    assert sorted(found) == sorted(
+    assert (created.returncode, created.stderr) == (0, b"")
+    assert created.stdout.startswith(b"Created ./s/a, ./s/b.\n")
+    files = contents(tmp_path / "s")
+    node_files = ["admin.hash", "ca.crt", "node.crt", "node.key"]
+    assert sorted(files) == sorted(
         ["admin.hash", "admin.token", "ca.crt", "ca.key"]
-        + [f"{node}/{name}" for node in "ab" for name in in_folders]
+        + [f"{node}/{name}" for node in "ab" for name in node_files]
     )
-    token = found["admin.token"].strip()
+    token = files["admin.token"].strip()
     assert token.startswith(b"anchor_")
     assert len(token) == 50
-    assert found["a/admin.hash"].decode().strip() == sha256(token).hexdigest()
-    for name in found:
+    assert files["a/admin.hash"].decode().strip() == sha256(token).hexdigest()
+    for name in files:
         if not name.endswith(".crt"):
             assert stat.S_IMODE((tmp_path / "s" / name).stat().st_mode) == 0o600
 
 
-def test_nothing_is_written_over(tmp_path: Path) -> None:
+def test_new_and_add_never_overwrite_files(tmp_path: Path) -> None:
     directory = str(tmp_path / "s")
     run("secure", "new", directory, "--node", "a=localhost")
     before = contents(tmp_path)
     for action in ("new", "add"):
-        refused = run("secure", action, directory, "--node", "a=localhost")
-        assert refused.returncode == 1
-        assert refused.stderr.count(b"\n") == 1
-        assert b"is there already" in refused.stderr
+        rejected = run("secure", action, directory, "--node", "a=localhost")
+        assert rejected.returncode == 1
+        assert rejected.stderr.count(b"\n") == 1
+        assert b"is there already" in rejected.stderr
     assert contents(tmp_path) == before
 
 
-def test_more_nodes_and_users_are_added_and_all_renewed(tmp_path: Path) -> None:
+def test_add_issues_certificates_and_renew_replaces_them_but_not_the_ca(tmp_path: Path) -> None:
     directory = str(tmp_path / "s")
     run("secure", "new", directory, "--any-node", "anchor,*.anchor.default.svc")
     assert run("secure", "add", directory, "--node=c=10.0.0.3", "--user=bob").returncode == 0
@@ -79,28 +79,30 @@ def test_more_nodes_and_users_are_added_and_all_renewed(tmp_path: Path) -> None:
     }  # fmt: skip
 
 
-def test_a_lost_administrators_token_is_replaced(tmp_path: Path) -> None:
+def test_admin_replaces_the_token_in_the_whole_directory_or_one_node_directory(
+    tmp_path: Path,
+) -> None:
     run("secure", "new", str(tmp_path / "s"), "--node", "a=localhost", "--node=b=localhost")
     old = contents(tmp_path / "s")
     assert run("secure", "admin", str(tmp_path / "s")).returncode == 0
     new = contents(tmp_path / "s")
     changed = {name for name in old if old[name] != new[name]}
     assert changed == {"admin.token", "admin.hash", "a/admin.hash", "b/admin.hash"}
-    made = run("secure", "admin", str(tmp_path / "s" / "a"))
+    created = run("secure", "admin", str(tmp_path / "s" / "a"))
     token, admin_hash = (
         (tmp_path / "s" / "a" / name).read_text().strip() for name in ("admin.token", "admin.hash")
     )
     assert sha256(token.encode()).hexdigest() == admin_hash
-    assert f"ID {admin_hash[:12]} in 'token list'" in made.stdout.decode()
+    assert f"ID {admin_hash[:12]} in 'token list'" in created.stdout.decode()
 
 
-def test_an_administrators_token_is_made_for_certificates_from_elsewhere(
+def test_admin_creates_a_token_for_a_cluster_with_an_external_ca(
     tmp_path: Path, configuration: Path
 ) -> None:
     """Its directory has no CA, so it does not become the clients' default."""
-    made = run("secure", "admin", "admin", cwd=tmp_path)
-    assert made.returncode == 0
-    assert b"--secure ./admin in addition to\n--tls-cert" in made.stdout
+    created = run("secure", "admin", "admin", cwd=tmp_path)
+    assert created.returncode == 0
+    assert b"--secure ./admin in addition to\n--tls-cert" in created.stdout
     assert contents(tmp_path).keys() == {"admin/admin.hash", "admin/admin.token"}
     assert run("secure", "admin", "admin", cwd=tmp_path).returncode == 0
     assert not list(configuration.iterdir())
@@ -108,49 +110,49 @@ def test_an_administrators_token_is_made_for_certificates_from_elsewhere(
     assert run("secure", "admin", "other", cwd=tmp_path).returncode == 1
 
 
-def test_on_the_same_machine_nothing_more_has_to_be_told(
+def test_local_clients_use_the_new_credentials_by_default(
     tmp_path: Path, configuration: Path
 ) -> None:
-    made = run("secure", "new", "s", "--node", "node1=localhost", cwd=tmp_path)
-    assert b"now use these by default" in made.stdout
+    created = run("secure", "new", "s", "--node", "node1=localhost", cwd=tmp_path)
+    assert b"now use these by default" in created.stdout
     with serving({"TEST_SECURE": str(tmp_path / "s/node1")}) as node:
-        at = ("--endpoints", f"localhost:{node.port}")
-        assert run("put", "k", "v", *at).returncode == 0
-        assert run("get", "k", *at).stdout == b"v"
+        flags = ("--endpoints", f"localhost:{node.port}")
+        assert run("put", "k", "v", *flags).returncode == 0
+        assert run("get", "k", *flags).stdout == b"v"
         (configuration / "anchor/secure").unlink()
-        told = run("get", "k", *at, "--ca=s/ca.crt", cwd=tmp_path)
-        assert (told.returncode, told.stdout) == (0, b"v")
-        nobody = run("get", "k", *at)
-        assert nobody.returncode == 1
-        assert b"https://a.example:1; specify its CA certificate" in nobody.stderr
-        assert nobody.stderr.count(b"\n") == 1
-        wrong = run("get", "k", *at, "--ca", "s/ca.key", cwd=tmp_path)
+        explicit = run("get", "k", *flags, "--ca=s/ca.crt", cwd=tmp_path)
+        assert (explicit.returncode, explicit.stdout) == (0, b"v")
+        without_ca = run("get", "k", *flags)
+        assert without_ca.returncode == 1
+        assert b"https://a.example:1; specify its CA certificate" in without_ca.stderr
+        assert without_ca.stderr.count(b"\n") == 1
+        wrong = run("get", "k", *flags, "--ca", "s/ca.key", cwd=tmp_path)
         line = f"anchor: get k: {tmp_path}/s/ca.key: is not a PEM certificate\n"
         assert (wrong.returncode, wrong.stderr.decode()) == (1, line)
 
 
-def test_who_makes_a_second_cluster_is_told_how_to_ask_the_first(tmp_path: Path) -> None:
+def test_second_new_explains_how_to_reach_the_first_cluster(tmp_path: Path) -> None:
     run("secure", "new", "one", "--node", "node1=localhost", cwd=tmp_path)
-    made = run("secure", "new", "two", "--node", "node1=localhost", cwd=tmp_path)
-    assert made.stdout.endswith(b"  --ca ./one/ca.crt --token-file ./one/admin.token\n")
+    created = run("secure", "new", "two", "--node", "node1=localhost", cwd=tmp_path)
+    assert created.stdout.endswith(b"  --ca ./one/ca.crt --token-file ./one/admin.token\n")
     assert b"previous default" not in run("secure", "admin", "two", cwd=tmp_path).stdout
     with serving({"TEST_SECURE": str(tmp_path / "one/node1")}) as node:
-        at = ("--endpoints", f"localhost:{node.port}")
-        assert run("get", "k", *at).stderr.endswith(b"pass that --ca and --token-file\n")
-        told = ("--ca=one/ca.crt", "--token-file=one/admin.token")
-        assert run("put", "k", "v", *at, *told, cwd=tmp_path).returncode == 0
+        flags = ("--endpoints", f"localhost:{node.port}")
+        assert run("get", "k", *flags).stderr.endswith(b"pass that --ca and --token-file\n")
+        explicit = ("--ca=one/ca.crt", "--token-file=one/admin.token")
+        assert run("put", "k", "v", *flags, *explicit, cwd=tmp_path).returncode == 0
 
 
-def test_no_token_stands_in_a_command_line(tmp_path: Path) -> None:
+def test_token_flag_is_rejected_without_echoing_its_value(tmp_path: Path) -> None:
     """Other users can read command lines."""
-    refused = run("get", "k", "--token", "anchor_secret", cwd=tmp_path)
-    assert refused.returncode == 2
-    assert b"did you mean --token-file?" in refused.stderr
-    assert b"secret" not in refused.stderr
+    rejected = run("get", "k", "--token", "anchor_secret", cwd=tmp_path)
+    assert rejected.returncode == 2
+    assert b"did you mean --token-file?" in rejected.stderr
+    assert b"secret" not in rejected.stderr
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         ("", "secure: missing action; use new, add, renew or admin"),
         ("new", "secure new: usage: secure new DIR"),
@@ -162,16 +164,14 @@ def test_no_token_stands_in_a_command_line(tmp_path: Path) -> None:
         ("renew s --node a=b", "applies to the whole directory"),
     ],
 )
-def test_mistakes_are_told_before_anything_is_made(
-    tmp_path: Path, arguments: str, said: str
-) -> None:
-    refused = run("secure", *arguments.split(), cwd=tmp_path)
-    assert refused.returncode == 2
-    assert said in refused.stderr.decode()
+def test_usage_errors_create_nothing(tmp_path: Path, arguments: str, message: str) -> None:
+    rejected = run("secure", *arguments.split(), cwd=tmp_path)
+    assert rejected.returncode == 2
+    assert message in rejected.stderr.decode()
     assert not list(tmp_path.iterdir())
 
 
-def test_a_folder_without_an_authority_is_named(tmp_path: Path) -> None:
-    refused = run("secure", "add", str(tmp_path), "--user", "bob")
-    assert refused.returncode == 1
-    assert f"{tmp_path}/ca.crt is missing" in refused.stderr.decode()
+def test_add_reports_a_directory_without_a_ca(tmp_path: Path) -> None:
+    rejected = run("secure", "add", str(tmp_path), "--user", "bob")
+    assert rejected.returncode == 1
+    assert f"{tmp_path}/ca.crt is missing" in rejected.stderr.decode()

@@ -15,7 +15,7 @@ from anchor.cli.importers import ImportFormatError
 from anchor.cli.parse import RunSubcommand
 from anchor.client import Client, CommitUnknown, Refused, Unreachable
 from tests.cli.processes import COMMAND, environment, run
-from tests.client.fakes import Act, FakeNode, Reply, Seen, json_reply, problem
+from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -32,9 +32,9 @@ def _small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def bad_line(number: int) -> Reply:
     """Return a node's error response for an invalid line."""
-    refused = problem(400, "bad_request", detail=f"line {number}: it is odd")
-    body = {**json.loads(refused.body), "lines_done": number - 1}
-    return Reply(400, json.dumps(body).encode(), refused.headers)
+    rejected = problem(400, "bad_request", detail=f"line {number}: it is odd")
+    body = {**json.loads(rejected.body), "lines_done": number - 1}
+    return Reply(400, json.dumps(body).encode(), rejected.headers)
 
 
 def import_file(node: FakeNode, file: Path) -> None:
@@ -43,7 +43,7 @@ def import_file(node: FakeNode, file: Path) -> None:
         import_export.import_lines(client, RunSubcommand("import", (str(file),)))
 
 
-def test_a_file_is_sent_in_blocks_of_whole_lines(
+def test_file_is_sent_in_order_in_blocks_of_whole_lines(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "lines"
@@ -58,7 +58,7 @@ def test_a_file_is_sent_in_blocks_of_whole_lines(
     assert capsys.readouterr().out == "10 lines are done\n"
 
 
-def test_a_bad_line_is_named_by_its_place_in_the_file(
+def test_rejected_line_is_reported_with_its_line_number_in_the_file(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "lines"
@@ -72,7 +72,7 @@ def test_a_bad_line_is_named_by_its_place_in_the_file(
     assert "4 lines are done; to resume, skip the first 4" in capsys.readouterr().err
 
 
-def test_a_bad_element_is_named_by_its_number_in_the_array(
+def test_rejected_array_element_is_reported_with_its_position(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A converted file has no lines to skip, so it must be imported again in full."""
@@ -84,22 +84,22 @@ def test_a_bad_element_is_named_by_its_number_in_the_array(
     ):
         import_file(node, file)
     assert node.seen[0].body.count(b"\n") == 3
-    (said,) = capsys.readouterr().err.splitlines()
-    assert said.endswith(": 4 elements are done; to resume, import the whole file again")
+    (message,) = capsys.readouterr().err.splitlines()
+    assert message.endswith(": 4 elements are done; to resume, import the whole file again")
 
 
-def test_a_file_that_cannot_be_read_to_its_end_says_where(tmp_path: Path) -> None:
+def test_truncated_file_reports_the_position_and_the_progress(tmp_path: Path) -> None:
     file = tmp_path / "array"
     file.write_text('[{"key": "a", "value": "1"},\n {"key": "b", "val')
     with FakeNode(DONE) as node:
-        done = run("import", str(file), "--endpoints", node.endpoint)
-    assert done.returncode == 1
-    how_far, why = done.stderr.decode().splitlines()
-    assert how_far.endswith(": 1 elements are done; to resume, import the whole file again")
-    assert why.startswith("anchor: import: line 2, character 15: invalid JSON: Unterminated")
+        result = run("import", str(file), "--endpoints", node.endpoint)
+    assert result.returncode == 1
+    progress, reason = result.stderr.decode().splitlines()
+    assert progress.endswith(": 1 elements are done; to resume, import the whole file again")
+    assert reason.startswith("anchor: import: line 2, character 15: invalid JSON: Unterminated")
 
 
-def test_a_line_that_does_not_end_is_given_up(
+def test_overlong_line_aborts_the_import(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The file may be larger than memory."""
@@ -112,7 +112,7 @@ def test_a_line_that_does_not_end_is_given_up(
     assert "3 lines are done; to resume" in capsys.readouterr().err
 
 
-def test_a_block_is_sent_again_once_a_node_says_that_it_stopped(tmp_path: Path) -> None:
+def test_block_is_resent_after_a_node_reports_that_it_stopped(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(LINES[:25])
     with FakeNode([problem(503, "no_leader"), problem(503, "overloaded"), DONE]) as node:
@@ -121,7 +121,7 @@ def test_a_block_is_sent_again_once_a_node_says_that_it_stopped(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("reply", [Act.CLOSE, problem(504, "commit_unknown")])
-def test_a_block_that_may_be_under_way_is_not_sent_again(
+def test_block_with_an_unknown_outcome_is_not_resent(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], reply: Reply | Act
 ) -> None:
     """A delayed first copy could overwrite later writes."""
@@ -133,31 +133,31 @@ def test_a_block_that_may_be_under_way_is_not_sent_again(
     assert "3 lines are done, and possibly some of the next 3;" in capsys.readouterr().err
 
 
-def test_an_interrupted_import_says_how_far_it_got(tmp_path: Path) -> None:
+def test_interrupted_import_reports_its_progress(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(LINES * 10_000)
 
-    def answer(_seen: Seen) -> Reply | Act:
+    def respond(_seen: ReceivedRequest) -> Reply | Act:
         return DONE if len(node.seen) == 1 else Act.HANG
 
-    with FakeNode(answer) as node:
+    with FakeNode(respond) as node:
         command = [*COMMAND, "import", str(file), "--endpoints", node.endpoint]
         with subprocess.Popen(command, stderr=subprocess.PIPE, env=environment()) as importing:
             while len(node.seen) < 2:
                 assert importing.poll() is None
                 time.sleep(0.01)
             importing.send_signal(signal.SIGINT)
-            _, said = importing.communicate()
+            _, message = importing.communicate()
     first, second = (seen.body.count(b"\n") for seen in node.seen)
-    assert f"{first} lines are done, and possibly some of the next {second};" in said.decode()
+    assert f"{first} lines are done, and possibly some of the next {second};" in message.decode()
     assert importing.returncode == 130
 
 
-def test_an_export_appears_once_it_is_whole(tmp_path: Path) -> None:
+def test_export_file_appears_only_when_complete(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     with FakeNode(Reply(200, LINES)) as node:
-        done = run("export", str(file), "--consistency", "stale", "--endpoints", node.endpoint)
-    assert done.returncode == 0
+        result = run("export", str(file), "--consistency", "stale", "--endpoints", node.endpoint)
+    assert result.returncode == 0
     assert file.read_bytes() == LINES
     assert file.stat().st_mode & 0o077 == 0
     (seen,) = node.seen
@@ -173,15 +173,15 @@ def test_an_export_appears_once_it_is_whole(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [file]
 
 
-def test_an_export_goes_to_standard_output_or_a_pipe() -> None:
+def test_export_can_write_to_standard_output() -> None:
     for arguments in ((), ("-",), ("/dev/stdout",)):
         with FakeNode(Reply(200, LINES)) as node:
-            done = run("export", *arguments, "--endpoints", node.endpoint)
-        assert (done.returncode, done.stdout) == (0, LINES)
+            result = run("export", *arguments, "--endpoints", node.endpoint)
+        assert (result.returncode, result.stdout) == (0, LINES)
 
 
-def test_a_file_that_is_not_there_is_said() -> None:
-    done = run("import", "/nowhere/lines")
-    assert (done.returncode, done.stderr) == (
+def test_missing_import_file_is_reported_in_one_line() -> None:
+    result = run("import", "/nowhere/lines")
+    assert (result.returncode, result.stderr) == (
         1, b"anchor: import: /nowhere/lines: No such file or directory\n",
     )  # fmt: skip

@@ -8,7 +8,7 @@ import pytest
 
 from tests.api.serving import serving
 from tests.cli.processes import run
-from tests.security.folders import made_in
+from tests.security.folders import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -20,32 +20,32 @@ def anchor(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[Callable[..., CompletedProcess[bytes]]]:
     """A function that runs the program, as the administrator unless ``token`` is given."""
-    folder = made_in(tmp_path_factory.mktemp("users") / "s", "node1")
-    environ = {"TEST_SECURE": str(folder / "node1"), "TEST_USERS": "", "TEST_ADMIN": "root"}
+    directory = create_pki(tmp_path_factory.mktemp("users") / "s", "node1")
+    environ = {"TEST_SECURE": str(directory / "node1"), "TEST_USERS": "", "TEST_ADMIN": "root"}
     with serving(environ) as server:
 
-        def ask(*words: str, token: str = "root") -> CompletedProcess[bytes]:  # noqa: S107
+        def run_as(*arguments: str, token: str = "root") -> CompletedProcess[bytes]:  # noqa: S107
             return run(
-                *words, f"--endpoints=localhost:{server.port}",
-                ANCHOR_CA=str(folder / "ca.crt"), ANCHOR_TOKEN=token,
+                *arguments, f"--endpoints=localhost:{server.port}",
+                ANCHOR_CA=str(directory / "ca.crt"), ANCHOR_TOKEN=token,
             )  # fmt: skip
 
-        yield ask
+        yield run_as
 
 
-def test_a_token_is_all_that_is_printed_and_works(
+def test_token_can_be_created_used_listed_and_revoked(
     anchor: Callable[..., CompletedProcess[bytes]],
 ) -> None:
-    made = anchor("token", "new", "billing", "--read", "app/", "--write", "app/billing/")
-    assert (made.returncode, made.stderr) == (0, b"")
-    token = made.stdout.decode().removesuffix("\n")
+    created = anchor("token", "new", "billing", "--read", "app/", "--write", "app/billing/")
+    assert (created.returncode, created.stderr) == (0, b"")
+    token = created.stdout.decode().removesuffix("\n")
     assert len(token) == 50
     assert anchor("put", "app/billing/k", "v", token=token).returncode == 0
     assert anchor("get", "app/billing/k", token=token).stdout == b"v"
-    refused = anchor("put", "app/k", "v", token=token)
-    assert refused.returncode == 1
-    assert b"no right to write the key app/k" in refused.stderr
-    assert refused.stderr.count(b"\n") == 1
+    rejected = anchor("put", "app/k", "v", token=token)
+    assert rejected.returncode == 1
+    assert b"no right to write the key app/k" in rejected.stderr
+    assert rejected.stderr.count(b"\n") == 1
     shown = anchor("user", "show", "billing").stdout
     assert shown == b"MAY    WHAT\nread   app/*\nwrite  app/billing/*\n"
     listed = anchor("token", "list").stdout.decode().splitlines()
@@ -55,7 +55,7 @@ def test_a_token_is_all_that_is_printed_and_works(
     assert anchor("get", "app/billing/k", token=token).returncode == 1
 
 
-def test_rights_of_a_user_are_changed_while_it_runs(
+def test_user_can_be_granted_permissions_and_removed(
     anchor: Callable[..., CompletedProcess[bytes]],
 ) -> None:
     assert anchor("user", "grant", "ann", "--read", "a/", "--read-key", "k").stdout == b"OK\n"

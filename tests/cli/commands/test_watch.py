@@ -20,7 +20,7 @@ from anchor.cli.process.children import EventQueue
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply
-from tests.client.test_watching import NUMBERS, line, put, told
+from tests.client.test_watching import NUMBERS, line, put, watch_reply
 from tests.cluster.processes import Cluster, eventually, is_running, running_cluster
 
 if TYPE_CHECKING:
@@ -38,21 +38,21 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield running
 
 
-def test_a_command_stands_behind_the_dashes() -> None:
+def test_command_after_double_dash_keeps_its_own_flags() -> None:
     plan = parse_command_line(
         ["watch", "app/", "--prefix", "--", "ls", "--since", "x"], {}, "anchor"
     )
     assert plan == RunSubcommand("watch", ("app/",), as_prefix=True, command=("ls", "--since", "x"))
-    for words in (
+    for arguments in (
         ["watch", "--", "ls"],
         ["watch", "k", "--"],
         ["watch", ""],
         ["del", "--prefix", ""],
     ):
-        assert isinstance(parse_command_line(words, {}, "anchor"), UsageErrors)
+        assert isinstance(parse_command_line(arguments, {}, "anchor"), UsageErrors)
 
 
-def test_what_was_is_asked_for_by_its_revision() -> None:
+def test_get_ls_and_export_pass_the_revision() -> None:
     page = json_reply({"entries": [], "next": None})
     script = [Reply(200, b"old"), page, Reply(200, b"")]
     with FakeNode(script) as node:
@@ -62,75 +62,77 @@ def test_what_was_is_asked_for_by_its_revision() -> None:
     assert [seen.target.partition("revision=")[2] for seen in node.seen] == ["1000000007"] * 3
 
 
-def test_changes_are_lines_of_json_until_some_are_forgotten() -> None:
+def test_watch_prints_json_lines_and_explains_how_to_resume_after_compaction() -> None:
     lines = put(4, "a", more=True) + line(4, type="delete", key="/w==", key_encoding="base64")
     lines += line(7)
-    gone = json_reply({"code": "compacted", "detail": "gone", "oldest_revision": 9}, 410)
-    with FakeNode([told(lines), gone]) as node:
-        done = run("watch", "a", "--since", "3", "--endpoints", node.endpoint)
-    assert [json.loads(each) for each in done.stdout.splitlines()] == [
+    compacted = json_reply({"code": "compacted", "detail": "gone", "oldest_revision": 9}, 410)
+    with FakeNode([watch_reply(lines), compacted]) as node:
+        result = run("watch", "a", "--since", "3", "--endpoints", node.endpoint)
+    assert [json.loads(each) for each in result.stdout.splitlines()] == [
         json.loads(each) for each in lines.splitlines()
     ]
-    assert done.returncode == 1
-    assert done.stderr.endswith(
+    assert result.returncode == 1
+    assert result.stderr.endswith(
         b"were compacted; read the current state and resume with --since 9\n"
     )
 
 
-def test_changes_are_columns_on_a_terminal() -> None:
-    wild = line(40, type="put", key="a\nb", value="\x1b[1m" + "x" * 300, **NUMBERS)
-    gone = json_reply({"code": "compacted", "detail": "gone", "oldest_revision": 9}, 410)
-    with FakeNode([told(wild + line(40) + line(41, type="delete", key="c")), gone]) as node:
-        terminal, end = pty.openpty()
+def test_watch_prints_escaped_columns_on_a_terminal() -> None:
+    unprintable = line(40, type="put", key="a\nb", value="\x1b[1m" + "x" * 300, **NUMBERS)
+    compacted = json_reply({"code": "compacted", "detail": "gone", "oldest_revision": 9}, 410)
+    with FakeNode(
+        [watch_reply(unprintable + line(40) + line(41, type="delete", key="c")), compacted]
+    ) as node:
+        terminal, child_end = pty.openpty()
         try:
             command = [*COMMAND, "watch", "--prefix", "", "--endpoints", node.endpoint]
             subprocess.run(
-                command, stdout=end, stderr=subprocess.DEVNULL, env=environment(), timeout=60,
+                command, stdout=child_end, stderr=subprocess.DEVNULL, env=environment(), timeout=60,
                 check=False,
             )  # fmt: skip
             shown = os.read(terminal, 9000).decode().split("\r\n")
         finally:
             os.close(terminal)
-            os.close(end)
+            os.close(child_end)
     value = "\\x1b[1m" + "x" * 195 + "…"
     assert shown == [f"40  put     a\\nb  {value}", "41  delete  c", ""]
 
 
-def test_a_transaction_says_by_its_exit_code_whether_the_conditions_held(tmp_path: Path) -> None:
-    answers = [json_reply({"succeeded": each, "revision": 1, "results": []}) for each in (1, 0)]
+def test_txn_sends_its_input_unchanged_and_exits_with_4_if_conditions_fail(tmp_path: Path) -> None:
+    responses = [json_reply({"succeeded": each, "revision": 1, "results": []}) for each in (1, 0)]
     (tmp_path / "f").write_bytes(b'{"then":[]}')
-    with FakeNode(answers) as node:
+    with FakeNode(responses) as node:
         at = ("--endpoints", node.endpoint)
-        done = run("txn", str(tmp_path / "f"), *at)
-        assert (done.returncode, json.loads(done.stdout)["revision"]) == (0, 1)
+        result = run("txn", str(tmp_path / "f"), *at)
+        assert (result.returncode, json.loads(result.stdout)["revision"]) == (0, 1)
         assert run("txn", *at, stdin=b'{"then":[]}').returncode == 4
         assert [seen.body for seen in node.seen] == [b'{"then":[]}'] * 2
-        done = run("txn", str(tmp_path / "none"), *at)
-        assert (done.returncode, done.stderr.count(b"\n")) == (1, 1)
+        result = run("txn", str(tmp_path / "none"), *at)
+        assert (result.returncode, result.stderr.count(b"\n")) == (1, 1)
 
 
-def test_all_that_begin_so_are_deleted_and_counted() -> None:
+def test_del_prefix_prints_the_count_without_confirmation() -> None:
     with FakeNode(json_reply({"deleted": 3, "next": None})) as node:
-        done = run("del", "--prefix", "old/", "--endpoints", node.endpoint)
-    assert (done.returncode, done.stdout) == (0, b"3 keys are deleted\n")
+        result = run("del", "--prefix", "old/", "--endpoints", node.endpoint)
+    assert (result.returncode, result.stdout) == (0, b"3 keys are deleted\n")
 
 
 # --------------------------------------------------------------------- commands
 
 
-class Told:
+class FakeWatch:
     """A watch that yields changes to these keys and then ends."""
 
-    def __init__(self, *keys: bytes, revision: int = 1, misses_some: bool = False) -> None:
+    def __init__(self, *keys: bytes, revision: int = 1, is_compacted: bool = False) -> None:
         self.revision = revision
         self._keys = keys
-        self._misses_some = misses_some
+        self._is_compacted = is_compacted
 
     def __iter__(self) -> Iterator[Change]:
         for number, key in enumerate(self._keys, self.revision + 1):
             yield Change(number, key, None)
-        if self._misses_some:
-            self._misses_some = False
+        if self._is_compacted:
+            self._is_compacted = False
             raise Compacted("gone", 9)
 
     def begin_anew(self) -> None:
@@ -138,92 +140,94 @@ class Told:
         self.revision, self._keys = 9, ()
 
 
-class Runs:
+class RunnerHarness:
     """Runs a command that logs each run to a file and blocks until ``finish_run``."""
 
-    def __init__(self, directory: Path, watch: Told) -> None:
+    def __init__(self, directory: Path, watch: FakeWatch) -> None:
         self._log, self._go = directory / "log", directory / "go"
         os.mkfifo(self._go)
-        told = 'echo "$ANCHOR_WATCH_KEY $ANCHOR_WATCH_REVISION" $ANCHOR_WATCH_CHANGED >> log'
-        command = ("sh", "-c", f"cd {directory}; {told}; read line < go; exit 3")
-        self.mailbox = EventQueue()
-        self.changes = PendingChanges(cast("Watch", watch), self.mailbox)
-        no_guard = cast("Reaper", SimpleNamespace(register_own_group=None, unregister=lambda: None))
-        self._reactions = CommandRunner(
-            RunSubcommand("watch", ("k",), command=command), self.changes, self.mailbox, no_guard
+        log_run = 'echo "$ANCHOR_WATCH_KEY $ANCHOR_WATCH_REVISION" $ANCHOR_WATCH_CHANGED >> log'
+        command = ("sh", "-c", f"cd {directory}; {log_run}; read line < go; exit 3")
+        self.events = EventQueue()
+        self.changes = PendingChanges(cast("Watch", watch), self.events)
+        fake_reaper = cast(
+            "Reaper", SimpleNamespace(register_own_group=None, unregister=lambda: None)
+        )
+        self._runner = CommandRunner(
+            RunSubcommand("watch", ("k",), command=command), self.changes, self.events, fake_reaper
         )
 
     def lines(self, count: int) -> list[str]:
         """Return the log once it has ``count`` lines."""
 
-        def look() -> list[str] | None:
+        def read_log() -> list[str] | None:
             lines = self._log.read_text().splitlines() if self._log.exists() else []
             return lines if len(lines) >= count else None
 
-        return eventually(f"it ran {count} times", look)
+        return eventually(f"it ran {count} times", read_log)
 
-    def end_one(self) -> None:
+    def finish_run(self) -> None:
         """Let the current run exit."""
         self._go.write_text("\n")
 
-    def react(self, tell: Callable[[], None]) -> object:
+    def run_with(self, scenario: Callable[[], None]) -> object:
         """Run the runner while ``scenario`` runs in a thread; return what stopped the runner."""
-        with closing(self.mailbox), ThreadPoolExecutor(1) as pool:
-            telling = pool.submit(tell)
+        with closing(self.events), ThreadPoolExecutor(1) as pool:
+            future = pool.submit(scenario)
             try:
-                return self._reactions.run()
+                return self._runner.run()
             finally:
-                telling.result()
+                future.result()
 
 
-def test_changes_while_a_command_runs_make_one_more_run(
+def test_changes_during_a_run_trigger_exactly_one_more_run(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    runs = Runs(tmp_path, Told(b"a", b"b", b"a"))
+    harness = RunnerHarness(tmp_path, FakeWatch(b"a", b"b", b"a"))
 
-    def tell() -> None:
-        assert runs.lines(1) == ["k 1"]
-        runs.changes.collect()
-        runs.end_one()
-        assert runs.lines(2) == ["k 1", "k 4 a b"]
-        runs.mailbox.put(signal.SIGTERM)
+    def scenario() -> None:
+        assert harness.lines(1) == ["k 1"]
+        harness.changes.collect()
+        harness.finish_run()
+        assert harness.lines(2) == ["k 1", "k 4 a b"]
+        harness.events.put(signal.SIGTERM)
 
-    assert runs.react(tell) is signal.SIGTERM
-    assert runs.lines(2) == ["k 1", "k 4 a b"]
-    said = "anchor: watch k: sh exited with 3; it will run again after the next change\n"
-    assert capfd.readouterr().err == said  # the terminated run is not reported
+    assert harness.run_with(scenario) is signal.SIGTERM
+    assert harness.lines(2) == ["k 1", "k 4 a b"]
+    message = "anchor: watch k: sh exited with 3; it will run again after the next change\n"
+    assert capfd.readouterr().err == message  # the terminated run is not reported
 
 
-def test_keys_that_are_no_lines_are_not_named() -> None:
+def test_changed_keys_are_omitted_if_unlistable_or_too_many() -> None:
     for keys in ((b"a", b"\n"), [b"%d" % number + b"x" * 4000 for number in range(20)]):
-        watch = cast("Watch", Told(*keys))
-        with closing(EventQueue()) as mailbox:
-            changes = PendingChanges(watch, mailbox)
+        watch = cast("Watch", FakeWatch(*keys))
+        with closing(EventQueue()) as events:
+            changes = PendingChanges(watch, events)
             assert changes.take() == (1, b"")
             changes.collect()
             assert changes.take() == (len(keys) + 1, b"")
 
 
-def test_who_has_missed_changes_goes_on_and_runs_the_command() -> None:
-    with closing(EventQueue()) as mailbox:
-        changes = PendingChanges(cast("Watch", Told(b"a", misses_some=True)), mailbox)
+def test_compaction_restarts_the_watch_and_triggers_a_run() -> None:
+    with closing(EventQueue()) as events:
+        changes = PendingChanges(cast("Watch", FakeWatch(b"a", is_compacted=True)), events)
         changes.take()
         changes.collect()
         assert changes.take() == (9, b"")
-        assert [mailbox.get(0) for _ in range(3)] == [CHANGED, CHANGED, None]
+        assert [events.get(0) for _ in range(3)] == [CHANGED, CHANGED, None]
 
 
-def test_a_command_that_cannot_be_started_is_no_watch(cluster: Cluster) -> None:
+def test_watch_fails_if_the_command_cannot_start(cluster: Cluster) -> None:
     at = ("--endpoints", f"127.0.0.1:{cluster.nodes[0].http_port}")
-    done = run("watch", "k", *at, "--", "/no/such/command")
-    assert done.returncode == 1
-    assert done.stderr == (
+    result = run("watch", "k", *at, "--", "/no/such/command")
+    assert result.returncode == 1
+    assert result.stderr == (
         b"anchor: watch k: /no/such/command cannot be started: No such file or directory\n"
     )
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_the_command_and_then_the_watch(
+def test_signal_is_forwarded_to_the_command_and_then_ends_the_watch(
     cluster: Cluster, number: signal.Signals
 ) -> None:
     at = f"127.0.0.1:{cluster.nodes[0].http_port}"
@@ -242,7 +246,7 @@ def test_a_signal_ends_the_command_and_then_the_watch(
         assert process.wait(30) == -number
 
 
-def test_the_command_dies_with_a_killed_watch(cluster: Cluster) -> None:
+def test_killing_the_watch_kills_the_command_and_its_children(cluster: Cluster) -> None:
     at = f"127.0.0.1:{cluster.nodes[0].http_port}"
     program = "sleep 600 & echo $$ $!; wait"
     command = [*COMMAND, "watch", "k", "--endpoints", at, "--", "sh", "-c", program]
@@ -254,13 +258,17 @@ def test_the_command_dies_with_a_killed_watch(cluster: Cluster) -> None:
     eventually("the command and its child have exited", lambda: not any(map(is_running, pids)))
 
 
-def test_lines_and_commands_go_on_when_the_leader_has_gone(cluster: Cluster) -> None:
+def test_watch_continues_after_leader_failover(cluster: Cluster) -> None:
     at = ",".join(f"127.0.0.1:{node.http_port}" for node in cluster.nodes)
-    verb = [*COMMAND, "watch", "--prefix", "on/", "--endpoints", at]
+    watch_command = [*COMMAND, "watch", "--prefix", "on/", "--endpoints", at]
     shown = ["sh", "-c", "echo $ANCHOR_WATCH_CHANGED."]
     with (
-        subprocess.Popen([*verb, "--since", "1"], stdout=subprocess.PIPE, env=environment()) as one,
-        subprocess.Popen([*verb, "--", *shown], stdout=subprocess.PIPE, env=environment()) as other,
+        subprocess.Popen(
+            [*watch_command, "--since", "1"], stdout=subprocess.PIPE, env=environment()
+        ) as one,
+        subprocess.Popen(
+            [*watch_command, "--", *shown], stdout=subprocess.PIPE, env=environment()
+        ) as other,
         Client(at, timeout=20) as client,
     ):
         assert one.stdout is not None

@@ -31,22 +31,22 @@ def plan(line: str = "", **environ: str) -> Plan:
 
 def node(line: str, **environ: str) -> Settings:
     """Parse a command line that must be a valid node."""
-    made = plan(line, **environ)
-    assert isinstance(made, RunNode), made
-    return made.settings
+    parsed = plan(line, **environ)
+    assert isinstance(parsed, RunNode), parsed
+    return parsed.settings
 
 
-def mistakes(line: str, **environ: str) -> tuple[str, ...]:
+def usage_errors(line: str, **environ: str) -> tuple[str, ...]:
     """Return the usage errors of an invalid command line."""
-    made = plan(line, **environ)
-    assert isinstance(made, UsageErrors), made
-    return made.lines
+    parsed = plan(line, **environ)
+    assert isinstance(parsed, UsageErrors), parsed
+    return parsed.lines
 
 
 # --------------------------------------------------------------------- defaults
 
 
-def test_the_first_command_of_the_readme_makes_a_node() -> None:
+def test_node_flags_and_defaults_become_settings() -> None:
     settings = node("--id node1 --port 9001 --http-port 8001 --dir ./data/node1")
     assert settings == Settings(
         node_id="node1",
@@ -58,34 +58,34 @@ def test_the_first_command_of_the_readme_makes_a_node() -> None:
     )
 
 
-def test_http_port_is_the_port_plus_1000() -> None:
+def test_http_port_defaults_to_the_port_plus_1000() -> None:
     assert node("--id a --port 9001").http_port == 10001
     assert node("--id a").http_port == 8001
 
 
-def test_the_directory_is_named_after_the_node() -> None:
+def test_default_directory_is_named_after_the_node() -> None:
     assert node("--id a").directory == Path("data/a")
 
 
-def test_equals_sign_and_blank_are_the_same() -> None:
+def test_value_may_follow_an_equals_sign_or_a_space() -> None:
     assert node("--id=a --port=5").port == node("--id a --port 5").port == 5
 
 
-def test_peers_may_be_given_piecemeal_and_may_name_the_node_itself() -> None:
+def test_peers_may_be_repeated_and_may_include_the_node_itself() -> None:
     """Every node can then get the same list."""
     settings = node("--id a --port 5 --peers b:1,127.0.0.1:5 --peers c:2")
     assert settings.peers == ("b:1", "c:2")
 
 
-def test_a_single_member_may_be_expected_and_others_join_it() -> None:
+def test_bootstrap_expect_1_bootstraps_one_node_and_the_others_join() -> None:
     """All nodes use the same flags, so a Helm release with one replica can be scaled up."""
-    words = "--port 5 --bootstrap-expect 1 --peers a:5 --host 0.0.0.0 --advertise"
-    first, second = node(f"--id a {words} a"), node(f"--id b {words} b")
+    arguments = "--port 5 --bootstrap-expect 1 --peers a:5 --host 0.0.0.0 --advertise"
+    first, second = node(f"--id a {arguments} a"), node(f"--id b {arguments} b")
     assert (first.peers, second.peers) == ((), ("a:5",))
     assert first.bootstrap_expect == second.bootstrap_expect == 0
 
 
-def test_an_advertised_host_gets_the_ports_listened_on() -> None:
+def test_advertised_host_without_a_port_gets_the_listen_port() -> None:
     settings = node("--id a --port 5 --host 0.0.0.0 --advertise example.org")
     assert settings.address == "example.org:5"
     assert settings.http_address == "example.org:1005"
@@ -112,26 +112,26 @@ choices = st.fixed_dictionaries(
 
 
 @given(flags=choices, environment=choices, file=choices)
-def test_flags_win_over_the_environment_and_that_over_the_file(
+def test_flags_override_the_environment_which_overrides_the_file(
     flags: dict[str, str], environment: dict[str, str], file: dict[str, str]
 ) -> None:
     with TemporaryDirectory() as directory:
         path = Path(directory, "anchor.toml")
         path.write_text("".join(f'{name} = "{text}"\n' for name, text in file.items()))
         environ = {f"ANCHOR_{k.upper().replace('-', '_')}": v for k, v in environment.items()}
-        words = [f"--{name}={text}" for name, text in flags.items()]
-        made = parse_command_line([*words, "--config", str(path)], environ, "anchor")
+        arguments = [f"--{name}={text}" for name, text in flags.items()]
+        parsed = parse_command_line([*arguments, "--config", str(path)], environ, "anchor")
     expected = {**file, **environment, **flags}
     if "id" not in expected:
-        assert isinstance(made, UsageErrors)
-        assert made.lines == ("--id: is required; name this node, for example --id node1",)
+        assert isinstance(parsed, UsageErrors)
+        assert parsed.lines == ("--id: is required; name this node, for example --id node1",)
         return
-    assert isinstance(made, RunNode)
+    assert isinstance(parsed, RunNode)
     for name, text in expected.items():
-        assert getattr(made.settings, VALUES[name][1]) == PARSE[name](text)
+        assert getattr(parsed.settings, VALUES[name][1]) == PARSE[name](text)
 
 
-def test_a_file_can_hold_every_option(tmp_path: Path) -> None:
+def test_config_file_accepts_numbers_lists_strings_and_underscores(tmp_path: Path) -> None:
     path = tmp_path / "anchor.toml"
     path.write_text(
         'id = "a"\nport = 5\nhttp_port = 6\ndir = "x"\npeers = ["b:1", "c:2"]\nhost = "::1"\n'
@@ -149,7 +149,7 @@ def test_a_file_can_hold_every_option(tmp_path: Path) -> None:
     assert node("", ANCHOR_CONFIG=str(path)) == settings
 
 
-def test_an_empty_variable_counts_as_not_set() -> None:
+def test_empty_variable_counts_as_unset() -> None:
     """Compose files often set variables to an empty string."""
     assert node("--id a", ANCHOR_PEERS="", ANCHOR_PORT="").port == 7001
 
@@ -157,10 +157,10 @@ def test_an_empty_variable_counts_as_not_set() -> None:
 # --------------------------------------------------------------------- usage errors
 
 
-def test_all_mistakes_of_all_sources_are_told_at_once(tmp_path: Path) -> None:
+def test_errors_from_all_sources_are_reported_together(tmp_path: Path) -> None:
     path = tmp_path / "a.toml"
     path.write_text('http-port = "x"\nhttp-prot = 3\nhost = "a b"\npeers = [1]\nlog-level = true\n')
-    lines = mistakes(
+    lines = usage_errors(
         f"--config {path} --id a/b --port 0 --htp-port 3 --heartbeat 1s extra --max-value-bytes",
         ANCHOR_ID="ok",
         ANCHOR_REQUEST_TIMEOUT="soon",
@@ -236,21 +236,23 @@ def test_all_mistakes_of_all_sources_are_told_at_once(tmp_path: Path) -> None:
         ("--cluster 3 --port 5 --http-port 7", "--http-port 7: the 3 ports from 7 and the 3"),
     ],
 )
-def test_a_mistake_is_named_by_its_flag_and_reason(line: str, expected: str) -> None:
-    (said,) = [line for line in mistakes(line) if "65535; choose" not in line or "--port" in line]
-    assert said.startswith(expected)
+def test_each_mistake_gives_one_error_that_starts_with_its_flag(line: str, expected: str) -> None:
+    (message,) = [
+        line for line in usage_errors(line) if "65535; choose" not in line or "--port" in line
+    ]
+    assert message.startswith(expected)
 
 
-def test_a_list_with_blanks_is_told_to_take_commas() -> None:
+def test_space_separated_addresses_get_a_hint_about_commas() -> None:
     """They must not be mistaken for an IPv6 address."""
-    made = parse_command_line(["--id", "a", "--peers", "b:1 c:2"], {}, "anchor")
-    assert isinstance(made, UsageErrors)
-    assert made.lines == (
+    parsed = parse_command_line(["--id", "a", "--peers", "b:1 c:2"], {}, "anchor")
+    assert isinstance(parsed, UsageErrors)
+    assert parsed.lines == (
         "--peers 'b:1 c:2': b:1 c:2: contains a space; separate addresses with commas",
     )
 
 
-SLIPS = {
+MISSING_UNITS = {
     "request-timeout": ("30", "30ms", "30s"),
     "election-timeout": ("60", "60ms", "60s"),
     "heartbeat": ("10", "10ms", "10s"),
@@ -259,15 +261,15 @@ SLIPS = {
 }
 
 
-@pytest.mark.parametrize("name", SLIPS)
-def test_a_number_that_was_surely_meant_in_another_unit_is_taken_as_ever_and_doubted(
+@pytest.mark.parametrize("name", MISSING_UNITS)
+def test_implausible_number_without_a_unit_is_accepted_with_a_warning(
     tmp_path: Path, name: str
 ) -> None:
     """A value with a unit causes no warning, and neither do the flags for child nodes."""
-    number, taken, meant = SLIPS[name]
-    said = (
-        f"{number}: has no unit and is read as {taken}; write {meant} if you meant that, "
-        f"otherwise {taken}"
+    number, actual, intended = MISSING_UNITS[name]
+    message = (
+        f"{number}: has no unit and is read as {actual}; write {intended} if you meant that, "
+        f"otherwise {actual}"
     )
     variable = f"ANCHOR_{name.upper().replace('-', '_')}"
     path = tmp_path / "a.toml"
@@ -279,55 +281,57 @@ def test_a_number_that_was_surely_meant_in_another_unit_is_taken_as_ever_and_dou
         (others, {}, f"{name} = {number}.0", f"{path}: {name} = "),
     ):
         path.write_text(content)
-        made = plan(f"{line} --config {path}", **environ)
-        assert isinstance(made, RunNode)
-        assert [warning.replace(".0:", ":") for warning in made.warnings] == [label + said]
-        assert made.settings == node(f"{others} --{name} {taken}")
-        assert plan(f"{others} --{name} {taken}") == RunNode(made.settings)
-        child = parse_command_line(node_arguments(made.settings, []), {}, "anchor")
+        parsed = plan(f"{line} --config {path}", **environ)
+        assert isinstance(parsed, RunNode)
+        assert [warning.replace(".0:", ":") for warning in parsed.warnings] == [label + message]
+        assert parsed.settings == node(f"{others} --{name} {actual}")
+        assert plan(f"{others} --{name} {actual}") == RunNode(parsed.settings)
+        child = parse_command_line(node_arguments(parsed.settings, []), {}, "anchor")
         assert isinstance(child, RunNode)
         assert child.warnings == ()
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "message"),
     [
         ("--id a --request-timeout 5", "from 10ms to 10m; did you mean 5s?"),
         ("get k --timeout 5000", "from 10ms to 1h; did you mean 5000ms?"),
     ],
 )
-def test_a_number_that_is_refused_for_its_unit_says_so(line: str, said: str) -> None:
-    assert mistakes(line)[-1].endswith(said)
+def test_out_of_range_number_without_a_unit_suggests_the_other_unit(
+    line: str, message: str
+) -> None:
+    assert usage_errors(line)[-1].endswith(message)
 
 
 @pytest.mark.parametrize("line", ["", "snapshot restore f"])
-def test_what_is_only_doubted_is_a_warning_though_something_else_is_wrong(line: str) -> None:
+def test_warnings_are_shown_together_with_errors(line: str) -> None:
     """A warning often explains the error."""
-    made = plan(f"{line} --id a --election-timeout 60", ANCHOR_PROT="7001")
-    assert isinstance(made, UsageErrors)
-    (wrong,) = made.lines
-    assert "must be at least 3 times the heartbeat" in wrong
-    variable, doubt = made.warnings
+    parsed = plan(f"{line} --id a --election-timeout 60", ANCHOR_PROT="7001")
+    assert isinstance(parsed, UsageErrors)
+    (error,) = parsed.lines
+    assert "must be at least 3 times the heartbeat" in error
+    variable, unit_warning = parsed.warnings
     assert variable == "ANCHOR_PROT: unknown variable, ignored; did you mean ANCHOR_PORT?"
-    assert doubt.endswith("write 60s if you meant that, otherwise 60ms")
+    assert unit_warning.endswith("write 60s if you meant that, otherwise 60ms")
 
 
 @pytest.mark.parametrize(
     "line", ["--heartbeat 50 --election-timeout 500 --request-timeout 500", "--quota-bytes 0"]
 )
-def test_numbers_that_make_sense_are_not_doubted(line: str) -> None:
-    made = plan(f"--id a {line}")
-    assert isinstance(made, RunNode)
-    assert made.warnings == ()
+def test_plausible_number_without_a_unit_causes_no_warning(line: str) -> None:
+    parsed = plan(f"--id a {line}")
+    assert isinstance(parsed, RunNode)
+    assert parsed.warnings == ()
 
 
-def test_contradictions_with_cluster_are_seen_across_sources(tmp_path: Path) -> None:
-    assert mistakes("--id a", ANCHOR_CLUSTER="2") == (
+def test_conflicts_with_cluster_are_detected_across_sources(tmp_path: Path) -> None:
+    assert usage_errors("--id a", ANCHOR_CLUSTER="2") == (
         "--id a: conflicts with ANCHOR_CLUSTER=2: the nodes are named node1, node2 and so on",
     )
     path = tmp_path / "a.toml"
     path.write_text('id = "a"')
-    assert mistakes(f"--config {path}", ANCHOR_CLUSTER="2") == (
+    assert usage_errors(f"--config {path}", ANCHOR_CLUSTER="2") == (
         (
             f"{path}: id = a: conflicts with ANCHOR_CLUSTER=2: "
             "the nodes are named node1, node2 and so on"
@@ -335,14 +339,14 @@ def test_contradictions_with_cluster_are_seen_across_sources(tmp_path: Path) -> 
     )
 
 
-def test_a_cluster_asked_for_by_flag_needs_nothing_of_what_one_node_was_told(
+def test_cluster_flag_ignores_node_options_from_the_environment_and_file(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "a.toml"
     path.write_text('id = "a"\npeers = ["b"]\nheartbeat = "50ms"\n')
-    made = plan("--cluster 3", ANCHOR_ID="a", ANCHOR_ADVERTISE="h:1", ANCHOR_CONFIG=str(path))
-    assert isinstance(made, RunCluster)
-    assert [(node.node_id, node.heartbeat_ms) for node in made.nodes[:2]] == [
+    parsed = plan("--cluster 3", ANCHOR_ID="a", ANCHOR_ADVERTISE="h:1", ANCHOR_CONFIG=str(path))
+    assert isinstance(parsed, RunCluster)
+    assert [(node.node_id, node.heartbeat_ms) for node in parsed.nodes[:2]] == [
         ("node1", 50), ("node2", 50),
     ]  # fmt: skip
 
@@ -362,82 +366,82 @@ def test_a_cluster_asked_for_by_flag_needs_nothing_of_what_one_node_was_told(
         (b"port = 1979-05-27", "port: must be a number or a string"),
     ],
 )
-def test_what_is_wrong_in_a_file_is_named_with_file_and_key(
+def test_config_file_error_names_the_file_and_key(
     tmp_path: Path, content: bytes, expected: str
 ) -> None:
     path = tmp_path / "a.toml"
     path.write_bytes(content)
-    (line,) = mistakes(f"--id a --config {path}")
+    (line,) = usage_errors(f"--id a --config {path}")
     assert str(path) in line
     assert expected in line
 
 
-def test_a_control_character_in_an_argument_cannot_forge_a_line() -> None:
-    made = parse_command_line(
+def test_control_characters_in_arguments_are_escaped() -> None:
+    parsed = parse_command_line(
         ["--id", "a\nanchor: all is well"], {"ANCHOR_PORT": "\x1b[2J"}, "anchor"
     )
-    assert isinstance(made, UsageErrors)
-    assert not any("\n" in line or "\x1b" in line for line in made.lines)
+    assert isinstance(parsed, UsageErrors)
+    assert not any("\n" in line or "\x1b" in line for line in parsed.lines)
 
 
 @pytest.mark.parametrize(
     "arguments",
     [["--host", "\x1b[2J:"], ["--peers", "[\x1b:]:1"], ["get", "k", "--endpoints", "[\x1b:]:1"]],
 )
-def test_nor_can_one_in_an_address_that_the_reason_repeats(arguments: list[str]) -> None:
-    made = parse_command_line(arguments, {}, "anchor")
-    assert isinstance(made, UsageErrors)
-    assert "is not an IP address" in made.lines[0]
-    assert "\x1b" not in made.lines[0]
+def test_control_characters_in_an_invalid_ipv6_address_are_escaped(arguments: list[str]) -> None:
+    parsed = parse_command_line(arguments, {}, "anchor")
+    assert isinstance(parsed, UsageErrors)
+    assert "is not an IP address" in parsed.lines[0]
+    assert "\x1b" not in parsed.lines[0]
 
 
-def test_unknown_variables_are_warned_of_and_ignored() -> None:
-    made = plan("--id a", ANCHOR_HTP_PORT="3", ANCHOR_SUPERVISED="plain", ANCHORAGE="x")
-    assert isinstance(made, RunNode)
-    assert made.warnings == (
+def test_unknown_variable_is_ignored_with_a_warning() -> None:
+    parsed = plan("--id a", ANCHOR_HTP_PORT="3", ANCHOR_SUPERVISED="plain", ANCHORAGE="x")
+    assert isinstance(parsed, RunNode)
+    assert parsed.warnings == (
         "ANCHOR_HTP_PORT: unknown variable, ignored; did you mean ANCHOR_HTTP_PORT?",
     )
 
 
 @given(st.lists(st.text(max_size=12) | st.sampled_from(["--port", "--id=a", "get", "--", "-h"])))
-def test_any_command_line_leads_to_a_plan(words: list[str]) -> None:
-    assert parse_command_line(words, {}, "anchor") is not None
+def test_parsing_never_raises(arguments: list[str]) -> None:
+    assert parse_command_line(arguments, {}, "anchor") is not None
 
 
 # --------------------------------------------------------------------- clusters
 
 
-def test_cluster_decides_everything_of_its_nodes() -> None:
-    made = plan("--cluster 3 --port 9001 --dir ./data --heartbeat 50 --host 0.0.0.0")
-    assert isinstance(made, RunCluster)
-    assert [node.node_id for node in made.nodes] == ["node1", "node2", "node3"]
-    assert [node.port for node in made.nodes] == [9001, 9002, 9003]
-    assert [node.http_port for node in made.nodes] == [10001, 10002, 10003]
-    assert [node.directory for node in made.nodes] == [Path(f"data/node{n}") for n in (1, 2, 3)]
-    assert made.nodes[0].address == "127.0.0.1:9001"
-    assert all(node.heartbeat_ms == 50 and node.host != "127.0.0.1" for node in made.nodes)
+def test_cluster_numbers_its_node_ids_ports_and_directories() -> None:
+    parsed = plan("--cluster 3 --port 9001 --dir ./data --heartbeat 50 --host 0.0.0.0")
+    assert isinstance(parsed, RunCluster)
+    assert [node.node_id for node in parsed.nodes] == ["node1", "node2", "node3"]
+    assert [node.port for node in parsed.nodes] == [9001, 9002, 9003]
+    assert [node.http_port for node in parsed.nodes] == [10001, 10002, 10003]
+    assert [node.directory for node in parsed.nodes] == [Path(f"data/node{n}") for n in (1, 2, 3)]
+    assert parsed.nodes[0].address == "127.0.0.1:9001"
+    assert all(node.heartbeat_ms == 50 and node.host != "127.0.0.1" for node in parsed.nodes)
 
 
-def test_a_bare_cluster_is_where_the_verbs_look() -> None:
-    made, verb = plan("--cluster 3"), plan("get k")
-    assert isinstance(made, RunCluster)
-    assert isinstance(verb, RunSubcommand)
-    assert made.nodes[0].http_port == 8001
-    assert verb.endpoints == ("localhost:8001",)
+def test_default_cluster_listens_on_the_default_endpoint() -> None:
+    parsed, subcommand = plan("--cluster 3"), plan("get k")
+    assert isinstance(parsed, RunCluster)
+    assert isinstance(subcommand, RunSubcommand)
+    assert parsed.nodes[0].http_port == 8001
+    assert subcommand.endpoints == ("localhost:8001",)
 
 
 # --------------------------------------------------------------------- help and subcommands
 
 
-def test_version_and_help_win_over_mistakes() -> None:
+def test_version_and_help_take_precedence_over_errors() -> None:
     assert plan("--version") == Show(f"anchor {VERSION}")
     for line in ("--help", "-h", "help", "--port x --help"):
-        made = plan(line)
-        assert isinstance(made, Show)
-        assert "--cluster 3" in made.text
+        parsed = plan(line)
+        assert isinstance(parsed, Show)
+        assert "--cluster 3" in parsed.text
 
 
-def test_a_verb_takes_operands_and_options_in_any_order() -> None:
+def test_subcommand_accepts_operands_and_options_in_any_order() -> None:
     expected = RunSubcommand(
         "get", ("k",), ("a:1", "b:2"), timeout_ms=3000, connect_timeout_ms=3000, consistency="stale"
     )
@@ -452,28 +456,30 @@ def test_a_verb_takes_operands_and_options_in_any_order() -> None:
     )
 
 
-def test_a_verb_says_in_the_environment_whom_to_believe_and_who_asks(tmp_path: Path) -> None:
-    made = plan(f"get k --ca {tmp_path}/ca --token-file t", ANCHOR_TOKEN="secret")  # noqa: S106
-    assert isinstance(made, RunSubcommand)
+def test_credentials_are_passed_as_variables_and_the_token_is_not_in_the_plan(
+    tmp_path: Path,
+) -> None:
+    parsed = plan(f"get k --ca {tmp_path}/ca --token-file t", ANCHOR_TOKEN="secret")  # noqa: S106
+    assert isinstance(parsed, RunSubcommand)
     token_file = str(Path("t").absolute())
-    assert dict(made.variables) == {
+    assert dict(parsed.variables) == {
         "ANCHOR_CA": f"{tmp_path}/ca", "ANCHOR_TOKEN_FILE": token_file, "ANCHOR_TOKEN": ""
     }  # fmt: skip
     assert "secret" not in repr(plan("get k", ANCHOR_TOKEN="secret"))  # noqa: S106
 
 
-def test_a_nodes_file_says_that_it_encrypts(tmp_path: Path) -> None:
+def test_node_config_with_tls_supplies_an_https_endpoint_and_the_ca(tmp_path: Path) -> None:
     (tmp_path / "node.toml").write_text(f'port = 9001\nsecure = "{tmp_path}/node1"\n')
-    made = plan(f"get k --config {tmp_path}/node.toml")
-    assert isinstance(made, RunSubcommand)
-    assert made.endpoints == ("https://localhost:10001",)
-    assert made.variables == (("ANCHOR_CA", f"{tmp_path}/node1/ca.crt"),)
+    parsed = plan(f"get k --config {tmp_path}/node.toml")
+    assert isinstance(parsed, RunSubcommand)
+    assert parsed.endpoints == ("https://localhost:10001",)
+    assert parsed.variables == (("ANCHOR_CA", f"{tmp_path}/node1/ca.crt"),)
 
 
-def test_what_follows_two_dashes_is_taken_as_it_is() -> None:
-    made = plan("put -- --id get")
-    assert isinstance(made, RunSubcommand)
-    assert made.operands == ("--id", "get")
+def test_arguments_after_double_dash_are_operands() -> None:
+    parsed = plan("put -- --id get")
+    assert isinstance(parsed, RunSubcommand)
+    assert parsed.operands == ("--id", "get")
 
 
 @pytest.mark.parametrize(
@@ -501,11 +507,11 @@ def test_what_follows_two_dashes_is_taken_as_it_is() -> None:
         ("get a --endpoints x", "--endpoints x: x: has no port"),
     ],
 )
-def test_a_verb_written_wrongly_is_a_usage_error(line: str, expected: str) -> None:
-    assert mistakes(line)[0].startswith(expected)
+def test_invalid_subcommand_arguments_are_usage_errors(line: str, expected: str) -> None:
+    assert usage_errors(line)[0].startswith(expected)
 
 
-def test_only_an_unknown_flag_is_answered_with_how_to_write_a_leading_dash() -> None:
+def test_double_dash_hint_appears_only_for_an_unknown_flag() -> None:
     for line, expected in (
         ("put k -v", True),
         ("get -k", True),
@@ -513,47 +519,47 @@ def test_only_an_unknown_flag_is_answered_with_how_to_write_a_leading_dash() -> 
         ("get k --port 3", False),
         ("status -x", False),
     ):
-        made = plan(line)
-        assert isinstance(made, UsageErrors)
-        assert len(made.lines) == 1
-        assert ("Put '--' before" in made.hint) == expected
+        parsed = plan(line)
+        assert isinstance(parsed, UsageErrors)
+        assert len(parsed.lines) == 1
+        assert ("Put '--' before" in parsed.hint) == expected
 
 
-def test_a_bad_variable_stops_only_the_verb_that_uses_it() -> None:
+def test_invalid_variable_affects_only_subcommands_that_use_it() -> None:
     assert isinstance(plan("status", ANCHOR_CONSISTENCY="foo"), RunSubcommand)
-    assert mistakes("get k", ANCHOR_CONSISTENCY="foo")
+    assert usage_errors("get k", ANCHOR_CONSISTENCY="foo")
 
 
-def test_a_neighbour_on_another_loopback_address_is_somebody_else() -> None:
+def test_peer_on_another_loopback_address_or_port_is_not_this_node() -> None:
     assert node("--id a --port 5 --peers 127.0.0.2:5").peers == ("127.0.0.2:5",)
     assert node("--id a --port 5 --peers localhost:6").peers == ("localhost:6",)
     assert node("--id a --port 5 --host 10.0.0.1 --peers localhost:5").peers == ("localhost:5",)
 
 
-def test_an_empty_key_is_a_usage_error() -> None:
-    made = parse_command_line(["get", ""], {}, "anchor")
-    assert isinstance(made, UsageErrors)
+def test_empty_key_is_a_usage_error() -> None:
+    parsed = parse_command_line(["get", ""], {}, "anchor")
+    assert isinstance(parsed, UsageErrors)
 
 
-def test_help_names_every_option_and_is_no_wider_than_a_terminal() -> None:
-    made = plan("--help")
-    assert isinstance(made, Show)
-    assert all(f"  {option.flag} {option.metavar}" in made.text for option in NODE_OPTIONS)
-    assert max(map(len, made.text.splitlines())) <= 80
-    for verb in ("get", "put", "del", "watch", "txn", "status", "members"):
-        of_verb = plan(f"{verb} --help")
-        assert isinstance(of_verb, Show)
-        assert of_verb.text.startswith(f"anchor {verb}")
-        assert max(map(len, of_verb.text.splitlines())) <= 80
+def test_help_lists_every_option_and_fits_80_columns() -> None:
+    parsed = plan("--help")
+    assert isinstance(parsed, Show)
+    assert all(f"  {option.flag} {option.metavar}" in parsed.text for option in NODE_OPTIONS)
+    assert max(map(len, parsed.text.splitlines())) <= 80
+    for subcommand in ("get", "put", "del", "watch", "txn", "status", "members"):
+        subcommand_help = plan(f"{subcommand} --help")
+        assert isinstance(subcommand_help, Show)
+        assert subcommand_help.text.startswith(f"anchor {subcommand}")
+        assert max(map(len, subcommand_help.text.splitlines())) <= 80
 
 
-def test_the_example_in_the_help_is_valid_toml() -> None:
+def test_config_example_in_the_help_is_valid_toml() -> None:
     (config,) = [option for option in NODE_OPTIONS if option.name == "config"]
     example = config.help.partition(": ")[2].removesuffix(" ...").replace(", peers", "\npeers")
     assert tomllib.loads(example) == {"port": 7001, "peers": ["a:7001"]}
 
 
-def test_a_switch_needs_no_value_and_stands_wherever_other_options_do() -> None:
+def test_switch_works_as_flag_variable_and_toml_boolean() -> None:
     line = "--id a --peers b:1"
     assert node(f"{line} --learner").learner
     assert node(f"--learner {line} --replace").replace
@@ -569,15 +575,15 @@ def test_a_switch_needs_no_value_and_stands_wherever_other_options_do() -> None:
         settings = node(f"{line} --config {path}")
         assert (settings.learner, settings.replace) == (True, False)
         path.write_text("learner = 3\n")
-        assert "must be true or false" in mistakes(f"{line} --config {path}")[0]
+        assert "must be true or false" in usage_errors(f"{line} --config {path}")[0]
 
 
-def test_verbs_of_two_words_are_found_among_flags() -> None:
-    made = plan("--endpoints a:1 member add n4 h:7004 --learner")
-    assert isinstance(made, RunSubcommand)
-    assert (made.subcommand, made.operands) == ("member add", ("n4", "h:7004"))
-    assert made.as_learner
-    assert made.timeout_ms == 35_000
+def test_two_word_subcommands_are_found_among_flags() -> None:
+    parsed = plan("--endpoints a:1 member add n4 h:7004 --learner")
+    assert isinstance(parsed, RunSubcommand)
+    assert (parsed.subcommand, parsed.operands) == ("member add", ("n4", "h:7004"))
+    assert parsed.as_learner
+    assert parsed.timeout_ms == 35_000
     transfer = plan("leader transfer n2")
     assert isinstance(transfer, RunSubcommand)
     assert (transfer.subcommand, transfer.operands) == ("leader transfer", ("n2",))

@@ -14,43 +14,47 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def install(words: str, file: Path, **environ: str) -> RunInstall:
+def install(arguments: str, file: Path, **environ: str) -> RunInstall:
     """Parse ``install``; ``file`` is the configuration of an earlier installation."""
-    made = plan_service("install", ["install", *words.split()], environ, "anchor", file)
-    assert isinstance(made, RunInstall), made
-    return made
+    parsed = plan_service("install", ["install", *arguments.split()], environ, "anchor", file)
+    assert isinstance(parsed, RunInstall), parsed
+    return parsed
 
 
-def test_what_was_said_is_written_down_in_the_same_words(tmp_path: Path) -> None:
-    words = (
+def test_options_are_stored_as_typed_and_paths_become_absolute(tmp_path: Path) -> None:
+    arguments = (
         "--id a --replace --peers b:1,c:1 --election-timeout 2s --port 9001 --learner --backup-to b"
     )
-    made = install(words, tmp_path / "none", ANCHOR_HISTORY="1h")
-    assert made.changes == {
+    parsed = install(arguments, tmp_path / "none", ANCHOR_HISTORY="1h")
+    assert parsed.changes == {
         "id": "a", "peers": ["b:1", "c:1"], "election-timeout": "2s", "port": 9001,
         "learner": True, "history": "1h", "dir": str(DATA_DIRECTORY), "log-format": "text",
         "backup-to": str(tmp_path.cwd() / "b"),
     }  # fmt: skip
-    assert (made.settings.directory, made.file, made.secure) == (DATA_DIRECTORY, None, None)
-    assert made.settings.replace  # applies to one start, so it is not stored
+    assert (parsed.settings.directory, parsed.file, parsed.secure) == (DATA_DIRECTORY, None, None)
+    assert parsed.settings.replace  # applies to one start, so it is not stored
 
 
-def test_what_is_not_said_again_stays(tmp_path: Path) -> None:
-    there, other = tmp_path / "anchor.toml", tmp_path / "other.toml"
-    there.write_text('id = "a"\nhttp-port = 80\nlog-format = "json"\n')
+def test_omitted_options_keep_their_values_unless_config_is_given(tmp_path: Path) -> None:
+    installed, other = tmp_path / "anchor.toml", tmp_path / "other.toml"
+    installed.write_text('id = "a"\nhttp-port = 80\nlog-format = "json"\n')
     other.write_text('id = "b"\nsecure = "certificates"\n')
-    made = install("--port 9001", there)
-    assert (made.settings.node_id, made.settings.http_port, made.settings.port) == ("a", 80, 9001)
-    assert made.file == there
-    assert made.changes == {"port": 9001, "dir": str(DATA_DIRECTORY)}
-    made = install(f"--config {other}", there)
-    assert (made.settings.node_id, made.settings.http_port, made.file) == ("b", 8001, other)
-    assert made.changes["secure"] == "/etc/anchor/secure"
-    assert str(made.secure) == "certificates"
+    parsed = install("--port 9001", installed)
+    assert (parsed.settings.node_id, parsed.settings.http_port, parsed.settings.port) == (
+        "a",
+        80,
+        9001,
+    )
+    assert parsed.file == installed
+    assert parsed.changes == {"port": 9001, "dir": str(DATA_DIRECTORY)}
+    parsed = install(f"--config {other}", installed)
+    assert (parsed.settings.node_id, parsed.settings.http_port, parsed.file) == ("b", 8001, other)
+    assert parsed.changes["secure"] == "/etc/anchor/secure"
+    assert str(parsed.secure) == "certificates"
 
 
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("arguments", "reason"),
     [
         ("install", "--id: is required"),
         ("install --id a --cluster 3", "a service runs one node"),
@@ -60,14 +64,14 @@ def test_what_is_not_said_again_stays(tmp_path: Path) -> None:
         ("uninstall --id a", "--id: does not apply to uninstall"),
     ],
 )
-def test_what_makes_no_service_is_said(words: str, why: str) -> None:
-    made = parse_command_line(words.split(), {}, "anchor")
-    assert isinstance(made, UsageErrors)
-    assert len(made.lines) == 1
-    assert why in made.lines[0]
+def test_invalid_arguments_give_one_usage_error(arguments: str, reason: str) -> None:
+    parsed = parse_command_line(arguments.split(), {}, "anchor")
+    assert isinstance(parsed, UsageErrors)
+    assert len(parsed.lines) == 1
+    assert reason in parsed.lines[0]
 
 
-def test_uninstall_takes_no_words() -> None:
+def test_uninstall_needs_no_arguments_and_both_have_help() -> None:
     assert parse_command_line(["uninstall"], {}, "anchor") == RunUninstall()
-    for words in (["install", "--help"], ["help", "uninstall"]):
-        assert isinstance(parse_command_line(words, {}, "anchor"), Show)
+    for arguments in (["install", "--help"], ["help", "uninstall"]):
+        assert isinstance(parse_command_line(arguments, {}, "anchor"), Show)

@@ -22,7 +22,7 @@ log-level = 'debug'
 """
 
 
-def test_comments_stay_and_what_is_new_comes_last() -> None:
+def test_comments_are_preserved_and_new_settings_are_appended() -> None:
     after = apply_changes(FILE, {"port": 9001, "id": 'a "b" \\1', "learner": True})
     expected = FILE.replace("port = 7001 ", "port = 9001 ")
     assert after == f'{expected}id = "a \\"b\\" \\\\1"\nlearner = true\n'
@@ -43,7 +43,7 @@ def test_comments_stay_and_what_is_new_comes_last() -> None:
         "",
     ],
 )
-def test_the_settings_are_there_however_they_were_written(text: str) -> None:
+def test_changes_apply_to_any_toml_syntax(text: str) -> None:
     """The whole file is rewritten if necessary."""
     changes: dict[str, Setting] = {"port": 7002, "peers": ["c:1", "d:1"]}
     assert parse_settings(apply_changes(text, changes)) == {**parse_settings(text), **changes}

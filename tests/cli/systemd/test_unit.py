@@ -9,19 +9,19 @@ from anchor.cli.systemd.unit import quoted, unit
 EXAMPLE = Path(__file__).parents[3] / "examples" / "anchor.service"
 
 
-def test_the_example_is_the_unit_that_install_writes() -> None:
+def test_example_matches_the_generated_unit_except_for_its_command() -> None:
     _, head, example = EXAMPLE.read_text().partition("[Unit]")
     command = example.partition("ExecStart=")[2].partition("\n# ")[0]
     assert head + example == unit(command)
 
 
-def test_a_unit_allows_what_the_settings_need_and_no_more() -> None:
+def test_unit_allows_only_the_needed_directories_and_privileged_ports() -> None:
     text = unit("x", [Path("/srv/a b")], (7001, 443))
     assert 'ReadWritePaths=-"/srv/a b"\n' in text
     assert "AmbientCapabilities=CAP_NET_BIND_SERVICE\n" in text
     assert "Capabilities=CAP" not in unit("x", (), (7001, 8001))
 
 
-def test_words_mean_themselves() -> None:
+def test_quoting_escapes_systemd_expansions() -> None:
     assert quoted("/usr/bin/python3.11") == "/usr/bin/python3.11"
     assert quoted('/a b/%H/$X/"') == '"/a b/%%H/$$X/\\""'

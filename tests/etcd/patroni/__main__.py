@@ -34,7 +34,7 @@ def main() -> int:
     done: list[Round] = []
     with running_databases(directory, programs, store, arguments.ttl) as databases:
         for _ in range(arguments.rounds):
-            done.append(databases.go_round())
+            done.append(databases.run_round())
             show(done[-1])
         faults = databases.faults(arguments.rounds)
         rows = sum(len(writer.rows) for writer in databases.writers)
@@ -45,9 +45,9 @@ def main() -> int:
     return bool(faults)
 
 
-def show(figures: Round) -> None:
+def show(downtimes: Round) -> None:
     """Print one row of the table."""
-    print(" ".join(f"{seconds:17.1f}" for seconds in figures), flush=True)
+    print(" ".join(f"{seconds:17.1f}" for seconds in downtimes), flush=True)
 
 
 if __name__ == "__main__":

@@ -23,15 +23,15 @@ MANUAL = Path(__file__).parents[3] / "anchor/manual/etcd.md"
 SCOPE = "rows"
 
 
-def how_to_find(addresses: list[str]) -> str:
+def store_configuration(addresses: list[str]) -> str:
     """Return the manual's Patroni configuration, with these store addresses filled in."""
-    told = re.search(r"^# patroni.yml\n(.*?)^```", MANUAL.read_text(), re.DOTALL | re.MULTILINE)
-    assert told, "the manual has no patroni.yml example"
-    part = told[1]
+    match = re.search(r"^# patroni.yml\n(.*?)^```", MANUAL.read_text(), re.DOTALL | re.MULTILINE)
+    assert match, "the manual has no patroni.yml example"
+    snippet = match[1]
     for number, address in enumerate(addresses, 1):
-        assert f"node{number}:8001" in part
-        part = part.replace(f"node{number}:8001", address)
-    return part
+        assert f"node{number}:8001" in snippet
+        snippet = snippet.replace(f"node{number}:8001", address)
+    return snippet
 
 
 class Database:
@@ -51,7 +51,7 @@ class Database:
         configuration = self._directory / "configuration"
         configuration.mkdir(parents=True)
         (configuration / "patroni.yml").write_text(json.dumps(self._settings()))  # JSON is YAML
-        (configuration / "store.yml").write_text(how_to_find(addresses))
+        (configuration / "store.yml").write_text(store_configuration(addresses))
         if not os.geteuid():
             os.chown(self._directory, int(NOBODY), int(NOBODY))
 
@@ -127,13 +127,15 @@ class Database:
 
     # --- Patroni's REST API ---
 
-    def ask(self, method: str, path: str, body: dict[str, str] | None = None) -> tuple[int, str]:
+    def request(
+        self, method: str, path: str, body: dict[str, str] | None = None
+    ) -> tuple[int, str]:
         """Send a request. The status is 0 if Patroni is unreachable."""
         connection = http.client.HTTPConnection("127.0.0.1", self.rest_port, timeout=60)
         try:
             connection.request(method, path, json.dumps(body) if body else None)
-            answer = connection.getresponse()
-            return answer.status, answer.read().decode()
+            response = connection.getresponse()
+            return response.status, response.read().decode()
         except (OSError, http.client.HTTPException):
             return 0, ""
         finally:
@@ -141,16 +143,16 @@ class Database:
 
     def status(self) -> dict[str, Any]:
         """Return Patroni's status, or an empty dict if it is unreachable."""
-        status, answer = self.ask("GET", "/patroni")
-        found: dict[str, Any] = json.loads(answer) if status else {}
+        status, response = self.request("GET", "/patroni")
+        found: dict[str, Any] = json.loads(response) if status else {}
         return found
 
     @property
-    def leads(self) -> bool:
+    def is_primary(self) -> bool:
         """Whether this is the primary and holds the leader key."""
-        return self.ask("GET", "/primary")[0] == 200
+        return self.request("GET", "/primary")[0] == 200
 
     @property
     def is_synchronous(self) -> bool:
         """Whether this is a synchronous standby, and so eligible for failover."""
-        return self.ask("GET", "/synchronous")[0] == 200
+        return self.request("GET", "/synchronous")[0] == 200

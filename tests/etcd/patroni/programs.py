@@ -57,12 +57,12 @@ class Programs:
         PostgreSQL does not run as root, so root switches to ``nobody``. That process keeps
         ``CAP_DAC_OVERRIDE`` so that it can read the checkout wherever it is.
         """
-        become: list[str] = []
+        setpriv: list[str] = []
         if not os.geteuid():
-            become = ["setpriv", "--reuid", NOBODY, "--regid", NOBODY, "--clear-groups"]
-            become += ["--inh-caps", "+dac_override", "--ambient-caps", "+dac_override"]
+            setpriv = ["setpriv", "--reuid", NOBODY, "--regid", NOBODY, "--clear-groups"]
+            setpriv += ["--inh-caps", "+dac_override", "--ambient-caps", "+dac_override"]
         return subprocess.Popen(
-            [*become, str(self._python), *arguments],
+            [*setpriv, str(self._python), *arguments],
             cwd=directory,
             env=self._environment,
             stdin=subprocess.DEVNULL,
@@ -73,11 +73,11 @@ class Programs:
     def query(self, port: int, statement: str) -> list[str]:
         """Run a statement and return its rows."""
         address = ["--host=127.0.0.1", f"--port={port}", "--username=postgres", "postgres"]
-        answer = subprocess.run(
+        result = subprocess.run(
             [self.postgresql / "psql", "--no-align", "--tuples-only", "-c", statement, *address],
             env=self._environment,
             capture_output=True,
             check=True,
             text=True,
         )
-        return answer.stdout.splitlines()
+        return result.stdout.splitlines()

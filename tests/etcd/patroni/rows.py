@@ -31,19 +31,19 @@ class Writer:
     def __init__(self, database: Database, directory: Path, programs: Programs) -> None:
         self.database = database
         self.rows: list[Row] = []
-        told = directory / f"{database.name}.rows"
-        with told.open("wb") as output:
+        path = directory / f"{database.name}.rows"
+        with path.open("wb") as output:
             self._process = programs.start(
                 [str(Path(__file__).with_name("writer.py")), database.name, str(database.port)],
                 stdout=output,
             )
-        self._told, self._offset = told, 0
+        self._path, self._offset = path, 0
 
     def read(self) -> list[Row]:
         """Return all rows acknowledged so far."""
-        with self._told.open("rb") as told:
-            told.seek(self._offset)
-            for line in told:
+        with self._path.open("rb") as file:
+            file.seek(self._offset)
+            for line in file:
                 if line.endswith(b"\n"):
                     self._offset += len(line)
                     began, ended, timeline, number = line.split()
@@ -57,7 +57,7 @@ class Writer:
         self._process.wait()
 
 
-def faults_of(rows: Iterable[Row], found: set[tuple[str, int]]) -> list[str]:
+def find_violations(rows: Iterable[Row], found: set[tuple[str, int]]) -> list[str]:
     """Return the violations, given the acknowledged rows and those ``found`` at the end.
 
     Each primary has its own timeline. No write may start on a timeline after a write on a later one

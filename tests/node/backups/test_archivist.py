@@ -42,33 +42,31 @@ class FakeNode:
         return []
 
 
-class Kept:
+class Harness:
     """A scheduler for a node that has applied 30 entries."""
 
     def __init__(self, member: Member, options: BackupOptions) -> None:
         self.node = FakeNode(member, options)
-        self.folder = cast("Path", options.directory)
-        self.begin_anew()
+        self.directory = cast("Path", options.directory)
+        self.restart()
 
-    def begin_anew(self) -> None:
+    def restart(self) -> None:
         """Create a new scheduler, as after a restart."""
-        self.archivist = BackupScheduler(
-            cast("Node", self.node), cast("NodeDependencies", self.node)
-        )
+        self.backups = BackupScheduler(cast("Node", self.node), cast("NodeDependencies", self.node))
 
     @property
-    def said(self) -> list[str]:
+    def messages(self) -> list[str]:
         """The messages of all events."""
         return [event.message for event in self.node.events.after(0)]
 
     @property
     def names(self) -> list[str]:
         """The file names in the backup directory."""
-        return sorted(path.name for path in self.folder.iterdir())
+        return sorted(path.name for path in self.directory.iterdir())
 
     def run_until(self, condition: Callable[[], bool]) -> None:
         """Run the scheduler until the condition holds."""
-        runner = gevent.spawn(self.archivist.run)
+        runner = gevent.spawn(self.backups.run)
         try:
             with gevent.Timeout(60):
                 while not condition():
@@ -79,7 +77,9 @@ class Kept:
 
 
 @pytest.fixture
-def keeping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Kept]]:
+def make_harness(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Callable[..., Harness]]:
     """Yield a factory that takes backup options and uses an existing directory."""
     monkeypatch.setattr(scheduler, "CHECK_SECONDS", 0.01)
     monkeypatch.setattr(scheduler, "LIST_INTERVAL_SECONDS", 0.01)
@@ -90,121 +90,131 @@ def keeping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callabl
         member = Member(directory)
         member.grow(30)
         (tmp_path / "b").mkdir()
-        yield lambda **options: Kept(member, BackupOptions(tmp_path / "b", **options))
+        yield lambda **options: Harness(member, BackupOptions(tmp_path / "b", **options))
         assert member.snapshots.stop(10)
 
 
-def test_one_is_made_at_once_where_there_is_none_and_a_restart_makes_no_more(
-    keeping: Callable[..., Kept],
+def test_first_backup_is_immediate_and_a_restart_triggers_no_other(
+    make_harness: Callable[..., Harness],
 ) -> None:
-    kept = keeping()
-    kept.run_until(lambda: kept.archivist.newest is not None)
-    (name,) = kept.names
-    assert stat.S_IMODE((kept.folder / name).stat().st_mode) == 0o600
-    assert kept.said[-1].startswith(f"backed up all data as of entry 30 to {kept.folder / name}")
-    kept.begin_anew()
-    kept.run_until(lambda: kept.archivist.newest is not None)
-    kept.run_until(
-        lambda: kept.archivist._next_listing_at > 0 and kept.archivist._due_job() is None
+    harness = make_harness()
+    harness.run_until(lambda: harness.backups.newest is not None)
+    (name,) = harness.names
+    assert stat.S_IMODE((harness.directory / name).stat().st_mode) == 0o600
+    assert harness.messages[-1].startswith(
+        f"backed up all data as of entry 30 to {harness.directory / name}"
     )
-    assert kept.names == [name]
+    harness.restart()
+    harness.run_until(lambda: harness.backups.newest is not None)
+    harness.run_until(
+        lambda: harness.backups._next_listing_at > 0 and harness.backups._due_job() is None
+    )
+    assert harness.names == [name]
 
 
-def test_no_more_are_kept_than_was_asked_for(keeping: Callable[..., Kept]) -> None:
-    kept = keeping(keep=2)
+def test_oldest_backups_beyond_keep_are_deleted(make_harness: Callable[..., Harness]) -> None:
+    harness = make_harness(keep=2)
     old = [f"anchor-c0ffee00-200{year}0101T000000Z-node1.backup" for year in range(3)]
     for name in old:
-        (kept.folder / name).touch()
-    kept.run_until(lambda: old[1] not in kept.names)
-    assert kept.names[:-1] == old[2:]
+        (harness.directory / name).touch()
+    harness.run_until(lambda: old[1] not in harness.names)
+    assert harness.names[:-1] == old[2:]
 
 
-def test_a_folder_that_is_gone_is_said_once_and_used_again(keeping: Callable[..., Kept]) -> None:
-    kept = keeping()
-    kept.folder.rmdir()
-    troubles = kept.archivist.failures
-    kept.run_until(lambda: troubles.failed_at["folder"] > 0)
-    first = troubles.failed_at["folder"]
-    kept.run_until(lambda: troubles.failed_at["folder"] > first)
-    complaint = f"cannot use the backup directory {kept.folder}: No such file or directory"
-    assert kept.said == [f"{complaint}; create or mount it"] == [str(troubles)]
-    kept.folder.mkdir()
-    kept.run_until(lambda: bool(kept.names) and kept.archivist.newest is not None)
-    assert kept.said[1] == f"the backup directory {kept.folder} is usable again"
-    assert not troubles.current
-
-
-def test_a_folder_that_does_not_answer_holds_nobody_up(
-    keeping: Callable[..., Kept], monkeypatch: pytest.MonkeyPatch
+def test_missing_directory_is_logged_once_and_used_when_it_returns(
+    make_harness: Callable[..., Harness],
 ) -> None:
-    kept, answers, asked = keeping(), threading.Event(), []
+    harness = make_harness()
+    harness.directory.rmdir()
+    failures = harness.backups.failures
+    harness.run_until(lambda: failures.failed_at["folder"] > 0)
+    first = failures.failed_at["folder"]
+    harness.run_until(lambda: failures.failed_at["folder"] > first)
+    prefix = f"cannot use the backup directory {harness.directory}: No such file or directory"
+    assert harness.messages == [f"{prefix}; create or mount it"] == [str(failures)]
+    harness.directory.mkdir()
+    harness.run_until(lambda: bool(harness.names) and harness.backups.newest is not None)
+    assert harness.messages[1] == f"the backup directory {harness.directory} is usable again"
+    assert not failures.current
 
-    def look_into(*arguments: Any) -> BackupListing:  # noqa: ANN401
-        asked.append(arguments)
-        answers.wait()
+
+def test_hung_directory_is_listed_once_and_used_when_it_responds(
+    make_harness: Callable[..., Harness], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    harness, responds, calls = make_harness(), threading.Event(), []
+
+    def list_slowly(*arguments: Any) -> BackupListing:  # noqa: ANN401
+        calls.append(arguments)
+        responds.wait()
         return folder.list_backups(*arguments)
 
     monkeypatch.setattr(scheduler, "LIST_TIMEOUT_SECONDS", 0.01)
-    monkeypatch.setattr(scheduler, "list_backups", look_into)
-    troubles = kept.archivist.failures
-    kept.run_until(lambda: troubles.failed_at["folder"] > 0)
-    first = troubles.failed_at["folder"]
-    kept.run_until(lambda: troubles.failed_at["folder"] > first)
-    assert kept.said == [f"cannot use the backup directory {kept.folder}: it does not respond"]
-    assert len(asked) == 1
+    monkeypatch.setattr(scheduler, "list_backups", list_slowly)
+    failures = harness.backups.failures
+    harness.run_until(lambda: failures.failed_at["folder"] > 0)
+    first = failures.failed_at["folder"]
+    harness.run_until(lambda: failures.failed_at["folder"] > first)
+    assert harness.messages == [
+        f"cannot use the backup directory {harness.directory}: it does not respond"
+    ]
+    assert len(calls) == 1
     monkeypatch.setattr(scheduler, "LIST_TIMEOUT_SECONDS", 30.0)
-    answers.set()
-    kept.run_until(lambda: kept.archivist.newest is not None)
+    responds.set()
+    harness.run_until(lambda: harness.backups.newest is not None)
 
 
-def test_a_command_that_failed_is_run_again_until_it_succeeds(
-    keeping: Callable[..., Kept], tmp_path: Path
+def test_failed_command_is_retried_after_a_restart_without_a_new_backup(
+    make_harness: Callable[..., Harness], tmp_path: Path
 ) -> None:
-    taken_to = tmp_path / "elsewhere"
-    kept = keeping(command=("cp", "-t", str(taken_to)))
-    kept.run_until(lambda: "command" in kept.archivist.failures.current)
-    assert "the post-backup command failed: cp exited with 1: cp:" in kept.said[-1]
-    mark, name = kept.names
-    kept.begin_anew()
-    taken_to.mkdir()
-    kept.run_until(lambda: len(kept.names) == 1)
-    assert mark == f".{name}.then"
-    assert (taken_to / name).read_bytes() == (kept.folder / name).read_bytes()
+    destination = tmp_path / "elsewhere"
+    harness = make_harness(command=("cp", "-t", str(destination)))
+    harness.run_until(lambda: "command" in harness.backups.failures.current)
+    assert "the post-backup command failed: cp exited with 1: cp:" in harness.messages[-1]
+    marker, name = harness.names
+    harness.restart()
+    destination.mkdir()
+    harness.run_until(lambda: len(harness.names) == 1)
+    assert marker == f".{name}.then"
+    assert (destination / name).read_bytes() == (harness.directory / name).read_bytes()
 
 
-def test_a_program_that_gets_nowhere_is_ended_and_holds_nobody_up(
-    keeping: Callable[..., Kept], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+def test_worker_without_progress_is_killed_and_its_snapshot_released(
+    make_harness: Callable[..., Harness], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """The silent worker stands for one that is blocked on a network file system."""
     silent = tmp_path / "worker.py"
     silent.write_text("import signal; signal.signal(15, signal.SIG_IGN); signal.pause()")
     monkeypatch.setattr(launcher, "__file__", str(silent))
     monkeypatch.setattr(launcher, "PROGRESS_TIMEOUT_SECONDS", 0.5)
-    kept = keeping()
-    kept.run_until(lambda: "backup" in kept.archivist.failures.current)
-    assert kept.said == ["backup failed: no progress: the directory does not respond"]
-    last = kept.archivist._launcher._previous
+    harness = make_harness()
+    harness.run_until(lambda: "backup" in harness.backups.failures.current)
+    assert harness.messages == ["backup failed: no progress: the directory does not respond"]
+    last = harness.backups._launcher._previous
     assert last is not None
     assert last.wait_for_exit(10)
-    assert kept.node.directory.snapshots._holds.total() == 0
+    assert harness.node.directory.snapshots._holds.total() == 0
 
 
-def test_what_a_program_complains_of_is_passed_on(
-    keeping: Callable[..., Kept], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+def test_worker_traceback_is_included_in_the_failure(
+    make_harness: Callable[..., Harness], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     (tmp_path / "worker.py").write_text("import nothing_of_that_name")
     monkeypatch.setattr(launcher, "__file__", str(tmp_path / "worker.py"))
-    kept = keeping()
-    kept.run_until(lambda: "backup" in kept.archivist.failures.current)
-    assert kept.said[0].startswith("backup failed: the backup process exited unexpectedly: Module")
+    harness = make_harness()
+    harness.run_until(lambda: "backup" in harness.backups.failures.current)
+    assert harness.messages[0].startswith(
+        "backup failed: the backup process exited unexpectedly: Module"
+    )
 
 
-def test_backups_from_the_future_do_not_push_out_good_ones(keeping: Callable[..., Kept]) -> None:
+def test_future_dated_backups_do_not_displace_good_ones(
+    make_harness: Callable[..., Harness],
+) -> None:
     """The node warns about them once."""
-    kept = keeping(keep=3)
+    harness = make_harness(keep=3)
     old = [f"anchor-c0ffee00-{year}0101T000000Z-node1.backup" for year in (2001, 2002, 2998, 2999)]
     for name in old:
-        (kept.folder / name).touch()
-    kept.run_until(lambda: len(set(old) & set(kept.names)) == 2)
-    assert kept.names[:-1] == old[:2]
-    assert sum("dated in the future (2, up to" in line for line in kept.said) == 1
+        (harness.directory / name).touch()
+    harness.run_until(lambda: len(set(old) & set(harness.names)) == 2)
+    assert harness.names[:-1] == old[:2]
+    assert sum("dated in the future (2, up to" in line for line in harness.messages) == 1

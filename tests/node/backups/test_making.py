@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from anchor.storage.backup_format import BackupHeader
 
-NAME, MARK = "new.backup", ".new.backup.then"
+NAME, MARKER = "new.backup", ".new.backup.then"
 
 
 @pytest.fixture(scope="module")
@@ -39,19 +39,20 @@ def task(tmp_path: Path, state: Path) -> Task:
     for name in ("part", "old", "other"):
         (tmp_path / name).touch()
     return Task(
-        str(tmp_path), NAME, MARK, state=str(state), cluster_id="c", node_id="node1",
+        str(tmp_path), NAME, MARKER, state=str(state), cluster_id="c", node_id="node1",
         created="2026-01-02T12:00:00Z", version="1.2.3", data_directory=str(tmp_path),
         leftovers=("part", "gone"), expired=("old",),
     )  # fmt: skip
 
 
-def told(task: Task, **changes: Any) -> list[dict[str, Any]]:  # noqa: ANN401
+def run_and_collect(task: Task, **changes: Any) -> list[dict[str, Any]]:  # noqa: ANN401
     """Run the task with these changes; return its reports, except for the heartbeats."""
-    facts: list[dict[str, Any]] = []
+    reports: list[dict[str, Any]] = []
     run_task(
-        dataclasses.replace(task, **changes), lambda **said: facts.append(said) if said else None
+        dataclasses.replace(task, **changes),
+        lambda **output: reports.append(output) if output else None,
     )
-    return facts
+    return reports
 
 
 def names(task: Task) -> set[str]:
@@ -64,9 +65,9 @@ def python(program: str) -> tuple[str, ...]:
     return (sys.executable, "-c", program)
 
 
-def test_a_backup_is_whole_and_older_ones_go_after_it(task: Task) -> None:
+def test_backup_is_valid_and_expired_files_are_deleted(task: Task) -> None:
     """It has the format of ``snapshot save``, and the snapshot is left unchanged."""
-    read, made, done = told(task)
+    read, made, done = run_and_collect(task)
     assert (read, done) == ({"read": True}, {"done": True})
     assert made == {"made": {"size_bytes": task.path.stat().st_size, "index": 30}}
     with task.path.open("rb") as file:
@@ -77,7 +78,7 @@ def test_a_backup_is_whole_and_older_ones_go_after_it(task: Task) -> None:
     assert not list(Path(task.state).glob("LOG*"))
 
 
-def test_what_is_damaged_on_its_way_to_the_disk_is_no_backup(
+def test_corruption_on_write_fails_the_backup_and_keeps_older_ones(
     task: Task, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = worker.write_backup
@@ -92,13 +93,13 @@ def test_what_is_damaged_on_its_way_to_the_disk_is_no_backup(
         return made
 
     monkeypatch.setattr(worker, "write_backup", damage)
-    failed = told(task)[-1]
+    failed = run_and_collect(task)[-1]
     assert failed["failed"] == "backup"
     assert "verification failed" in failed["reason"]
     assert names(task) == {"old", "other"}
 
 
-def test_one_that_is_being_checked_does_not_look_abandoned(tmp_path: Path) -> None:
+def test_verification_updates_the_modification_time(tmp_path: Path) -> None:
     """Otherwise a large backup would look abandoned for minutes."""
     path = tmp_path / "part"
     path.write_bytes(b"all of it")
@@ -107,57 +108,57 @@ def test_one_that_is_being_checked_does_not_look_abandoned(tmp_path: Path) -> No
     assert path.stat().st_mtime >= tmp_path.stat().st_mtime
 
 
-def test_the_node_keeps_the_room_that_it_needs(task: Task) -> None:
-    failed = told(task, reserve_bytes=1 << 60)[-1]
+def test_backup_does_not_use_the_reserve_of_the_data_disk(task: Task) -> None:
+    failed = run_and_collect(task, reserve_bytes=1 << 60)[-1]
     assert (failed["failed"], "not enough free space" in failed["reason"]) == ("backup", True)
     assert names(task) == {"old", "other"}
 
 
-def test_a_folder_that_is_gone_is_named(task: Task) -> None:
-    (failed,) = told(task, directory="/gone", leftovers=())
+def test_missing_directory_is_reported_with_its_path(task: Task) -> None:
+    (failed,) = run_and_collect(task, directory="/gone", leftovers=())
     assert (failed["failed"], failed["reason"]) == ("backup", "No such file or directory")
     assert failed["output"].startswith("/gone/")
 
 
-def test_older_ones_that_cannot_go_keep_nobody_from_the_new_one(task: Task) -> None:
+def test_retention_failure_is_reported_but_keeps_the_new_backup(task: Task) -> None:
     """Without the report, the directory would fill up unnoticed."""
     (task.path.parent / "folder").mkdir()
-    _, made, failed = told(task, expired=("folder",), command=python(""))
+    _, made, failed = run_and_collect(task, expired=("folder",), command=python(""))
     assert "made" in made
     assert (failed["failed"], failed["reason"]) == ("backup", "older backups cannot be removed")
     assert names(task) == {NAME, "folder", "old", "other"}
 
 
-def test_the_command_gets_the_path_and_no_shell(task: Task) -> None:
+def test_command_receives_the_path_and_runs_without_a_shell(task: Task) -> None:
     copy = "import shutil, sys; assert sys.argv[1] == '$HOME *'; shutil.copy(sys.argv[2], 'copy')"
     program = f"import os; os.chdir({task.directory!r}); {copy}"
-    assert told(task, command=(*python(program), "$HOME *"))[-1] == {"done": True}
+    assert run_and_collect(task, command=(*python(program), "$HOME *"))[-1] == {"done": True}
     assert names(task) == {NAME, "copy", "other"}
 
 
 @pytest.mark.parametrize(
-    ("command", "why", "said"),
+    ("command", "reason", "output"),
     [
         (python("print('no\\nway'); raise SystemExit(3)"), "exited with 3", "no way"),
         (python("import os; os.kill(os.getpid(), 9)"), "was killed by signal 9", ""),
         (("/no/such program",), "cannot be started: No such file or directory", ""),
     ],
 )
-def test_a_command_that_fails_leaves_a_mark_until_it_succeeds(
-    task: Task, command: tuple[str, ...], why: str, said: str
+def test_failed_command_leaves_a_marker_until_it_succeeds(
+    task: Task, command: tuple[str, ...], reason: str, output: str
 ) -> None:
     """The backup exists anyway, and the command's output is reported on one line."""
-    failed = told(task, command=command)[-1]
-    assert failed == {"failed": "command", "reason": f"{command[0]} {why}", "output": said}
-    assert names(task) == {NAME, MARK, "other"}
-    assert told(task, state="", command=python("")) == [{"done": True}]
+    failed = run_and_collect(task, command=command)[-1]
+    assert failed == {"failed": "command", "reason": f"{command[0]} {reason}", "output": output}
+    assert names(task) == {NAME, MARKER, "other"}
+    assert run_and_collect(task, state="", command=python("")) == [{"done": True}]
     assert names(task) == {NAME, "other"}
 
 
-def test_a_command_that_takes_too_long_is_ended_with_all_it_started(task: Task) -> None:
+def test_command_timeout_kills_its_children_too(task: Task) -> None:
     """Its output is complete only because no child still holds the pipe."""
     child = "import time; print('waits', flush=True); time.sleep(1000)"
     command = python(f"import subprocess, sys; subprocess.run([sys.executable, '-c', {child!r}])")
-    (failed,) = told(task, state="", command=command, command_timeout_seconds=2)
+    (failed,) = run_and_collect(task, state="", command=command, command_timeout_seconds=2)
     assert failed["reason"] == f"{sys.executable} took longer than 2 s"
     assert failed["output"] == "waits"

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 INCARNATIONS = {"n1": 11, "n2": 22, "n3": 33}
 
 
-class Neighbourhood:
+class Cluster:
     """Three members, each at its configured address or at another one."""
 
     def __init__(self) -> None:
@@ -50,23 +50,23 @@ class Neighbourhood:
         self.world.run()
         self.at: dict[str, Membership] = {}  # the member that really responds at each address
         self.copies: dict[str, Identification] = {}
-        self.older: set[str] = set()
-        self.dead: list[str] = []
+        self.old_versions: set[str] = set()
+        self.fatal_errors: list[str] = []
 
-    def place(self, member_id: str, address: str, *peers: str, http: str = "") -> Membership:
+    def start(self, member_id: str, address: str, *peers: str, http: str = "") -> Membership:
         """Start a member at this address."""
-        itself = Member(member_id, address, http or f"{member_id}:80", INCARNATIONS[member_id])
+        local = Member(member_id, address, http or f"{member_id}:80", INCARNATIONS[member_id])
         replica = self.world.replicas[member_id]
         identity = SimpleNamespace(
-            cluster_id="c", succeeds="", incarnation=itself.incarnation, restored=False
+            cluster_id="c", succeeds="", incarnation=local.incarnation, restored=False
         )
         parts: Any = SimpleNamespace(
             raft=replica.raft,
             machine=replica.machine,
-            transport=Street(self),
+            transport=FakeTransport(self),
             directory=SimpleNamespace(identity=identity),
             peers=peers,
-            local=itself,
+            local=local,
             join_options=JoinOptions(),
             election_timeout_seconds=0.05,
             max_protocol=NEWEST_PROTOCOL,
@@ -74,16 +74,16 @@ class Neighbourhood:
             remove_dead_after_seconds=0.0,
         )
         node: Any = SimpleNamespace(
-            wake=lambda: None, die=self.dead.append, check_cluster=lambda: None
+            wake=lambda: None, die=self.fatal_errors.append, check_cluster=lambda: None
         )
         membership = self.at[address] = Membership(node, parts)
         membership.configuration_changed(replica.raft.configuration)
         return membership
 
-    def turn_until(self, is_so: Callable[[], object], *, ticks: int = 1) -> None:
+    def run_until(self, condition: Callable[[], object], *, ticks: int = 1) -> None:
         """Run the cluster until the condition holds. With ``ticks=0`` no election happens."""
         with gevent.Timeout(20):
-            while not is_so():
+            while not condition():
                 self.world.run()
                 self.world.tick(ticks)
                 gevent.sleep(0.001)
@@ -98,13 +98,13 @@ class Neighbourhood:
         return [self.configuration.members[i].address for i in IDS]
 
 
-class Street:
+class FakeTransport:
     """One member's transport."""
 
     claim = None
 
-    def __init__(self, neighbourhood: Neighbourhood) -> None:
-        self._neighbourhood = neighbourhood
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
         self.dialled: dict[str, str] = {}
 
     def set_members(self, members: Iterable[Member]) -> None:
@@ -117,13 +117,13 @@ class Street:
     def identify(self, address: str, timeout_seconds: float) -> Identification:
         assert timeout_seconds > 0
         gevent.sleep(0)
-        if address in self._neighbourhood.copies:
-            return self._neighbourhood.copies[address]
-        if address not in self._neighbourhood.at:
+        if address in self._cluster.copies:
+            return self._cluster.copies[address]
+        if address not in self._cluster.at:
             raise Unreachable(f"{address}: connection refused")
-        found = self._neighbourhood.at[address].local
+        member = self._cluster.at[address].local
         return Identification(
-            found.id, found.incarnation, "c", found.address, found.http_address, "",
+            member.id, member.incarnation, "c", member.address, member.http_address, "",
             newest_protocol=NEWEST_PROTOCOL,
         )  # fmt: skip
 
@@ -131,20 +131,20 @@ class Street:
         self, address: str, request: AdminRequest, timeout_seconds: float
     ) -> AdminResponse:
         gevent.sleep(0)
-        if address not in self._neighbourhood.at:
+        if address not in self._cluster.at:
             raise Unreachable(f"{address}: connection refused")
-        if address in self._neighbourhood.older:
+        if address in self._cluster.old_versions:
             return AdminResponse("bad_request", "unknown operation: 'Move'")
-        return self._neighbourhood.at[address].on_admin_request(request, timeout_seconds)
+        return self._cluster.at[address].on_admin_request(request, timeout_seconds)
 
 
 @pytest.fixture
-def here(monkeypatch: pytest.MonkeyPatch) -> Neighbourhood:
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """A cluster with short announcement intervals."""
     monkeypatch.setattr(addresses, "PAUSE_SECONDS", (0.002, 0.01))
     monkeypatch.setattr(addresses, "WARN_AFTER_SECONDS", 0.01)
     monkeypatch.setattr(addresses, "resolve_peer", lambda peer: [[peer]])
-    return Neighbourhood()
+    return Cluster()
 
 
 def run(*members: Membership) -> list[gevent.Greenlet[..., None]]:
@@ -152,49 +152,53 @@ def run(*members: Membership) -> list[gevent.Greenlet[..., None]]:
     return [gevent.spawn(member.addresses.run) for member in members]
 
 
-def test_a_member_that_has_moved_is_written_down_where_it_is(here: Neighbourhood) -> None:
-    moved = here.place("n2", "n2:9", http="n2:99")
-    others = [here.place(i, f"{i}:1") for i in ("n1", "n3")]
+def test_moved_member_has_both_its_addresses_committed(cluster: Cluster) -> None:
+    moved = cluster.start("n2", "n2:9", http="n2:99")
+    others = [cluster.start(i, f"{i}:1") for i in ("n1", "n3")]
     (running,) = run(moved)
-    here.turn_until(running.ready)
-    assert here.addresses() == ["n1:1", "n2:9", "n3:1"]
-    assert here.configuration.members["n2"].http_address == "n2:99"
+    cluster.run_until(running.ready)
+    assert cluster.addresses() == ["n1:1", "n2:9", "n3:1"]
+    assert cluster.configuration.members["n2"].http_address == "n2:99"
     assert moved.addresses._raft.is_reachable
     dialled: Any = others[1]._transport
     assert dialled.dialled["n2"] == "n2:9"
 
 
-def test_all_have_moved_the_leader_too(here: Neighbourhood) -> None:
+def test_all_members_including_the_leader_can_move(cluster: Cluster) -> None:
     """Another member forwards the leader's own announcement back to it."""
-    members = [here.place(i, f"{i}:9", "n1:9", "n2:9", "n3:9", "alias") for i in IDS]
-    here.at["alias"] = members[0]  # an alias through which n1 reaches itself
+    members = [cluster.start(i, f"{i}:9", "n1:9", "n2:9", "n3:9", "alias") for i in IDS]
+    cluster.at["alias"] = members[0]  # an alias through which n1 reaches itself
     running = run(*members)
-    here.turn_until(lambda: all(greenlet.ready() for greenlet in running))
-    assert here.addresses() == ["n1:9", "n2:9", "n3:9"]
+    cluster.run_until(lambda: all(greenlet.ready() for greenlet in running))
+    assert cluster.addresses() == ["n1:9", "n2:9", "n3:9"]
 
 
-def test_another_address_for_clients_alone_is_learnt_as_well(here: Neighbourhood) -> None:
-    members = [here.place(i, f"{i}:1", http=f"{i}:8080") for i in IDS]
+def test_change_of_only_the_client_address_is_committed(cluster: Cluster) -> None:
+    members = [cluster.start(i, f"{i}:1", http=f"{i}:8080") for i in IDS]
     running = run(*members)
-    here.turn_until(lambda: all(greenlet.ready() for greenlet in running))
-    clients = [here.configuration.members[i].http_address for i in IDS]
+    cluster.run_until(lambda: all(greenlet.ready() for greenlet in running))
+    clients = [cluster.configuration.members[i].http_address for i in IDS]
     assert clients == ["n1:8080", "n2:8080", "n3:8080"]
 
 
-def test_who_has_the_only_vote_writes_down_itself_where_it_is(here: Neighbourhood) -> None:
+def test_single_voter_commits_its_own_new_address(cluster: Cluster) -> None:
     """Unreachable learners must not matter."""
-    leader = here.world.replicas["n1"].raft
-    alone = replace(leader.configuration, voters=frozenset({"n1"}), learners=frozenset(IDS[1:]))
-    leader.propose_configuration(alone)
-    here.turn_until(lambda: here.configuration.voters == {"n1"})
-    (running,) = run(here.place("n1", "n1:9"))
-    here.turn_until(running.ready)
-    assert here.addresses()[0] == "n1:9"
+    leader = cluster.world.replicas["n1"].raft
+    single_voter = replace(
+        leader.configuration, voters=frozenset({"n1"}), learners=frozenset(IDS[1:])
+    )
+    leader.propose_configuration(single_voter)
+    cluster.run_until(lambda: cluster.configuration.voters == {"n1"})
+    (running,) = run(cluster.start("n1", "n1:9"))
+    cluster.run_until(running.ready)
+    assert cluster.addresses()[0] == "n1:9"
 
 
-def test_who_is_where_it_was_worries_nobody_while_there_is_no_leader(here: Neighbourhood) -> None:
-    here.place("n1", "n1:1")
-    waiting = here.place("n2", "n2:1")
+def test_unmoved_member_without_a_leader_neither_warns_nor_stops_campaigning(
+    cluster: Cluster,
+) -> None:
+    cluster.start("n1", "n1:1")
+    waiting = cluster.start("n2", "n2:1")
     waiting.addresses._raft.become_follower(9, None)
     (running,) = run(waiting)
     gevent.sleep(0.3)
@@ -204,44 +208,44 @@ def test_who_is_where_it_was_worries_nobody_while_there_is_no_leader(here: Neigh
     running.kill()
 
 
-def test_without_a_leader_members_are_spoken_to_where_they_say_they_are(
-    here: Neighbourhood,
+def test_without_a_leader_members_are_dialed_at_their_announced_addresses(
+    cluster: Cluster,
 ) -> None:
     """That lets them elect one. No member campaigns before a peer has reached it."""
-    first, second = here.place("n2", "n2:9"), here.place("n3", "n3:9", "n2:9")
-    for each in (first, second):
-        each.addresses._raft.become_follower(9, None)
+    first, second = cluster.start("n2", "n2:9"), cluster.start("n3", "n3:9", "n2:9")
+    for member in (first, second):
+        member.addresses._raft.become_follower(9, None)
     running = run(first, second)
     gevent.sleep(0)
     assert not first.addresses._raft.is_reachable
     rafts = [first.addresses._raft, second.addresses._raft]
-    here.turn_until(lambda: all(raft.is_reachable for raft in rafts), ticks=0)
-    ways: list[Any] = [first._transport, second._transport]
-    assert ways[0].dialled["n3"] == "n3:9"
-    assert ways[1].dialled["n2"] == "n2:9"
+    cluster.run_until(lambda: all(raft.is_reachable for raft in rafts), ticks=0)
+    transports: list[Any] = [first._transport, second._transport]
+    assert transports[0].dialled["n3"] == "n3:9"
+    assert transports[1].dialled["n2"] == "n2:9"
     gevent.killall(running)
 
 
 @pytest.mark.parametrize(
-    ("peers", "why"),
+    ("peers", "reason"),
     [
         ((), "no node responds at n1:1, n3:1: start this node with --peers"),
         (("n1:9",), "n1:9 reports: no node responds at 127.0.0.1:1"),
         (("n3:9",), "the version running at n3:9 cannot change addresses: upgrade"),
     ],
 )
-def test_who_cannot_be_found_says_what_is_missing_and_does_not_lead(
-    here: Neighbourhood, peers: tuple[str, ...], why: str
+def test_unreachable_member_warns_once_and_does_not_campaign(
+    cluster: Cluster, peers: tuple[str, ...], reason: str
 ) -> None:
-    here.place("n1", "n1:9")
-    here.place("n3", "n3:9")
-    here.older.add("n3:9")
-    lost = here.place("n2", "127.0.0.1:1", *peers)
-    del here.at["127.0.0.1:1"]  # for the peers, that address is their own host
+    cluster.start("n1", "n1:9")
+    cluster.start("n3", "n3:9")
+    cluster.old_versions.add("n3:9")
+    lost = cluster.start("n2", "127.0.0.1:1", *peers)
+    del cluster.at["127.0.0.1:1"]  # for the peers, that address is their own host
     lost.addresses._raft.become_follower(9, None)
     (running,) = run(lost)
-    here.turn_until(lambda: lost.addresses.reason, ticks=0)
-    assert why in lost.addresses.reason
+    cluster.run_until(lambda: lost.addresses.reason, ticks=0)
+    assert reason in lost.addresses.reason
     assert "knows n2 at n2:1, not at 127.0.0.1:1" in lost.addresses.reason
     gevent.sleep(0.05)
     assert len(lost._events.after(0)) == 1
@@ -249,43 +253,43 @@ def test_who_cannot_be_found_says_what_is_missing_and_does_not_lead(
     running.kill()
 
 
-def test_who_runs_on_a_copy_of_a_members_disk_is_told_to_stop(here: Neighbourhood) -> None:
-    here.place("n1", "n1:1")
-    here.place("n2", "n2:1")
-    copy = here.place("n2", "n2:9")
+def test_node_on_a_copy_of_a_running_members_disk_stops(cluster: Cluster) -> None:
+    cluster.start("n1", "n1:1")
+    cluster.start("n2", "n2:1")
+    copy = cluster.start("n2", "n2:9")
     (running,) = run(copy)
-    here.turn_until(lambda: here.dead)
+    cluster.run_until(lambda: cluster.fatal_errors)
     running.kill()
-    assert "n2 is already running at n2:1" in here.dead[0]
-    assert here.addresses()[1] == "n2:1"
+    assert "n2 is already running at n2:1" in cluster.fatal_errors[0]
+    assert cluster.addresses()[1] == "n2:1"
 
 
-def test_who_asks_to_be_let_in_again_from_elsewhere_is_still_the_member(
-    here: Neighbourhood,
+def test_join_request_from_a_new_address_moves_the_member(
+    cluster: Cluster,
 ) -> None:
     """The member was added, and moved before it received its log."""
-    leader = here.place("n1", "n1:1")
-    here.place("n2", "n2:9")
-    asking = gevent.spawn(leader.on_join, JoinRequest("n2", "n2:9", "n2:80", 22), 5.0)
-    here.turn_until(asking.ready)
-    assert asking.get().error_code == ""
-    assert here.addresses()[1] == "n2:9"
+    leader = cluster.start("n1", "n1:1")
+    cluster.start("n2", "n2:9")
+    joining = gevent.spawn(leader.on_join, JoinRequest("n2", "n2:9", "n2:80", 22), 5.0)
+    cluster.run_until(joining.ready)
+    assert joining.get().error_code == ""
+    assert cluster.addresses()[1] == "n2:9"
 
 
 @pytest.mark.parametrize(("member_id", "incarnation"), [("n9", 1), ("n2", 23)])
-def test_who_is_no_member_does_not_get_in_by_moving(
-    here: Neighbourhood, member_id: str, incarnation: int
+def test_announcement_from_a_non_member_is_rejected(
+    cluster: Cluster, member_id: str, incarnation: int
 ) -> None:
     """The node was removed, or lost its disk, while it was down."""
-    leader = here.place("n1", "n1:1")
+    leader = cluster.start("n1", "n1:1")
     move = admin_requests.Move(member_id, incarnation, "n2:9", "")
     with pytest.raises(MembershipError, match="not a member, or has another data directory"):
         leader.addresses.on_announcement(move, time.monotonic() + 1, forwarded=False)
 
 
-def test_what_the_configuration_says_later_is_newer() -> None:
-    whereabouts, known = AddressOverrides(), Member("n2", "n2:1", incarnation=22)
-    whereabouts.record(known, "n2:9")
-    assert whereabouts.apply(known).address == "n2:9"
+def test_override_lapses_when_the_configuration_changes() -> None:
+    overrides, known = AddressOverrides(), Member("n2", "n2:1", incarnation=22)
+    overrides.record(known, "n2:9")
+    assert overrides.apply(known).address == "n2:9"
     for changed in (replace(known, address="n2:5"), replace(known, incarnation=23), Member("n3")):
-        assert whereabouts.apply(changed) == changed
+        assert overrides.apply(changed) == changed

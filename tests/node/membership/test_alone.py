@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-OTHERS = "c0ffee"
-LOST = 99  # the incarnation of the previous disk
+OTHER_CLUSTER = "c0ffee"
+LOST_INCARNATION = 99  # the incarnation of the previous disk
 
 
 class World:
@@ -38,38 +38,38 @@ class World:
         self.transport = SimpleNamespace(claim=None, set_cluster_id=lambda _id: None)
         self.events = Events()
         self.machine = TimedMachine(directory.state)
-        self.itself = Member("n1", "n1:1", incarnation=directory.identity.incarnation)
+        self.local = Member("n1", "n1:1", incarnation=directory.identity.incarnation)
         parts: Any = SimpleNamespace(
             raft=self.raft,
             transport=self.transport,
             directory=directory,
             events=self.events,
             machine=self.machine,
-            itself=self.itself,
+            local=self.local,
             peers=peers,
             election_timeout_seconds=1.0,
             max_protocol=NEWEST_PROTOCOL,
         )
-        self.alone = SingleNodeGuard(parts, self.clock)
+        self.guard = SingleNodeGuard(parts, self.clock)
 
     def clock(self) -> float:
         self.now += 0.5
         return self.now
 
-    def claim(self, incarnation: int = LOST, cluster_id: str = OTHERS) -> None:
+    def claim(self, incarnation: int = LOST_INCARNATION, cluster_id: str = OTHER_CLUSTER) -> None:
         """Simulate a message to n1 from a member of another cluster."""
         self.transport.claim = Claim(cluster_id, "n2", incarnation, self.now)
 
-    def found(self) -> None:
+    def bootstrap(self) -> None:
         """Bootstrap the cluster, while another greenlet processes the core's output."""
-        beside = gevent.spawn(self.keep_durable)
+        persisting = gevent.spawn(self.persist_forever)
         try:
             with gevent.Timeout(10):
-                self.alone.run()
+                self.guard.run()
         finally:
-            beside.kill()
+            persisting.kill()
 
-    def keep_durable(self) -> None:
+    def persist_forever(self) -> None:
         """Report each Ready as persisted, as a node does."""
         while True:
             while self.raft.has_ready():
@@ -79,12 +79,12 @@ class World:
     @property
     def reason(self) -> str:
         """Why the node does not serve clients now."""
-        self.alone.poll()
-        return self.alone.reason
+        self.guard.poll()
+        return self.guard.reason
 
-    def said(self) -> list[str]:
+    def messages(self) -> list[str]:
         """Return the messages of all events."""
-        self.alone.poll()
+        self.guard.poll()
         return [event.message for event in self.events.after(0)]
 
 
@@ -95,83 +95,83 @@ def world(tmp_path: Path) -> Iterator[World]:
         yield World(directory)
 
 
-def test_who_is_missed_nowhere_founds_a_cluster_after_a_while(world: World) -> None:
-    could_found = world.alone.may_bootstrap
-    world.found()
-    assert could_found
-    assert not world.alone.may_bootstrap
+def test_node_that_no_cluster_contacts_bootstraps_once_after_a_wait(world: World) -> None:
+    could_bootstrap = world.guard.may_bootstrap
+    world.bootstrap()
+    assert could_bootstrap
+    assert not world.guard.may_bootstrap
     assert world.now >= single_node.LISTEN_SECONDS
     assert world.directory.identity.cluster_id
     assert world.raft.committed_configuration.voters == {"n1"}
     assert world.reason == ""
-    assert len(world.said()) == 1
+    assert len(world.messages()) == 1
 
 
-def test_who_is_missed_founds_none_and_waits_to_be_let_in(world: World) -> None:
+def test_contacted_node_does_not_bootstrap_and_joins_once_its_disk_is_added(world: World) -> None:
     world.claim()
-    running = gevent.spawn(world.alone.run)
+    running = gevent.spawn(world.guard.run)
     gevent.sleep(0)  # it has polled once
-    (why,) = world.said()
-    assert f"n2 of cluster {OTHERS} expects n1 here with another disk" in why
-    assert "--replace --peers" in why
-    assert world.reason == why
-    assert world.said() == [why]
+    (warning,) = world.messages()
+    assert f"n2 of cluster {OTHER_CLUSTER} expects n1 here with another disk" in warning
+    assert "--replace --peers" in warning
+    assert world.reason == warning
+    assert world.messages() == [warning]
     assert world.directory.is_new
     assert world.raft.last_log_index == 0
-    world.claim(world.itself.incarnation)
+    world.claim(world.local.incarnation)
     running.get(timeout=10)
-    assert world.directory.identity.cluster_id == OTHERS
+    assert world.directory.identity.cluster_id == OTHER_CLUSTER
     assert world.reason == ""
-    assert world.said()[1:] == [f"joined cluster {OTHERS} through n2"]
+    assert world.messages()[1:] == [f"joined cluster {OTHER_CLUSTER} through n2"]
 
 
-def test_who_is_missed_no_more_says_so_and_leaves_it_to_a_person(world: World) -> None:
+def test_node_warns_and_does_not_bootstrap_after_the_contact_stops(world: World) -> None:
     """It may only be unreachable, and bootstrapping would then create a second cluster."""
     world.claim()
     assert "expects n1 here" in world.reason
     world.now += CLAIM_TTL_SECONDS
     assert "has stopped contacting it" in world.reason
     assert "If n1 was removed from that cluster, restart this node" in world.reason
-    assert world.said()[1:] == [world.reason]
-    assert next_step(world.transport.claim, world.itself.incarnation, has_listened=True) is (
+    assert world.messages()[1:] == [world.reason]
+    assert next_step(world.transport.claim, world.local.incarnation, has_listened=True) is (
         Step.LISTEN
     )
     world.claim()
     assert "expects n1 here" in world.reason
-    assert len(world.said()) == 3
+    assert len(world.messages()) == 3
 
 
-def test_who_founded_before_it_was_missed_leaves_clients_to_the_others(world: World) -> None:
-    world.found()
+def test_single_node_cluster_stops_serving_while_another_cluster_claims_it(world: World) -> None:
+    world.bootstrap()
     world.claim()
     assert "move that directory away and start this node once with --replace" in world.reason
     assert "To keep this cluster, start this node with another --port" in world.reason
-    assert world.said()[1:] == [world.reason]
+    assert world.messages()[1:] == [world.reason]
     world.now += CLAIM_TTL_SECONDS
     assert world.reason == ""
-    assert world.said()[2:] == [
-        f"serving clients: the conflict with cluster {OTHERS} has ended",
+    assert world.messages()[2:] == [
+        f"serving clients: the conflict with cluster {OTHER_CLUSTER} has ended",
     ]
     world.claim()
     assert world.reason
-    itself, other = world.itself, Member("n5")
-    both = Configuration({"n1": itself, "n5": other}, frozenset({"n1"}), learners=frozenset({"n5"}))
+    local, other = world.local, Member("n5")
+    both = Configuration({"n1": local, "n5": other}, frozenset({"n1"}), learners=frozenset({"n5"}))
     world.raft.activate_configuration(2, both)
     assert world.reason == ""
 
 
-def test_members_of_the_cluster_it_was_made_of_do_not_matter(tmp_path: Path) -> None:
+def test_members_of_the_predecessor_cluster_are_ignored(tmp_path: Path) -> None:
     """This cluster was restored or recovered from that one."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
-        directory.set_cluster_id(OTHERS)
-        itself = Member("n1", incarnation=directory.identity.incarnation)
-        only = Configuration({"n1": itself}, frozenset({"n1"}))
+        directory.set_cluster_id(OTHER_CLUSTER)
+        local = Member("n1", incarnation=directory.identity.incarnation)
+        only = Configuration({"n1": local}, frozenset({"n1"}))
         entry = Entry(1, 1, EntryKind.CONFIGURATION, only.encode())
-        directory.continue_as("new", [entry], HardState(1))
+        directory.force_cluster("new", [entry], HardState(1))
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         world = World(directory, "n2:1")
         world.claim()
-        world.alone.check_peers([peer(OTHERS, "n2", "n3")])
+        world.guard.check_peers([peer(OTHER_CLUSTER, "n2", "n3")])
         assert world.reason == ""
         world.claim(cluster_id="another")
         assert world.reason
@@ -199,7 +199,7 @@ def put(world: World) -> None:
         (("n2", "n3"), True, False),
     ],
 )
-def test_who_founded_a_cluster_and_has_peers_in_another_says_so(
+def test_single_node_with_peers_in_another_cluster_warns(
     tmp_path: Path, members: tuple[str, ...], *, holds_keys: bool, serves: bool
 ) -> None:
     """It also stops serving, unless the other cluster is as likely to be the mistake."""
@@ -209,39 +209,39 @@ def test_who_founded_a_cluster_and_has_peers_in_another_says_so(
         world = World(directory, "n2:1")
         if holds_keys:
             put(world)
-        world.alone.check_peers([peer("ours", "n1", "n2"), peer("", *members)])
-        assert world.said() == []
-        world.alone.check_peers([peer(OTHERS, *members)])
-        (why,) = world.said()
-        world.alone.check_peers([])  # the peer may be down for a moment
-        assert world.said() == [why]
-        assert f"n2 at n2:1, listed in --peers, is in cluster {OTHERS}" in why
+        world.guard.check_peers([peer("ours", "n1", "n2"), peer("", *members)])
+        assert world.messages() == []
+        world.guard.check_peers([peer(OTHER_CLUSTER, *members)])
+        (warning,) = world.messages()
+        world.guard.check_peers([])  # the peer may be down for a moment
+        assert world.messages() == [warning]
+        assert f"n2 at n2:1, listed in --peers, is in cluster {OTHER_CLUSTER}" in warning
         assert (world.reason == "") == serves
-        assert ("serving only stale reads" in why) == (not serves)
-        world.alone.check_peers([peer("")])
+        assert ("serving only stale reads" in warning) == (not serves)
+        world.guard.check_peers([peer("")])
         assert world.reason == ""
 
 
-def test_who_is_not_alone_serves_whatever_a_peer_has_come_to(tmp_path: Path) -> None:
+def test_multi_node_cluster_keeps_serving_if_a_peer_is_in_another_cluster(tmp_path: Path) -> None:
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         directory.set_cluster_id("ours")
         world = World(directory, "n2:1")
         members = {i: Member(i) for i in ("n1", "n3")}
         world.raft.activate_configuration(1, Configuration(members, frozenset(members)))
         world.claim()
-        world.alone.check_peers([peer(OTHERS, "n2")])
+        world.guard.check_peers([peer(OTHER_CLUSTER, "n2")])
         assert world.reason == ""
-        (why,) = world.said()
-        assert why.endswith("belongs to cluster ours: one is in the wrong cluster")
+        (warning,) = world.messages()
+        assert warning.endswith("belongs to cluster ours: one is in the wrong cluster")
 
 
-def test_who_joins_is_not_said_to_be_in_the_wrong_cluster(tmp_path: Path) -> None:
+def test_joining_node_reports_no_conflict(tmp_path: Path) -> None:
     """Its peers contact it before it has stored the cluster id."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         world = World(directory, "n2:1")
-        world.alone.check_peers([peer(OTHERS, "n2", "n3")])
+        world.guard.check_peers([peer(OTHER_CLUSTER, "n2", "n3")])
         world.claim()
-        assert world.said() == []
-        assert not world.alone.may_bootstrap
-        directory.set_cluster_id(OTHERS)
+        assert world.messages() == []
+        assert not world.guard.may_bootstrap
+        directory.set_cluster_id(OTHER_CLUSTER)
         assert world.reason == ""

@@ -21,7 +21,7 @@ from anchor.transport import Identification, JoinRequest, Unreachable, codec
 N3 = Member("n3", "n3:1", incarnation=3)
 
 
-def of(
+def config(
     *voters: str, outgoing: tuple[str, ...] = (), learners: tuple[str, ...] = ()
 ) -> Configuration:
     """Return a configuration in which each member's incarnation is the number in its id."""
@@ -34,19 +34,19 @@ def of(
     )
 
 
-def says(
+def report(
     member_id: str, configuration: Configuration, index: int, *, committed: bool
 ) -> ConfigurationReport:
     """Return one node's report of its current configuration."""
     return ConfigurationReport(member_id, int(member_id[1:]), configuration, index, committed)
 
 
-WITHOUT = of("n1", "n2", "n4")
+WITHOUT = config("n1", "n2", "n4")
 
 
-def test_a_majority_of_a_committed_configuration_without_it_is_proof() -> None:
+def test_quorum_of_a_committed_configuration_without_the_node_proves_removal() -> None:
     """One of them must report it as committed."""
-    reports = [says("n1", WITHOUT, 9, committed=True), says("n4", WITHOUT, 9, committed=False)]
+    reports = [report("n1", WITHOUT, 9, committed=True), report("n4", WITHOUT, 9, committed=False)]
     assert proves_removal(N3, reports)
     assert not proves_removal(Member("n4", incarnation=4), reports)
 
@@ -55,19 +55,19 @@ def test_a_majority_of_a_committed_configuration_without_it_is_proof() -> None:
     "reports",
     [
         [],
-        [says("n1", WITHOUT, 9, committed=True)],
-        [says("n1", WITHOUT, 9, committed=False), says("n2", WITHOUT, 9, committed=False)],
-        [says("n1", WITHOUT, 9, committed=True), says("n2", of("n2", "n3"), 12, committed=False)],
-        [says("n1", WITHOUT, 9, committed=True), says("n2", WITHOUT, 7, committed=True)],
-        [says("n1", WITHOUT, 9, committed=True), says("n5", WITHOUT, 9, committed=True)],
+        [report("n1", WITHOUT, 9, committed=True)],
+        [report("n1", WITHOUT, 9, committed=False), report("n2", WITHOUT, 9, committed=False)],
+        [report("n1", WITHOUT, 9, committed=True), report("n2", config("n2", "n3"), 12, committed=False)],
+        [report("n1", WITHOUT, 9, committed=True), report("n2", WITHOUT, 7, committed=True)],
+        [report("n1", WITHOUT, 9, committed=True), report("n5", WITHOUT, 9, committed=True)],
         [
-            says("n1", WITHOUT, 9, committed=True),
-            replace(says("n2", WITHOUT, 9, committed=True), incarnation=7),
+            report("n1", WITHOUT, 9, committed=True),
+            replace(report("n2", WITHOUT, 9, committed=True), incarnation=7),
         ],
-        [says(i, of("n1", "n2", "n3"), 9, committed=True) for i in ("n1", "n2", "n3")],
-        [says(i, of("n1", "n2", learners=("n3",)), 9, committed=True) for i in ("n1", "n2")],
+        [report(i, config("n1", "n2", "n3"), 9, committed=True) for i in ("n1", "n2", "n3")],
+        [report(i, config("n1", "n2", learners=("n3",)), 9, committed=True) for i in ("n1", "n2")],
         [
-            says(i, of("n1", "n4", "n5", outgoing=("n1", "n2", "n6")), 9, committed=True)
+            report(i, config("n1", "n4", "n5", outgoing=("n1", "n2", "n6")), 9, committed=True)
             for i in ("n1", "n4")
         ],
     ],
@@ -77,29 +77,29 @@ def test_a_majority_of_a_committed_configuration_without_it_is_proof() -> None:
         "one side of a joint configuration",
     ],
 )  # fmt: skip
-def test_anything_less_proves_nothing(reports: list[ConfigurationReport]) -> None:
+def test_weaker_evidence_does_not_prove_removal(reports: list[ConfigurationReport]) -> None:
     assert not proves_removal(N3, reports)
 
 
-def test_its_id_with_another_incarnation_is_somebody_else() -> None:
-    reports = [says(i, of("n1", "n2", "n3"), 9, committed=True) for i in ("n1", "n2")]
+def test_same_id_with_another_incarnation_proves_removal() -> None:
+    reports = [report(i, config("n1", "n2", "n3"), 9, committed=True) for i in ("n1", "n2")]
     assert proves_removal(replace(N3, incarnation=33), reports)
 
 
-def random_step(now: Configuration, chance: random.Random) -> list[Configuration]:
+def random_step(now: Configuration, rng: random.Random) -> list[Configuration]:
     """Return the entries of a random change: one configuration, or a joint one and its exit."""
     ids = [f"n{i}" for i in range(1, 7)]
-    voters = set(chance.sample(ids, chance.choice([1, 2, 3, 4])))
-    learners = set(chance.sample(ids, 2)) - voters
-    target = of(*sorted(voters), learners=tuple(sorted(learners)))
+    voters = set(rng.sample(ids, rng.choice([1, 2, 3, 4])))
+    learners = set(rng.sample(ids, 2)) - voters
+    target = config(*sorted(voters), learners=tuple(sorted(learners)))
     first = now.next_towards(target)
     return [first, first.leave_joint()] if first.is_joint else [first]
 
 
-def a_quorum(configuration: Configuration, chance: random.Random) -> set[str]:
+def random_quorum(configuration: Configuration, rng: random.Random) -> set[str]:
     """Return a random quorum."""
     ids = sorted(configuration.voters | configuration.voters_outgoing)
-    chance.shuffle(ids)
+    rng.shuffle(ids)
     quorum: set[str] = set()
     while not configuration.is_quorum(quorum):
         quorum.add(ids.pop())
@@ -107,48 +107,48 @@ def a_quorum(configuration: Configuration, chance: random.Random) -> set[str]:
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_no_member_of_the_newest_committed_configuration_is_ever_told_that_it_is_out(
+def test_member_of_the_newest_committed_configuration_never_concludes_removal(
     seed: int,
 ) -> None:
     """This holds for any history of changes, and any lag that Raft allows."""
-    chance = random.Random(seed)
-    history = [of("n1", "n2", "n3")]
+    rng = random.Random(seed)
+    history = [config("n1", "n2", "n3")]
     while len(history) < 8:
-        history += random_step(history[-1], chance)
-    newest = chance.randrange(len(history))  # the last committed one; later ones may be reported
-    goes_by = {f"n{i}": chance.randrange(len(history)) for i in range(1, 7)}
+        history += random_step(history[-1], rng)
+    newest = rng.randrange(len(history))  # the last committed one; later ones may be reported
+    current_index = {f"n{i}": rng.randrange(len(history)) for i in range(1, 7)}
     for index in range(newest + 1):  # each committed entry is in the logs of one of its own quorums
-        for member_id in a_quorum(history[index], chance):
-            goes_by[member_id] = max(goes_by[member_id], index)
+        for member_id in random_quorum(history[index], rng):
+            current_index[member_id] = max(current_index[member_id], index)
     reports = [
-        says(member_id, history[at], at, committed=at <= newest and chance.random() < 0.8)
-        for member_id, at in goes_by.items()
-        if chance.random() < 0.9
+        report(member_id, history[at], at, committed=at <= newest and rng.random() < 0.8)
+        for member_id, at in current_index.items()
+        if rng.random() < 0.9
     ]
     for member in history[newest].members.values():
-        assert not proves_removal(member, reports), (newest, goes_by)
+        assert not proves_removal(member, reports), (newest, current_index)
 
 
-def test_what_another_cluster_or_an_empty_node_says_is_no_report() -> None:
-    found = Identification("n1", 1, "c", "a", "h", "", 1, 2, WITHOUT.encode(), 9, True)
-    assert parse_report(found, "c") == says("n1", WITHOUT, 9, committed=True)
-    assert parse_report(found, "d") is None
-    assert parse_report(replace(found, configuration=b""), "c") is None
-    assert parse_report(replace(found, configuration=b"{"), "c") is None
+def test_foreign_empty_or_malformed_response_is_not_a_report() -> None:
+    identity = Identification("n1", 1, "c", "a", "h", "", 1, 2, WITHOUT.encode(), 9, True)
+    assert parse_report(identity, "c") == report("n1", WITHOUT, 9, committed=True)
+    assert parse_report(identity, "d") is None
+    assert parse_report(replace(identity, configuration=b""), "c") is None
+    assert parse_report(replace(identity, configuration=b"{"), "c") is None
 
 
-def test_what_a_node_goes_by_travels_whole() -> None:
-    found = Identification(
+def test_identification_and_join_request_round_trip() -> None:
+    identity = Identification(
         "n1", 1, "c", "a", "h", "", 1, 2, WITHOUT.encode(), 9, True, ("n1", "n2"),
         last_contacts=(("n2", 0), ("n4", 86_400_000)),
     )  # fmt: skip
-    assert codec.decode_identification(codec.encode_identification(found)) == found
+    assert codec.decode_identification(codec.encode_identification(identity)) == identity
     header = codec.header("c", "n1", 1, "", 0)
-    for asked in (
+    for request in (
         JoinRequest("n1", "a", "h", 1, voter=False, replace=True),
         JoinRequest("n1", "a", "h", 1, replace_lost=True),
     ):
-        assert codec.decode_join(codec.encode_join(header, asked))[1] == asked
+        assert codec.decode_join(codec.encode_join(header, request))[1] == request
 
 
 class Network:
@@ -164,7 +164,7 @@ class Network:
         return self._nodes[address]
 
 
-class Core:
+class FakeRaft:
     """The parts of the Raft core that the check uses."""
 
     def __init__(self, configuration: Configuration) -> None:
@@ -178,9 +178,9 @@ class Core:
         self.is_removed = True
 
 
-def departure_of(core: Core, nodes: dict[str, Identification]) -> RemovalCheck:
+def check_of(raft: FakeRaft, nodes: dict[str, Identification]) -> RemovalCheck:
     """Return the check of n3, with a very short election timeout."""
-    return RemovalCheck(core, Network(nodes), N3, lambda: "c", 0.001, Events())  # type: ignore[arg-type]
+    return RemovalCheck(raft, Network(nodes), N3, lambda: "c", 0.001, Events())  # type: ignore[arg-type]
 
 
 def identification(member_id: str, configuration: Configuration) -> Identification:
@@ -191,44 +191,46 @@ def identification(member_id: str, configuration: Configuration) -> Identificati
     )
 
 
-def test_it_asks_on_until_it_knows_and_then_says_so(caplog: pytest.LogCaptureFixture) -> None:
+def test_check_follows_reported_members_and_logs_the_removal_once(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """Of the new configuration, n3 knows only n1, which names n4 and n5."""
-    newest = of("n1", "n4", "n5")
-    core = Core(of("n1", "n2", "n3"))
+    newest = config("n1", "n4", "n5")
+    raft = FakeRaft(config("n1", "n2", "n3"))
     nodes = {f"{i}:1": identification(i, newest) for i in ("n1", "n4", "n5")}
-    running = gevent.spawn(departure_of(core, nodes).run)
+    running = gevent.spawn(check_of(raft, nodes).run)
     with gevent.Timeout(5), caplog.at_level("WARNING"):
         while "now responds with 410" not in caplog.text:
             gevent.sleep(0.01)
     running.kill()
-    assert core.is_removed
+    assert raft.is_removed
     assert caplog.text.count("now responds with 410") == 1
 
 
-def test_it_asks_nobody_while_somebody_leads() -> None:
-    core = Core(of("n1", "n2", "n3"))
-    core.leader_id = "n1"
+def test_no_removal_is_concluded_while_a_leader_is_known() -> None:
+    raft = FakeRaft(config("n1", "n2", "n3"))
+    raft.leader_id = "n1"
     nodes = {f"{i}:1": identification(i, WITHOUT) for i in ("n1", "n2", "n4")}
-    departure = departure_of(core, nodes)
-    departure._check()
-    assert not core.is_removed
-    core.leader_id = None
-    departure._check()
-    assert core.is_removed
+    check = check_of(raft, nodes)
+    check._check()
+    assert not raft.is_removed
+    raft.leader_id = None
+    check._check()
+    assert raft.is_removed
 
 
-def test_what_it_heard_before_a_new_term_is_no_proof() -> None:
+def test_reports_from_before_a_new_term_are_discarded() -> None:
     """The node may have been added again during the requests."""
-    core = Core(of("n1", "n2", "n3"))
+    raft = FakeRaft(config("n1", "n2", "n3"))
     nodes = {f"{i}:1": identification(i, WITHOUT) for i in ("n1", "n2", "n4")}
-    departure = departure_of(core, nodes)
-    ask = departure._collect_reports
+    check = check_of(raft, nodes)
+    collect = check._collect_reports
 
-    def ask_for_long() -> list[ConfigurationReport]:
-        reports = ask()
-        core.term += 1
+    def collect_across_terms() -> list[ConfigurationReport]:
+        reports = collect()
+        raft.term += 1
         return reports
 
-    departure._collect_reports = ask_for_long  # type: ignore[method-assign]
-    departure._check()
-    assert not core.is_removed
+    check._collect_reports = collect_across_terms  # type: ignore[method-assign]
+    check._check()
+    assert not raft.is_removed

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, cast
 
 import gevent
 
-from anchor.node.bootstrap import join as joining
+from anchor.node.bootstrap import join as join
 from anchor.node.bootstrap.join import Joiner, JoinOptions
 from anchor.node.events import Events
 from anchor.raft import Member
@@ -18,48 +18,48 @@ if TYPE_CHECKING:
 
     from anchor.node.dependencies import NodeDependencies
 
-WAITS = "the disk of n3 is lost, and n1 cannot be reached"
+OBSTACLE = "the disk of n3 is lost, and n1 cannot be reached"
 
 
 class Peers:
     """n1 is unreachable. The others relay the leader's rejection until it accepts n3."""
 
     def __init__(self) -> None:
-        self.refusals = 6  # three rounds
+        self.rejections = 6  # three rounds
 
     def join(self, address: str, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         assert request.replace_lost
         assert timeout_seconds > 0
         if address == "n1:1":
             raise Unreachable("n1:1: connection refused")
-        self.refusals -= 1
-        if self.refusals >= 0:
-            return JoinResponse("unreachable", WAITS)
+        self.rejections -= 1
+        if self.rejections >= 0:
+            return JoinResponse("unreachable", OBSTACLE)
         return JoinResponse(cluster_id="c", leader_id="n2")
 
 
-def test_what_a_newcomer_waits_for_is_said_once(
+def test_each_obstacle_is_logged_once_and_reported_until_the_join_succeeds(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     peers = Peers()
     raft = SimpleNamespace(
         committed_configuration=None,
         is_removed=False,
-        is_in=lambda _configuration: peers.refusals < 0,
+        is_in=lambda _configuration: peers.rejections < 0,
     )
     parts = SimpleNamespace(
         raft=raft,
         transport=peers,
         directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", forgotten="")),
         peers=("n1:1", "n2:1", "n4:1"),
-        itself=Member("n3", "n3:1", incarnation=33),
+        local=Member("n3", "n3:1", incarnation=33),
         join_options=JoinOptions(replace_lost=True),
         events=Events(),
     )
     joiner = Joiner(cast("NodeDependencies", parts))
-    told: list[str] = []
-    monkeypatch.setattr(joining, "WARN_AFTER_SECONDS", -1.0)
-    monkeypatch.setattr(gevent, "sleep", lambda _seconds: told.append(joiner.reason))
+    reasons: list[str] = []
+    monkeypatch.setattr(join, "WARN_AFTER_SECONDS", -1.0)
+    monkeypatch.setattr(gevent, "sleep", lambda _seconds: reasons.append(joiner.reason))
     joiner.run()
-    assert caplog.text.count(WAITS) == caplog.text.count("connection refused") == 1
-    assert told == [f"n2:1 rejected the join request: {WAITS}"] * 3 + [""]
+    assert caplog.text.count(OBSTACLE) == caplog.text.count("connection refused") == 1
+    assert reasons == [f"n2:1 rejected the join request: {OBSTACLE}"] * 3 + [""]

@@ -82,7 +82,7 @@ def membership_of(world: World, member_id: str) -> Membership:
         transport=FakeTransport(world),
         directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", restored=False)),
         peers=(),
-        itself=Member(member_id),
+        local=Member(member_id),
         join_options=JoinOptions(),
         election_timeout_seconds=1.0,
         events=Events(),
@@ -98,17 +98,17 @@ def join_request(address: str = NEW.address, incarnation: int = 0) -> JoinReques
     return JoinRequest("n4", address, "", incarnation, forwarded=True)
 
 
-def while_the_world_turns(world: World, act: object) -> object:
+def run_during(world: World, call: object) -> object:
     """Call a blocking function while the cluster keeps running; return its result."""
-    assert callable(act)
-    doing = gevent.spawn(act)
-    doing_until = time.monotonic() + 10
-    while not doing.ready() and time.monotonic() < doing_until:
+    assert callable(call)
+    greenlet = gevent.spawn(call)
+    deadline = time.monotonic() + 10
+    while not greenlet.ready() and time.monotonic() < deadline:
         world.run()
         gevent.sleep(0.001)
-    if doing.exception is not None:
-        raise doing.exception
-    return doing.value
+    if greenlet.exception is not None:
+        raise greenlet.exception
+    return greenlet.value
 
 
 def soon() -> float:
@@ -116,71 +116,67 @@ def soon() -> float:
     return time.monotonic() + 5
 
 
-def test_a_node_that_is_let_in_is_a_learner_that_shall_vote() -> None:
+def test_added_node_is_a_learner_marked_for_promotion() -> None:
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
-    while_the_world_turns(world, lambda: membership._adder.add(join_request(), soon()))
+    run_during(world, lambda: membership._adder.add(join_request(), soon()))
     configuration = leader.raft.committed_configuration
     assert configuration.learners == {"n4"}
     assert configuration.members["n4"] == Member("n4", "host:4", "host:14", 44, promote=True)
 
 
-def test_a_change_that_another_leader_overrules_is_not_reported_as_done() -> None:
+def test_change_that_a_new_leader_overwrites_is_not_reported_as_done() -> None:
     world = World()
     old = world.elect("n1")
     membership = membership_of(world, "n1")
     world.cut = {"n1"}
-    asking = gevent.spawn(membership._adder.add, join_request(), time.monotonic() + 5)
+    adding = gevent.spawn(membership._adder.add, join_request(), time.monotonic() + 5)
     gevent.sleep(0.01)
     world.run()
     world.tick(200)
     world.cut = set()
     world.tick(50)
     with pytest.raises(NoLeader):
-        while_the_world_turns(world, asking.get)
+        run_during(world, adding.get)
     assert "n4" not in old.raft.configuration.members
 
 
-def test_an_uncommitted_change_is_waited_for() -> None:
+def test_add_waits_until_the_change_is_committed() -> None:
     world = World()
     world.elect("n1")
     membership = membership_of(world, "n1")
     world.cut = {"n2", "n3"}
     with pytest.raises(RequestTimeout):
-        while_the_world_turns(
-            world, lambda: membership._adder.add(join_request(), time.monotonic() + 0.1)
-        )
+        run_during(world, lambda: membership._adder.add(join_request(), time.monotonic() + 0.1))
     assert "n4" in world.replicas["n1"].raft.configuration.members
     with pytest.raises(RequestTimeout):
-        while_the_world_turns(
-            world, lambda: membership._adder.add(join_request(), time.monotonic() + 0.1)
-        )
+        run_during(world, lambda: membership._adder.add(join_request(), time.monotonic() + 0.1))
 
 
-def test_two_nodes_cannot_get_in_under_one_id() -> None:
+def test_second_concurrent_join_with_the_same_id_is_rejected() -> None:
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
     first = gevent.spawn(membership._adder.add, join_request(incarnation=44), soon())
     second = gevent.spawn(membership._adder.add, join_request("elsewhere:4"), soon())
     with pytest.raises(MembershipError):
-        while_the_world_turns(world, second.get)
-    while_the_world_turns(world, first.get)
+        run_during(world, second.get)
+    run_during(world, first.get)
     assert leader.raft.committed_configuration.members["n4"].address == "host:4"
 
 
-def test_a_removal_is_judged_by_what_it_changes() -> None:
+def test_removal_is_checked_again_when_it_is_proposed() -> None:
     """It was safe when requested, but would lose the quorum after waiting for another change."""
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
     world.slow_disks = set(IDS)
-    whole = leader.raft.configuration
+    initial = leader.raft.configuration
     leader.raft.propose_configuration(
         replace(
-            whole,
-            members={**whole.members, "n5": Member("n5")},
+            initial,
+            members={**initial.members, "n5": Member("n5")},
             learners=frozenset({"n5"}),
         )
     )
@@ -189,44 +185,44 @@ def test_a_removal_is_judged_by_what_it_changes() -> None:
     world.slow_disks = set()
     world.cut = {"n3"}
     with pytest.raises(MembershipError, match="quorum would be lost"):
-        while_the_world_turns(world, removal.get)
+        run_during(world, removal.get)
     assert leader.raft.committed_configuration.voters == set(IDS)
 
 
-def test_a_removed_newcomer_is_let_in_again_by_operators_alone() -> None:
+def test_removed_node_without_a_log_rejoins_only_through_an_operator() -> None:
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
 
-    def admit(incarnation: int) -> None:
+    def add(incarnation: int) -> None:
         request = join_request(incarnation=incarnation)
-        while_the_world_turns(world, lambda: membership._adder.add(request, soon()))
+        run_during(world, lambda: membership._adder.add(request, soon()))
         membership.configuration_changed(leader.raft.configuration)
 
     membership.configuration_changed(leader.raft.configuration)
-    admit(44)
-    while_the_world_turns(world, lambda: membership._remover.remove("n4", soon(), forwarded=True))
+    add(44)
+    run_during(world, lambda: membership._remover.remove("n4", soon(), forwarded=True))
     membership.configuration_changed(leader.raft.configuration)
     with pytest.raises(MembershipError, match="n4 was removed from the cluster"):
-        admit(44)
+        add(44)
     assert "n4" not in leader.raft.configuration.members
-    admit(0)
+    add(0)
     assert "n4" in leader.raft.configuration.members
-    admit(44)
+    add(44)
 
 
-def test_a_removed_member_is_told_for_a_while() -> None:
+def test_transport_keeps_a_removed_member_for_a_while() -> None:
     """The member must learn of its removal."""
     world = World()
     world.elect("n1")
     membership = membership_of(world, "n1")
     transport = membership._transport
     assert isinstance(transport, FakeTransport)
-    whole = world.replicas["n1"].raft.configuration
-    membership.configuration_changed(whole)
+    initial = world.replicas["n1"].raft.configuration
+    membership.configuration_changed(initial)
     smaller = replace(
-        whole,
-        members={i: whole.members[i] for i in IDS[:2]},
+        initial,
+        members={i: initial.members[i] for i in IDS[:2]},
         voters=frozenset(IDS[:2]),
     )
     membership.configuration_changed(smaller)
@@ -238,7 +234,7 @@ def test_a_removed_member_is_told_for_a_while() -> None:
     assert transport.members == list(IDS[:2])
 
 
-def test_a_newcomer_is_no_voter_before_it_has_the_configuration_that_says_so() -> None:
+def test_new_node_reports_joining_until_its_configuration_contains_it() -> None:
     """It learns of the leader earlier, and must not be counted as a voter then."""
     raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
     assert (raft.role, role_of(raft, "n1")) == (Role.FOLLOWER, "joining")

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 A, B, C = b"a" * 16, b"b" * 16, b"c" * 16
 
 
-class Machine:
+class FakeMachine:
     """A state machine with the same digest at every applied index."""
 
     def __init__(self, digest: bytes) -> None:
@@ -28,7 +28,7 @@ class Machine:
         return self.digest if index <= self.applied_index else None
 
 
-class Core:
+class FakeRaft:
     """A minimal Raft core. As leader it reports one disk that holds each entry."""
 
     def __init__(self, member_id: str, leader_id: str) -> None:
@@ -74,12 +74,12 @@ def dead_after_comparing(digests: dict[str, bytes], cut: set[str] | None = None)
     leader_id = next(iter(digests))
 
     def killer(member_id: str) -> object:
-        return lambda _why: dead.add(member_id)
+        return lambda _message: dead.add(member_id)
 
     for member_id, digest in digests.items():
         network.members[member_id] = CorruptionCheck(
-            Core(member_id, leader_id),  # type: ignore[arg-type]  # a sufficient fake
-            Machine(digest),  # type: ignore[arg-type]  # a sufficient fake
+            FakeRaft(member_id, leader_id),  # type: ignore[arg-type]  # a sufficient fake
+            FakeMachine(digest),  # type: ignore[arg-type]  # a sufficient fake
             network,  # type: ignore[arg-type]  # a sufficient fake
             killer(member_id),  # type: ignore[arg-type]  # a lambda's return value is dropped
         )
@@ -100,34 +100,36 @@ def dead_after_comparing(digests: dict[str, bytes], cut: set[str] | None = None)
     ],
     ids=["all agree", "one follower", "the leader", "no majority", "one against one", "alone"],
 )
-def test_who_differs_from_the_majority_stops(digests: dict[str, bytes], dead: set[str]) -> None:
+def test_members_that_differ_from_the_majority_stop(
+    digests: dict[str, bytes], dead: set[str]
+) -> None:
     """Without a majority, all stop."""
     assert dead_after_comparing(digests) == dead
 
 
-def test_who_is_asked_remembers_whose_disks_have_what_is_compared() -> None:
+def test_follower_records_which_disks_hold_the_compared_entry() -> None:
     """That includes the leader's disk, whose rollback no one else could detect."""
-    network, core = Network(), Core("n2", "n1")
-    for each in (Core("n1", "n1"), core):
-        network.members[each.id] = CorruptionCheck(each, Machine(A), network, print)  # type: ignore[arg-type]
+    network, raft = Network(), FakeRaft("n2", "n1")
+    for member in (FakeRaft("n1", "n1"), raft):
+        network.members[member.id] = CorruptionCheck(member, FakeMachine(A), network, print)  # type: ignore[arg-type]
     for _ in range(2):
         network.members["n1"].compare(frozenset(network.members))
-    assert core.peer_acks.get(1) == core.peer_acks.get(105) == AckedState(committed_index=5)
+    assert raft.peer_acks.get(1) == raft.peer_acks.get(105) == AckedState(committed_index=5)
 
 
-def test_who_cannot_be_asked_is_not_judged() -> None:
+def test_unreachable_member_is_not_stopped() -> None:
     assert dead_after_comparing({"n1": A, "n2": A, "n3": B}, cut={"n3"}) == set()
 
 
-def test_while_somebody_is_missing_a_tie_is_not_decided() -> None:
+def test_tie_is_not_decided_while_a_voter_is_missing() -> None:
     assert dead_after_comparing({"n1": A, "n2": B, "n3": A}, cut={"n3"}) == set()
 
 
-def test_a_verdict_of_anybody_but_the_leader_is_ignored() -> None:
+def test_majority_digest_from_a_non_leader_is_ignored() -> None:
     dead: list[str] = []
     digests = CorruptionCheck(
-        Core("n1", "n2"),  # type: ignore[arg-type]  # a sufficient fake
-        Machine(A),  # type: ignore[arg-type]  # a sufficient fake
+        FakeRaft("n1", "n2"),  # type: ignore[arg-type]  # a sufficient fake
+        FakeMachine(A),  # type: ignore[arg-type]  # a sufficient fake
         Network(),  # type: ignore[arg-type]  # a sufficient fake
         dead.append,
     )
@@ -137,7 +139,7 @@ def test_a_verdict_of_anybody_but_the_leader_is_ignored() -> None:
     assert len(dead) == 1
 
 
-def test_two_of_three_that_disagree_are_no_majority() -> None:
+def test_majority_is_counted_among_all_voters() -> None:
     assert majority_digest({"n1": A, "n2": B}, voters=3) is None
     assert majority_digest({"n1": A, "n2": A}, voters=3) == A
     assert majority_digest({"n1": A, "n2": A}, voters=4) is None

@@ -27,7 +27,7 @@ class Member:
             cast("Replica", self.replica), self.events, {"n2": 1.5}.get, 1.0, lambda: self.now
         )
 
-    def sees_them_come_and_go(self) -> bool:
+    def is_flapping(self) -> bool:
         return self.elections.is_flapping
 
     def become(self, role: Role, term: int, leader_id: str | None) -> str:
@@ -44,18 +44,18 @@ def member() -> Member:
     return Member()
 
 
-def test_an_election_is_told_with_its_reason_and_how_long_it_took(member: Member) -> None:
+def test_election_is_logged_with_its_cause_and_duration(member: Member) -> None:
     """The old leader's silence counts as time without a leader."""
     member.now += 0.5
     assert member.become(Role.FOLLOWER, 4, "n2") == "following n2 in term 4"
     member.now += 60
-    said = member.become(Role.PRE_CANDIDATE, 4, None)
-    assert said == "no contact with a leader; requesting pre-votes for term 5"
-    said = member.become(Role.CANDIDATE, 5, None)
-    assert said == "requesting votes in term 5: won the pre-vote"
+    message = member.become(Role.PRE_CANDIDATE, 4, None)
+    assert message == "no contact with a leader; requesting pre-votes for term 5"
+    message = member.become(Role.CANDIDATE, 5, None)
+    assert message == "requesting votes in term 5: won the pre-vote"
     member.now += 0.25
-    said = member.become(Role.LEADER, 5, "n1")
-    assert said == "became leader of term 5, after 1.75 s without a leader"
+    message = member.become(Role.LEADER, 5, "n1")
+    assert message == "became leader of term 5, after 1.75 s without a leader"
     assert member.events.after(0)[-1].fields == {
         "term": 5,
         "role": "leader",
@@ -66,7 +66,7 @@ def test_an_election_is_told_with_its_reason_and_how_long_it_took(member: Member
     assert member.elections.leaderless_seconds == 0.5 + 1.75
 
 
-def test_a_transfer_is_told_as_such(member: Member) -> None:
+def test_leadership_transfer_is_logged_as_the_cause(member: Member) -> None:
     member.become(Role.FOLLOWER, 4, "n2")
     assert (
         member.become(Role.CANDIDATE, 5, None)
@@ -75,7 +75,7 @@ def test_a_transfer_is_told_as_such(member: Member) -> None:
 
 
 @pytest.mark.parametrize(
-    ("term", "leader_id", "disk_stalls", "why"),
+    ("term", "leader_id", "disk_stalls", "cause"),
     [
         (5, "n2", False, "n2 leads term 5"),
         (5, None, False, "there is a newer term, 5"),
@@ -83,15 +83,15 @@ def test_a_transfer_is_told_as_such(member: Member) -> None:
         (4, None, False, "no majority has responded within an election timeout"),
     ],
 )
-def test_who_leads_no_more_says_why(
-    member: Member, term: int, leader_id: str | None, *, disk_stalls: bool, why: str
+def test_stepping_down_is_logged_with_its_cause(
+    member: Member, term: int, leader_id: str | None, *, disk_stalls: bool, cause: str
 ) -> None:
     member.become(Role.LEADER, 4, "n1")
     member.replica.disk_stalls = disk_stalls
-    assert member.become(Role.FOLLOWER, term, leader_id) == f"no longer the leader: {why}"
+    assert member.become(Role.FOLLOWER, term, leader_id) == f"no longer the leader: {cause}"
 
 
-def test_what_did_not_change_is_not_said(member: Member) -> None:
+def test_unchanged_state_logs_nothing_and_leaderless_time_keeps_running(member: Member) -> None:
     member.become(Role.FOLLOWER, 4, "n2")
     assert member.become(Role.FOLLOWER, 4, "n2") == ""
     assert member.become(Role.FOLLOWER, 5, None) == ""
@@ -100,30 +100,30 @@ def test_what_did_not_change_is_not_said(member: Member) -> None:
     assert member.elections.leader_changes == 1
 
 
-def test_leaders_come_and_go_until_one_of_them_lasts(member: Member) -> None:
+def test_flapping_starts_after_three_losses_and_ends_with_a_stable_leader(member: Member) -> None:
     member.become(Role.FOLLOWER, 4, "n2")
     for term in range(5, 8):
-        assert not member.sees_them_come_and_go()
+        assert not member.is_flapping()
         member.become(Role.PRE_CANDIDATE, term, None)
         member.now += 0.5
         member.become(Role.FOLLOWER, term, "n2")
         member.now += 1.0
-    assert member.sees_them_come_and_go()
+    assert member.is_flapping()
     member.now += 5.0
-    assert not member.sees_them_come_and_go()
+    assert not member.is_flapping()
     member.now += 60.0
     member.become(Role.PRE_CANDIDATE, 8, None)
     member.become(Role.FOLLOWER, 8, "n2")
-    assert not member.sees_them_come_and_go()
+    assert not member.is_flapping()
 
 
-def test_a_node_lacks_a_leader_once_elections_should_have_given_one(member: Member) -> None:
+def test_node_lacks_a_leader_only_after_an_election_should_have_finished(member: Member) -> None:
     member.become(Role.FOLLOWER, 4, "n2")
     member.now += 60.0
     member.become(Role.PRE_CANDIDATE, 4, None)  # n2 had been silent for 1.5 s
-    found = []
+    results = []
     for _ in range(2):
-        found.append(member.elections.lacks_leader())
+        results.append(member.elections.lacks_leader())
         member.now += 2.0
     member.become(Role.FOLLOWER, 5, "n3")
-    assert [*found, member.elections.lacks_leader()] == [False, True, False]
+    assert [*results, member.elections.lacks_leader()] == [False, True, False]

@@ -22,7 +22,9 @@ def events() -> Events:
     return Events(lambda: NOON)
 
 
-def test_an_event_is_kept_and_logged_once(events: Events, caplog: pytest.LogCaptureFixture) -> None:
+def test_event_is_stored_with_its_fields_and_logged_once(
+    events: Events, caplog: pytest.LogCaptureFixture
+) -> None:
     with caplog.at_level("INFO"):
         events.emit("disk", "the disk is full", logging.WARNING, free_bytes=7)
     (event,) = events.after(0)
@@ -36,7 +38,7 @@ def test_an_event_is_kept_and_logged_once(events: Events, caplog: pytest.LogCapt
     assert caplog.record_tuples == [("anchor.disk", logging.WARNING, "the disk is full")]
 
 
-def test_a_listener_gets_what_followed_the_last_it_has_seen(events: Events) -> None:
+def test_after_returns_later_events_of_all_kinds_in_order(events: Events) -> None:
     for kind in ("node", "election", "node", "disk"):
         events.emit(kind, kind)
     first, *others = events.after(0)
@@ -45,7 +47,7 @@ def test_a_listener_gets_what_followed_the_last_it_has_seen(events: Events) -> N
     assert events.after(events.last_number) == []
 
 
-def test_a_restarted_node_goes_on_with_higher_numbers(events: Events) -> None:
+def test_restarted_node_continues_with_higher_numbers(events: Events) -> None:
     """A client that remembers a number from before the restart then misses nothing."""
     events.emit("node", "starts")
     later = Events(lambda: NOON + 1)
@@ -53,13 +55,13 @@ def test_a_restarted_node_goes_on_with_higher_numbers(events: Events) -> None:
     assert [event.message for event in later.after(events.last_number)] == ["starts again"]
 
 
-def test_a_number_that_is_yet_to_come_means_a_clock_was_set_back(events: Events) -> None:
+def test_number_from_the_future_returns_all_events(events: Events) -> None:
     """The clock was set back, and duplicates are better than no events at all."""
     events.emit("node", "starts")
     assert len(events.after(events.last_number + 1000)) == 1
 
 
-def test_the_newest_of_each_kind_are_kept(events: Events) -> None:
+def test_retention_is_per_kind(events: Events) -> None:
     events.emit("election", "became leader")
     for number in range(2 * MAX_EVENTS_PER_KIND):
         events.emit("snapshot", str(number))
@@ -71,25 +73,25 @@ def test_the_newest_of_each_kind_are_kept(events: Events) -> None:
 
 
 @pytest.mark.parametrize(
-    ("happens", "messages"),
+    ("action", "messages"),
     [
         (lambda events: events.emit("node", "hello"), ["hello"]),
         (lambda events: events.end(), []),
     ],
     ids=["event", "shutdown"],
 )
-def test_who_waits_is_woken(
-    events: Events, happens: Callable[[Events], None], messages: list[str]
+def test_all_waiters_wake_on_an_event_or_on_shutdown(
+    events: Events, action: Callable[[Events], None], messages: list[str]
 ) -> None:
     listeners = [gevent.spawn(events.await_after, 0, 60.0) for _ in range(3)]
     gevent.idle()
-    happens(events)
+    action(events)
     with gevent.Timeout(5):
         gevent.joinall(listeners)
-    heard = [[event.message for event in each.get()] for each in listeners]
-    assert heard == [messages] * 3
+    received = [[event.message for event in listener.get()] for listener in listeners]
+    assert received == [messages] * 3
 
 
-def test_a_wait_ends_when_its_time_is_up(events: Events) -> None:
+def test_wait_returns_nothing_after_the_timeout(events: Events) -> None:
     with gevent.Timeout(5):
         assert events.await_after(0, 0.01) == []

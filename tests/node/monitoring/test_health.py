@@ -38,11 +38,11 @@ def members(**roles: str) -> Configuration:
     )
 
 
-def test_a_voter_with_a_leader_and_a_disk_is_fit(node: FakeNode) -> None:
+def test_voter_with_a_leader_and_a_working_disk_is_ready(node: FakeNode) -> None:
     assert node.failed() == []
 
 
-def test_who_has_no_vote_or_no_cluster_is_not_fit(node: FakeNode) -> None:
+def test_learner_joining_or_removed_node_is_not_ready(node: FakeNode) -> None:
     node.become(members(n1="learner", n2="voter"))
     assert node.failed() == [("membership", "not_ready")]
     assert node.figure("server_is_learner") == {"": True}
@@ -57,17 +57,17 @@ def test_who_has_no_vote_or_no_cluster_is_not_fit(node: FakeNode) -> None:
     assert node.failed() == [("membership", "removed")]
 
 
-def test_who_seems_to_belong_to_another_cluster_is_not_fit(node: FakeNode) -> None:
+def test_node_in_conflict_with_another_cluster_is_not_ready(node: FakeNode) -> None:
     node.membership.alone.reason = "n2 expects n1 here"
     assert node.failed() == [("membership", "wrong_cluster")]
 
 
-def test_without_a_leader_it_is_not_fit(node: FakeNode) -> None:
+def test_node_without_a_leader_is_not_ready(node: FakeNode) -> None:
     node.become(members(n1="voter", n2="voter"), leader_id=None)
     assert node.failed() == [("leader", "no_leader")]
 
 
-def test_leaders_that_come_and_go_make_it_unfit(node: FakeNode) -> None:
+def test_flapping_leadership_fails_the_check_with_advice(node: FakeNode) -> None:
     node.vitals.elections = SimpleNamespace(is_flapping=True)  # type: ignore[assignment]
     node.timeouts.advice = "set it to 3s"
     assert node.failed() == [("leader", "not_ready")]
@@ -75,21 +75,21 @@ def test_leaders_that_come_and_go_make_it_unfit(node: FakeNode) -> None:
     assert check.reason == "leadership is unstable: n1 leads term 3 for now; set it to 3s"
 
 
-def test_who_cannot_be_found_says_why_it_has_no_leader(node: FakeNode) -> None:
+def test_moved_node_reports_why_it_has_no_leader(node: FakeNode) -> None:
     node.become(members(n1="voter", n2="voter"), leader_id=None)
     node.membership.addresses.reason = "no node responds at n2:1"
     reasons = [check.reason for check in node.health() if not check.passed]
     assert reasons == ["no node responds at n2:1"]
 
 
-def test_who_has_heard_of_no_leader_says_so(node: FakeNode) -> None:
-    vitals: Any = node.vitals
-    vitals.apply_lag, vitals._raft = ApplyLag(), SimpleNamespace(role=Role.FOLLOWER)
+def test_node_without_a_leaders_commit_index_is_not_caught_up(node: FakeNode) -> None:
+    stats: Any = node.vitals
+    stats.apply_lag, stats._raft = ApplyLag(), SimpleNamespace(role=Role.FOLLOWER)
     reasons = [check.reason for check in node.health() if not check.passed]
     assert reasons == ["no leader has reported its commit index yet"]
 
 
-def test_a_full_disk_that_takes_deletions_is_fit(node: FakeNode) -> None:
+def test_full_disk_that_accepts_deletions_is_ready(node: FakeNode) -> None:
     """All disks fill up together, and clients must still be able to read and delete."""
     node.space.is_full = True
     assert node.failed() == []
@@ -99,7 +99,7 @@ def test_a_full_disk_that_takes_deletions_is_fit(node: FakeNode) -> None:
     assert node.figure("disk_full") == {"": True}
 
 
-def test_a_disk_that_takes_no_writes_makes_it_unfit(node: FakeNode) -> None:
+def test_critically_full_or_hung_disk_is_not_ready(node: FakeNode) -> None:
     node.space.is_full, node.space.accepts_deletions = True, False
     assert node.failed() == [("disk", "not_ready")]
     node.space.is_full, node.space.accepts_deletions = False, True
@@ -110,7 +110,7 @@ def test_a_disk_that_takes_no_writes_makes_it_unfit(node: FakeNode) -> None:
     assert node.failed() == [("disk", "not_ready")]
 
 
-def test_what_a_disk_has_is_what_the_metrics_say(node: FakeNode) -> None:
+def test_metrics_report_disk_snapshot_and_identity_values(node: FakeNode) -> None:
     node.space.free_bytes, node.space.reserve_bytes, node.space.quota_bytes = 70, 7, 50
     assert node.figure("server_quota_exceeded") == {"": False}
     node.space.is_over_quota = True
@@ -124,7 +124,7 @@ def test_what_a_disk_has_is_what_the_metrics_say(node: FakeNode) -> None:
     assert node.figure("server_version") == {VERSION: 1}
 
 
-def test_the_leader_says_how_many_more_failures_it_stands(node: FakeNode) -> None:
+def test_quorum_margin_is_the_smaller_of_both_majorities_and_leader_only(node: FakeNode) -> None:
     assert node.figure("server_quorum_margin") == {"": 1}
     node.world.cut.add("n3")
     assert node.figure("server_quorum_margin") == {"": 0}
@@ -137,7 +137,7 @@ def test_the_leader_says_how_many_more_failures_it_stands(node: FakeNode) -> Non
     assert node.figure("server_quorum_margin") == {}
 
 
-def test_who_does_not_answer_has_no_round_trip(node: FakeNode) -> None:
+def test_disconnected_member_has_no_round_trip_time(node: FakeNode) -> None:
     """An old value would suggest that it is healthy."""
     node.transport.round_trip_seconds = lambda _: 0.08
     assert node.vitals.round_trip_seconds("n3") == 0.08
@@ -153,38 +153,38 @@ def clock() -> Clock:
     return Clock()
 
 
-def test_a_node_that_starts_has_to_arrive_first(clock: Clock) -> None:
-    pursuit = ApplyLag(clock)
-    pursuit.update(0, 10)  # no leader has reported yet
-    assert not pursuit.keeps_up
-    pursuit.update(1000, 10)
-    pursuit.update(2000, 999)
-    assert not pursuit.keeps_up
-    pursuit.update(3000, 1000)
-    assert pursuit.keeps_up
+def test_starting_node_must_reach_the_first_reported_commit_index(clock: Clock) -> None:
+    lag = ApplyLag(clock)
+    lag.update(0, 10)  # no leader has reported yet
+    assert not lag.keeps_up
+    lag.update(1000, 10)
+    lag.update(2000, 999)
+    assert not lag.keeps_up
+    lag.update(3000, 1000)
+    assert lag.keeps_up
 
 
-def test_who_lacks_nothing_is_there_at_once(clock: Clock) -> None:
-    pursuit = ApplyLag(clock)
-    pursuit.update(10, 10)
-    assert pursuit.keeps_up
+def test_up_to_date_node_keeps_up_at_once(clock: Clock) -> None:
+    lag = ApplyLag(clock)
+    lag.update(10, 10)
+    assert lag.keeps_up
 
 
-def test_who_is_always_a_little_behind_keeps_up(clock: Clock) -> None:
-    pursuit = ApplyLag(clock)
+def test_node_with_a_constant_small_lag_keeps_up(clock: Clock) -> None:
+    lag = ApplyLag(clock)
     for step in range(1, 100):
         clock.now += 1.0
-        pursuit.update(1000 * step, 1000 * (step - 1))
-        assert pursuit.keeps_up == (step > 1)
+        lag.update(1000 * step, 1000 * (step - 1))
+        assert lag.keeps_up == (step > 1)
 
 
-def test_who_falls_behind_is_seen_to(clock: Clock) -> None:
-    pursuit = ApplyLag(clock)
+def test_slow_round_fails_the_check_until_it_finishes(clock: Clock) -> None:
+    lag = ApplyLag(clock)
     for applied_index in (1, 1):
-        pursuit.update(1, applied_index)
-    pursuit.update(500, 1)
+        lag.update(1, applied_index)
+    lag.update(500, 1)
     clock.now += MAX_ROUND_SECONDS
-    pursuit.update(900, 400)
-    assert not pursuit.keeps_up
-    pursuit.update(900, 500)
-    assert pursuit.keeps_up
+    lag.update(900, 400)
+    assert not lag.keeps_up
+    lag.update(900, 500)
+    assert lag.keeps_up

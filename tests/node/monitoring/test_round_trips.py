@@ -22,7 +22,7 @@ def heartbeat(read_round: int, entries: tuple[Entry, ...] = ()) -> AppendEntries
     return AppendEntries(1, "n1", "n2", 0, 0, entries, 7, read_round, 1)
 
 
-def answer(read_round: int) -> AppendEntriesResponse:
+def response(read_round: int) -> AppendEntriesResponse:
     """Return n2's response to that round."""
     return AppendEntriesResponse(1, "n2", "n1", True, 0, 0, 0, 0, read_round, 1)
 
@@ -38,56 +38,58 @@ def trips(clock: Clock) -> RoundTrips:
     return RoundTrips(clock)
 
 
-def test_the_answer_to_a_heartbeat_is_timed(trips: RoundTrips, clock: Clock) -> None:
+def test_heartbeat_responses_update_a_smoothed_estimate(trips: RoundTrips, clock: Clock) -> None:
     assert trips.seconds_to("n2") is None
     trips.sent([heartbeat(1)])
     clock.now += 0.008
-    trips.received(answer(1))
+    trips.received(response(1))
     assert trips.seconds_to("n2") == pytest.approx(0.008)
     trips.sent([heartbeat(2)])
     clock.now += 0.016
-    trips.received(answer(2))
+    trips.received(response(2))
     assert trips.seconds_to("n2") == pytest.approx(0.009)
     assert trips.durations["n2"].count == 2
 
 
-def test_answers_to_what_was_sent_before_are_not_mistaken(trips: RoundTrips, clock: Clock) -> None:
+def test_responses_to_earlier_messages_are_not_timed(trips: RoundTrips, clock: Clock) -> None:
     """A heartbeat is timed only if it is the first message of its round."""
     entry = Entry(1, 1, EntryKind.COMMAND, b"")
     trips.sent([heartbeat(1, (entry,)), heartbeat(1)])
-    trips.received(answer(1))
+    trips.received(response(1))
     assert trips.seconds_to("n2") is None
     trips.sent([heartbeat(3)])
-    trips.received(answer(2))
+    trips.received(response(2))
     assert trips.seconds_to("n2") is None
     clock.now += 0.25  # longer than the heartbeat interval
     trips.sent([heartbeat(4)])
-    trips.received(answer(3))
+    trips.received(response(3))
     assert trips.seconds_to("n2") == 0.25
 
 
-def test_a_broken_connection_leaves_no_estimate(trips: RoundTrips, clock: Clock) -> None:
+def test_disconnection_drops_the_estimate_and_the_pending_heartbeat(
+    trips: RoundTrips, clock: Clock
+) -> None:
     trips.sent([heartbeat(1)])
-    trips.received(answer(1))
+    trips.received(response(1))
     trips.sent([heartbeat(2)])
     trips.disconnected("n2")
     assert trips.seconds_to("n2") is None
     clock.now += 10
     trips.sent([heartbeat(3)])
-    trips.received(answer(3))
+    trips.received(response(3))
     assert trips.seconds_to("n2") == 0
 
 
-def test_another_term_counts_its_rounds_anew(trips: RoundTrips, clock: Clock) -> None:
+def test_reset_allows_round_numbers_to_repeat(trips: RoundTrips, clock: Clock) -> None:
     """A re-elected leader uses the same numbers again."""
     trips.sent([heartbeat(7)])
     trips.reset()
     clock.now += 10
     trips.sent([heartbeat(7)])
-    trips.received(answer(7))
+    trips.received(response(7))
     assert trips.seconds_to("n2") == 0
 
 
-def test_a_follower_knows_how_far_its_leader_has_committed(trips: RoundTrips) -> None:
+def test_follower_records_the_leaders_commit_index(trips: RoundTrips) -> None:
     trips.received(heartbeat(1))
     assert trips.leader_commit_index == 7

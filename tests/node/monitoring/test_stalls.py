@@ -11,7 +11,7 @@ import pytest
 
 from anchor.node.monitoring import stalls
 from anchor.node.monitoring.stalls import RecentMaximum, StallMonitor
-from anchor.system.yielding import give_way
+from anchor.system.yielding import yield_to_loop
 from tests.node.fake_node import FakeNode
 
 if TYPE_CHECKING:
@@ -49,11 +49,11 @@ def test_work_between_two_polls_is_one_stall(monitored: tuple[StallMonitor, CpuC
     monitor, clock = monitored
     for _ in range(10):
         clock.seconds += 0.002
-        give_way()
+        yield_to_loop()
     assert monitor.cpu.value == pytest.approx(0.002)
     clock.seconds += 0.01
     gevent.spawn(setattr, clock, "seconds", clock.seconds + 0.01)
-    give_way()
+    yield_to_loop()
     assert monitor.cpu.value == pytest.approx(0.02)
 
 
@@ -67,7 +67,7 @@ def test_a_stall_is_logged_with_its_code(
     try:
         for seconds in (0.2, 0.5):
             burn_cpu(seconds)
-            give_way()
+            yield_to_loop()
     finally:
         monitor.stop()
     assert monitor.cpu.value >= 0.3  # the tick clock only samples
@@ -89,7 +89,7 @@ def test_a_stall_names_a_long_garbage_collection(
 
     SlowToFree()
     gc.collect()
-    give_way()
+    yield_to_loop()
     assert "250 ms of CPU time, in a garbage collection that freed " in caplog.messages[0]
 
 
@@ -100,7 +100,7 @@ def test_a_pause_of_the_virtual_machine_is_not_cpu_time() -> None:
     monitor.start()
     precise.seconds += 0.1
     ticks.seconds += 0.004
-    give_way()
+    yield_to_loop()
     monitor.stop()
     assert monitor.cpu.value == pytest.approx(0.004 + stalls.MAX_TICK_SECONDS)
 
@@ -112,7 +112,7 @@ def test_warnings_are_rate_limited(
     _, clock = monitored
     for _ in range(3):
         clock.seconds += 0.25
-        give_way()
+        yield_to_loop()
     assert len(caplog.messages) == 1
 
 

@@ -34,7 +34,7 @@ class Cluster:
         self.events = Events()
         self.now = 100.0
         self.lacks_leader = True
-        self.timeouts = TimeoutAdvisor(
+        self.advisor = TimeoutAdvisor(
             cast("Raft", raft),
             cast("Transport", transport),
             self.events,
@@ -42,16 +42,16 @@ class Cluster:
             lambda: self.now,
         )
 
-    def look(self) -> str:
+    def poll(self) -> str:
         """Poll, and return the current advice."""
-        self.timeouts.poll(lacks_leader=self.lacks_leader)
-        return self.timeouts.advice
+        self.advisor.poll(lacks_leader=self.lacks_leader)
+        return self.advisor.advice
 
-    def others_wait(self) -> bool:
+    def leases_are_safe(self) -> bool:
         """Return whether no other leader can be elected during this node's lease."""
-        return self.timeouts.leases_are_safe
+        return self.advisor.leases_are_safe
 
-    def said(self) -> list[str]:
+    def messages(self) -> list[str]:
         """Return the messages of all events."""
         return [event.message for event in self.events.after(0)]
 
@@ -62,57 +62,59 @@ def cluster() -> Cluster:
     return Cluster()
 
 
-def test_where_all_is_well_nothing_is_said(cluster: Cluster) -> None:
+def test_healthy_cluster_gets_no_advice(cluster: Cluster) -> None:
     """Older versions do not report their timeout, which is no reason for advice."""
     cluster.timeouts_ms["n2"] = 0
-    assert cluster.look() == ""
-    assert cluster.said() == []
-    assert cluster.others_wait()
+    assert cluster.poll() == ""
+    assert cluster.messages() == []
+    assert cluster.leases_are_safe()
 
 
-def test_a_voter_that_is_too_far_away_is_named_with_what_would_do(cluster: Cluster) -> None:
+def test_slow_voter_is_logged_once_with_a_suitable_timeout(cluster: Cluster) -> None:
     cluster.seconds["n3"] = 0.5
     advice = (
         "n3 takes 500ms to respond, too long for an --election-timeout of 1s: "
         "set it to 3s on all members"
     )
-    assert cluster.look() == advice
+    assert cluster.poll() == advice
     cluster.seconds["n3"] = 0.51
-    assert "510ms" in cluster.look()
-    assert cluster.said() == [advice]
+    assert "510ms" in cluster.poll()
+    assert cluster.messages() == [advice]
     cluster.seconds["n3"] = 0.2
-    assert cluster.look() == ""
+    assert cluster.poll() == ""
     cluster.seconds["n3"] = 100.0
-    assert cluster.look().endswith("set it to 60s on all members")
+    assert cluster.poll().endswith("set it to 60s on all members")
 
 
-def test_a_full_link_is_not_taken_for_a_long_one(cluster: Cluster) -> None:
+def test_with_a_leader_slow_round_trips_must_last_ten_minutes(cluster: Cluster) -> None:
     """A congested link must not be mistaken for a long one."""
     cluster.lacks_leader = False
     for _ in range(3):
         cluster.seconds["n3"] = 0.5
         for _ in range(9):
-            assert cluster.look() == ""
+            assert cluster.poll() == ""
             cluster.now += 60
         cluster.seconds["n3"] = 0.2
-        assert cluster.look() == ""
+        assert cluster.poll() == ""
     cluster.seconds["n3"] = 0.5
     cluster.now += 601
-    assert "n3 takes 500ms" in cluster.look()
+    assert "n3 takes 500ms" in cluster.poll()
 
 
-def test_a_learner_may_be_as_far_away_as_it_likes(cluster: Cluster) -> None:
+def test_learners_are_ignored(cluster: Cluster) -> None:
     cluster.seconds["n4"], cluster.timeouts_ms["n4"] = 10.0, 50
-    assert cluster.look() == ""
-    assert cluster.others_wait()
+    assert cluster.poll() == ""
+    assert cluster.leases_are_safe()
 
 
-def test_members_that_go_by_something_else_are_named(cluster: Cluster) -> None:
+def test_differing_timeouts_are_reported_and_a_shorter_one_disables_leases(
+    cluster: Cluster,
+) -> None:
     cluster.timeouts_ms["n2"] = 5000
     advice = "the --election-timeout is 5s on n2 and 1s here: set the same value on all members"
-    assert cluster.look() == advice
-    assert cluster.others_wait()
+    assert cluster.poll() == advice
+    assert cluster.leases_are_safe()
     cluster.timeouts_ms["n3"] = 300
-    assert "5s on n2, 300ms on n3 and 1s here" in cluster.look()
-    assert not cluster.others_wait()
-    assert len(cluster.said()) == 2
+    assert "5s on n2, 300ms on n3 and 1s here" in cluster.poll()
+    assert not cluster.leases_are_safe()
+    assert len(cluster.messages()) == 2

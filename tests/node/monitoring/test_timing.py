@@ -35,7 +35,7 @@ def entries(first: int, last: int) -> list[Entry]:
     return [Entry(index, 1, EntryKind.NOOP, b"") for index in range(first, last + 1)]
 
 
-def test_a_commit_lasts_from_the_log_to_the_quorum(clock: Clock) -> None:
+def test_each_append_is_timed_until_all_of_it_is_committed(clock: Clock) -> None:
     commits = CommitTimer(clock)
     commits.written(1, 2)
     clock.now = 1.0
@@ -47,7 +47,7 @@ def test_a_commit_lasts_from_the_log_to_the_quorum(clock: Clock) -> None:
     assert (commits.durations.count, commits.durations.sum_seconds) == (2, 5.0)
 
 
-def test_entries_that_others_replaced_were_never_committed(clock: Clock) -> None:
+def test_overwritten_entries_are_not_timed(clock: Clock) -> None:
     commits = CommitTimer(clock)
     commits.written(1, 2)
     commits.written(3, 4)
@@ -57,7 +57,7 @@ def test_entries_that_others_replaced_were_never_committed(clock: Clock) -> None
     assert (commits.durations.count, commits.durations.sum_seconds) == (1, 0.0)
 
 
-def test_what_is_applied_is_committed_and_timed() -> None:
+def test_apply_records_both_commit_and_apply_times() -> None:
     machine = TimedMachine(DictStore())
     machine.commits.written(1, 3)
     assert machine.apply([]) == []
@@ -67,7 +67,7 @@ def test_what_is_applied_is_committed_and_timed() -> None:
     assert (machine.durations.count, machine.commits.durations.count) == (1, 1)
 
 
-def test_a_slow_disk_is_complained_of_and_not_too_often(clock: Clock) -> None:
+def test_slow_sync_warnings_are_rate_limited(clock: Clock) -> None:
     """The next warning has the count and the worst time."""
     events = Events()
     syncs = SyncTimer(events, 0.5, clock)
@@ -83,7 +83,7 @@ def test_a_slow_disk_is_complained_of_and_not_too_often(clock: Clock) -> None:
     assert syncs.durations.count == 6
 
 
-def test_a_node_that_was_paused_says_so_and_not_too_often(clock: Clock) -> None:
+def test_loop_lag_warnings_are_rate_limited(clock: Clock) -> None:
     events = Events()
     hub_lag = LoopLag(events, 1.0, clock)
     for seconds in (0.001, 0.9, 8.0, 2.0):

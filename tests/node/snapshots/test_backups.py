@@ -39,15 +39,15 @@ def verified(content: bytes) -> BackupReader:
 
     def read(size: int) -> bytes:
         nonlocal rest
-        piece, rest = bytes(rest[:size]), rest[size:]
-        return piece
+        chunk, rest = bytes(rest[:size]), rest[size:]
+        return chunk
 
     reader = BackupReader(read, "backup")
     reader.verify()
     return reader
 
 
-def test_its_pieces_are_a_backup(tmp_path: Path) -> None:
+def test_stream_is_a_backup_of_the_state_when_it_began(tmp_path: Path) -> None:
     with backups_of(tmp_path / "d") as (backups, directory):
         stream = backups.begin()
         grow(directory, 40)
@@ -60,7 +60,7 @@ def test_its_pieces_are_a_backup(tmp_path: Path) -> None:
         assert reader.header.created.endswith("Z")
 
 
-def test_only_a_few_are_read_at_once(tmp_path: Path) -> None:
+def test_concurrent_downloads_are_limited_and_closing_twice_frees_one_slot(tmp_path: Path) -> None:
     with backups_of(tmp_path / "d") as (backups, _):
         streams = [backups.begin() for _ in range(MAX_BACKUPS)]
         with pytest.raises(Overloaded, match="already being downloaded"):
@@ -72,7 +72,7 @@ def test_only_a_few_are_read_at_once(tmp_path: Path) -> None:
             backups.begin()
 
 
-def test_a_node_that_has_applied_nothing_has_no_backup(tmp_path: Path) -> None:
+def test_node_that_has_applied_nothing_rejects_backups(tmp_path: Path) -> None:
     """An empty backup would be mistaken for the cluster's data."""
     with opened(tmp_path / "d") as directory:
         backups = Downloads(directory, "0")
@@ -81,7 +81,7 @@ def test_a_node_that_has_applied_nothing_has_no_backup(tmp_path: Path) -> None:
                 backups.begin()
 
 
-def test_the_end_of_the_node_is_the_end_of_them(tmp_path: Path) -> None:
+def test_shutdown_fails_open_streams_and_releases_the_directory(tmp_path: Path) -> None:
     with backups_of(tmp_path / "d") as (backups, _):
         stream = backups.begin()
         assert next(stream)
@@ -93,13 +93,13 @@ def test_the_end_of_the_node_is_the_end_of_them(tmp_path: Path) -> None:
         assert directory.log.last_index() == 30
 
 
-def test_a_piece_that_is_being_read_is_waited_for(
+def test_shutdown_waits_for_a_read_in_progress(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RocksDB must not be closed during a read."""
     with backups_of(tmp_path / "d") as (backups, _):
         stream = backups.begin()
-        may_end, order = gevent.event.Event(), []
+        release, order = gevent.event.Event(), []
         read = stream._backup.read
 
         class SlowPool:
@@ -107,7 +107,7 @@ def test_a_piece_that_is_being_read_is_waited_for(
 
             def apply(self, call: object) -> bytes:
                 assert call == read
-                may_end.wait()
+                release.wait()
                 order.append("read")
                 return read()
 
@@ -115,14 +115,14 @@ def test_a_piece_that_is_being_read_is_waited_for(
         reader = gevent.spawn(next, stream)
         gevent.sleep(0)
 
-        def end() -> None:
+        def abort() -> None:
             backups.abort_all(timeout_seconds=5.0)
             order.append("ended")
 
-        ender = gevent.spawn(end)
+        aborting = gevent.spawn(abort)
         gevent.sleep(0)
-        may_end.set()
-        piece = reader.get(timeout=5.0)
-        ender.get(timeout=5.0)
+        release.set()
+        chunk = reader.get(timeout=5.0)
+        aborting.get(timeout=5.0)
         assert order == ["read", "ended"]
-        assert piece.startswith(b"\x89anchor")
+        assert chunk.startswith(b"\x89anchor")

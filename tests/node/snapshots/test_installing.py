@@ -20,7 +20,7 @@ class Node:
         self.leader = self.world.elect("n1")
         self.replica = self.world.replicas["n3"]
         self.installed: list[int] = []
-        self.world.outsides["n3"].install = self._install  # type: ignore[method-assign]
+        self.world.hosts["n3"].install = self._install  # type: ignore[method-assign]
 
     def _install(self, ready: Ready) -> None:
         """Install the snapshot as the node does, but in memory."""
@@ -36,7 +36,7 @@ class Node:
         """Partition n3 from the others."""
         self.world.cut = {"n3"}
 
-    def come_back(self) -> None:
+    def reconnect(self) -> None:
         """Compact the leader's log and reconnect n3, which then receives a snapshot."""
         self.world.compact("n1")
         self.world.cut = set()
@@ -47,16 +47,16 @@ class Node:
 
 def value_of(node: Node, key: bytes) -> bytes | None:
     """Return the key's value on n3."""
-    found = node.replica.machine.get(key)
-    return None if found is None else found.value
+    record = node.replica.machine.get(key)
+    return None if record is None else record.value
 
 
-def test_a_member_goes_on_from_the_snapshot() -> None:
+def test_member_continues_from_the_snapshot() -> None:
     node = Node()
     node.cut_off()
     put(node.leader, b"missed")
     node.world.run()
-    node.come_back()
+    node.reconnect()
     assert node.replica.raft.last_applied == node.replica.machine.applied_index
     put(node.leader, b"later")
     node.world.tick(10)
@@ -64,7 +64,7 @@ def test_a_member_goes_on_from_the_snapshot() -> None:
     assert len({replica.machine.digest for replica in node.world.replicas.values()}) == 1
 
 
-def test_a_write_whose_entry_the_snapshot_hides_is_unknown_and_not_repeated() -> None:
+def test_write_covered_by_the_snapshot_has_an_unknown_outcome_and_is_not_repeated() -> None:
     node = Node()
     node.cut_off()
     client = put(node.replica, b"k")
@@ -72,16 +72,16 @@ def test_a_write_whose_entry_the_snapshot_hides_is_unknown_and_not_repeated() ->
     (_, _, batches) = node.world.forwarded.popleft()
     node.leader.propose_for("n3", [batch.payload for batch in batches])
     node.world.run()
-    node.come_back()
+    node.reconnect()
     assert isinstance(client.error, CommitUnknown)
     assert len(node.replica.writes) == 0
     node.world.tick(50)
-    found = node.replica.machine.get(b"k")
-    assert found is not None
-    assert found.version == 1
+    record = node.replica.machine.get(b"k")
+    assert record is not None
+    assert record.version == 1
 
 
-def test_reads_that_waited_for_what_the_snapshot_has_are_served() -> None:
+def test_reads_waiting_for_an_index_within_the_snapshot_are_served() -> None:
     node = Node()
     put(node.leader, b"k")
     node.cut_off()
@@ -90,5 +90,5 @@ def test_reads_that_waited_for_what_the_snapshot_has_are_served() -> None:
     waiting = Client()
     node.replica.await_applied(waiting, node.leader.machine.applied_index)
     assert waiting.outcomes == []
-    node.come_back()
+    node.reconnect()
     assert waiting.outcomes == [None]

@@ -17,7 +17,7 @@ from anchor.node.snapshots.snapshots import SnapshotManager
 from anchor.replica.errors import Stopping
 from anchor.storage import DiskFullError, StorageError
 from tests.storage.building import configuration, opened
-from tests.storage.test_snapshots import carried as copied
+from tests.storage.test_snapshots import copy_snapshot as copied
 from tests.storage.test_snapshots import grow
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ class Member:
     @property
     def taken(self) -> list[int]:
         """The snapshots' indexes, newest first. Read from names, as one may be half deleted."""
-        names = [found.name for found in self.directory.snapshots.path.glob("0*-0*")]
+        names = [entry.name for entry in self.directory.snapshots.path.glob("0*-0*")]
         return sorted((int(name.split("-")[1]) for name in names), reverse=True)
 
     @property
@@ -95,7 +95,7 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
         assert member.deaths == []
 
 
-def test_the_log_stays_short_without_anybody_asking(member: Member) -> None:
+def test_log_is_truncated_automatically_except_for_a_tail(member: Member) -> None:
     for last_index in range(10, 400, 10):
         member.grow(last_index)
         member.run_until(lambda: not member.snapshots._is_due())
@@ -104,7 +104,7 @@ def test_the_log_stays_short_without_anybody_asking(member: Member) -> None:
     assert member.directory.log.last_index() == 390
 
 
-def test_a_snapshot_is_taken_when_the_log_is_large_in_bytes(member: Member) -> None:
+def test_byte_threshold_counts_only_applied_entries(member: Member) -> None:
     member.grow(10)
     member.directory.log.sizes.appended(11, 11, 1 << 20)
     assert not member.snapshots._is_due()
@@ -112,7 +112,7 @@ def test_a_snapshot_is_taken_when_the_log_is_large_in_bytes(member: Member) -> N
     member.run_until(lambda: member.taken == [10])
 
 
-def test_a_log_that_there_is_no_room_for_does_not_wait_until_the_files_have_rested(
+def test_log_too_large_for_the_disk_skips_the_pause_between_snapshots(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The pause can last 30 s on a busy machine, in which a small disk fills up."""
@@ -128,7 +128,7 @@ def test_a_log_that_there_is_no_room_for_does_not_wait_until_the_files_have_rest
     assert member.snapshots._is_due()
 
 
-def test_the_log_takes_nothing_of_what_has_to_stay_free(
+def test_log_limit_is_based_on_the_space_above_the_reserve(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     member.snapshots._configured_thresholds = Thresholds(10**6, 64 << 20)
@@ -137,7 +137,7 @@ def test_the_log_takes_nothing_of_what_has_to_stay_free(
     assert member.snapshots._thresholds.size_bytes == 10 << 20
 
 
-def test_where_space_is_short_the_log_is_cut_and_no_snapshot_is_kept(
+def test_with_low_disk_space_the_log_is_truncated_without_keeping_a_snapshot(
     member: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A snapshot would pin all tables that compactions replace."""
@@ -165,7 +165,7 @@ def test_where_space_is_short_the_log_is_cut_and_no_snapshot_is_kept(
         assert held.snapshot.metadata == newest
 
 
-def test_a_removed_member_keeps_the_log_that_says_so(member: Member) -> None:
+def test_removed_member_takes_no_snapshot(member: Member) -> None:
     """After a restart, only its log shows that it was a member."""
     member.raft.is_removed = True
     member.grow(60)
@@ -174,7 +174,7 @@ def test_a_removed_member_keeps_the_log_that_says_so(member: Member) -> None:
     assert member.snapshots._is_due()
 
 
-def test_the_log_is_kept_for_whoever_needs_it(member: Member) -> None:
+def test_retained_log_is_dropped_only_after_its_release(member: Member) -> None:
     member.grow(50)
     member.run_until(lambda: member.first_index == 41)
     member.snapshots.retain_log("slow", 45)
@@ -190,7 +190,7 @@ def test_the_log_is_kept_for_whoever_needs_it(member: Member) -> None:
     member.run_until(lambda: member.first_index == 191)
 
 
-def test_a_snapshot_taken_is_held_until_released(member: Member) -> None:
+def test_taken_snapshot_is_held_until_released(member: Member) -> None:
     member.grow(5)
     held = member.snapshots.take()
     assert held.snapshot.metadata.last_included_index == 5
@@ -209,20 +209,20 @@ def test_a_snapshot_taken_is_held_until_released(member: Member) -> None:
     assert member.taken == [9, 8]
 
 
-def test_a_snapshot_is_found_by_what_it_ends_with(member: Member) -> None:
+def test_find_returns_the_snapshot_and_discards_one_with_a_corrupt_manifest(member: Member) -> None:
     member.grow(5)
     with member.snapshots.take() as held:
         metadata = held.snapshot.metadata
-    found = member.snapshots.find(metadata)
-    assert found is not None
-    found.release()
-    (found.snapshot.path / "manifest.json").write_bytes(b"{}")
+    located = member.snapshots.find(metadata)
+    assert located is not None
+    located.release()
+    (located.snapshot.path / "manifest.json").write_bytes(b"{}")
     assert member.snapshots.find(metadata) is None
     assert member.taken == []
     assert member.snapshots.find(metadata) is None
 
 
-def test_a_full_disk_is_said_once_and_waited_for(
+def test_full_disk_is_logged_once_and_retried(
     member: Member, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.WARNING)
@@ -244,7 +244,7 @@ def test_a_full_disk_is_said_once_and_waited_for(
     member.run_until(lambda: member.taken == [50])
 
 
-def test_no_snapshot_is_begun_on_a_disk_that_is_almost_full(
+def test_no_snapshot_is_started_on_an_almost_full_disk(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     member.grow(5)
@@ -253,26 +253,26 @@ def test_no_snapshot_is_begun_on_a_disk_that_is_almost_full(
         member.snapshots.take()
 
 
-def test_a_small_disk_has_a_small_reserve_for_snapshots_too(
+def test_small_disk_needs_less_free_space_for_a_snapshot(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As long as writes are accepted, the log must be truncated too."""
     member.grow(5)
-    member.directory.room._scale = 1 / 4
+    member.directory.disk._scale = 1 / 4
     monkeypatch.setattr(member.directory, "free_bytes", lambda: 9 << 20)
-    assert member.directory.room.reserve_bytes() == 8 << 20
+    assert member.directory.disk.reserve_bytes() == 8 << 20
     member.snapshots.take().release()
     assert member.taken == [5]
 
 
-def test_members_that_are_sent_snapshots_keep_two(member: Member, tmp_path: Path) -> None:
+def test_member_that_only_receives_snapshots_keeps_two(member: Member, tmp_path: Path) -> None:
     member.grow(5)
     with opened(tmp_path / "other") as other:
         for number in range(1, 5):
             grow(other, 30 * number)
-            carried = copied(other.create_snapshot(), member.directory)
+            received = copied(other.create_snapshot(), member.directory)
             replaced = member.directory.state.path
-            member.directory.switch(member.directory.prepare(carried))
+            member.directory.switch(member.directory.prepare(received))
             member.directory.log.sync()
             member.snapshots.on_installed(number)
             member.snapshots.on_synced(number)
@@ -282,7 +282,7 @@ def test_members_that_are_sent_snapshots_keep_two(member: Member, tmp_path: Path
     assert member.taken == [120, 90]
 
 
-def test_a_disk_that_is_full_after_an_installation_is_said_to_be(
+def test_full_disk_after_an_installation_is_fatal_with_its_error_type(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The node uses the type to wait for space and restart."""
@@ -302,7 +302,7 @@ def test_a_disk_that_is_full_after_an_installation_is_said_to_be(
     member.deaths.clear()
 
 
-def test_a_replaced_state_goes_when_its_replacement_is_durable(
+def test_replaced_state_is_deleted_only_after_the_switch_is_durable(
     member: Member, tmp_path: Path
 ) -> None:
     """The scrub continues with the new state."""
@@ -311,8 +311,8 @@ def test_a_replaced_state_goes_when_its_replacement_is_durable(
         snapshot = other.create_snapshot()
     member.grow(5)
     replaced = member.directory.state.path
-    carried = copied(snapshot, member.directory)
-    member.directory.switch(member.directory.prepare(carried))
+    received = copied(snapshot, member.directory)
+    member.directory.switch(member.directory.prepare(received))
     member.snapshots.on_installed(7)
     member.snapshots.on_synced(6)
     assert member.snapshots._installed_by == 7  # no cleanup has started
@@ -330,7 +330,7 @@ def test_a_replaced_state_goes_when_its_replacement_is_durable(
     assert member.first_index == 31
 
 
-def test_a_second_switch_does_not_take_away_what_a_crash_would_bring_back(
+def test_second_switch_keeps_the_state_that_a_crash_would_restore(
     member: Member, tmp_path: Path
 ) -> None:
     """It happens after the first is durable, but before its cleanup."""
@@ -356,7 +356,7 @@ def test_a_second_switch_does_not_take_away_what_a_crash_would_bring_back(
     assert installations[0].state.get(b"mapplied")
 
 
-def test_nothing_begins_after_the_end(tmp_path: Path) -> None:
+def test_no_file_operation_starts_after_stop(tmp_path: Path) -> None:
     with opened(tmp_path / "d") as directory:
         member = Member(directory)
         member.grow(5)
@@ -366,29 +366,29 @@ def test_nothing_begins_after_the_end(tmp_path: Path) -> None:
                 call()
 
 
-def test_the_hub_goes_on_while_a_snapshot_is_made(
+def test_creating_a_snapshot_does_not_block_the_hub(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     member.grow(5)
     create = member.directory.create_snapshot
-    begun = gevent.get_hub().loop.async_()
-    go_on: list[bool] = []
+    started = gevent.get_hub().loop.async_()
+    proceed: list[bool] = []
     beats = 0
 
     def slow() -> object:
-        begun.send()
-        while not go_on:
+        started.send()
+        while not proceed:
             pass  # spins in its own thread, which still releases the GIL regularly
         return create()
 
     monkeypatch.setattr(member.directory, "create_snapshot", slow)
     taking = gevent.spawn(member.snapshots.take)
-    gevent.get_hub().wait(begun)
+    gevent.get_hub().wait(started)
     for _ in range(5):
         gevent.sleep(0.001)
         beats += 1
     assert not taking.ready()
-    go_on.append(True)
+    proceed.append(True)
     taking.get(timeout=20).release()
-    begun.close()
+    started.close()
     assert beats == 5

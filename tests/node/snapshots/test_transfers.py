@@ -30,9 +30,9 @@ from anchor.storage import (
     DataDirectory,
     DiskFullError,
     Installation,
-    Reception,
     RocksState,
     Snapshot,
+    SnapshotStaging,
     StorageError,
 )
 from anchor.transport import (
@@ -43,7 +43,7 @@ from anchor.transport import (
     Unreachable,
 )
 from tests.storage.building import configuration, opened
-from tests.storage.test_snapshots import Camera, grow, join
+from tests.storage.test_snapshots import CrashRecorder, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -81,22 +81,22 @@ class FakeRaft:
         self.reports.append((member_id, success))
 
 
-class Wire:
+class FakeTransport:
     """A transport for snapshots. ``on_chunk`` can alter a chunk or raise an error."""
 
     def __init__(self) -> None:
         self.receivers: dict[str, SnapshotInbox] = {}
         self.on_chunk: Callable[[int, bytes], bytes] = lambda _number, content: content
         self.on_message: Callable[[InstallSnapshot], None] = lambda _message: None
-        self.away: set[str] = set()
-        self.held_up: set[str] = set()
+        self.disconnected: set[str] = set()
+        self.congested: set[str] = set()
         self.chunks = 0
 
     def is_congested(self, member_id: str) -> bool:
-        return member_id in self.held_up
+        return member_id in self.congested
 
     def connected(self, member_id: str) -> bool:
-        return member_id not in self.away
+        return member_id not in self.disconnected
 
     def send_snapshot(self, message: InstallSnapshot, source: SnapshotSource) -> None:
         """Send the missing bytes, then the message."""
@@ -121,7 +121,7 @@ class Leader:
     def __init__(self, directory: DataDirectory) -> None:
         self.directory = directory
         self.raft = FakeRaft()
-        self.wire = Wire()
+        self.transport = FakeTransport()
         self.deaths: list[str] = []
         self.wakes = 0
         self.events = Events()
@@ -133,7 +133,7 @@ class Leader:
             die=lambda error: self.die(str(error)),
         )
         self.sender = SnapshotSender(
-            cast("Transport", self.wire), self.snapshots, cast("SenderHost", self), 0
+            cast("Transport", self.transport), self.snapshots, cast("SenderHost", self), 0
         )
         grow(directory, 30)
         self.applied(30)
@@ -151,8 +151,8 @@ class Leader:
     def is_busy(self) -> bool:
         return False
 
-    def die(self, why: str) -> None:
-        self.deaths.append(why)
+    def die(self, message: str) -> None:
+        self.deaths.append(message)
 
     def message(self, recipient: str = "node2") -> InstallSnapshot:
         """Return the message that the core would send now."""
@@ -198,21 +198,21 @@ def follower(tmp_path: Path, leader: Leader) -> Iterator[Follower]:
     """Yield an empty node that the leader can reach."""
     with opened(tmp_path / "follower") as directory:
         join(directory)
-        yield Follower(directory, leader.wire, "node2")
+        yield Follower(directory, leader.transport, "node2")
 
 
 class Follower:
     """A node that receives snapshots."""
 
-    def __init__(self, directory: DataDirectory, wire: Wire, member_id: str) -> None:
+    def __init__(self, directory: DataDirectory, wire: FakeTransport, member_id: str) -> None:
         self.directory = directory
-        self.receptions = SnapshotInbox(directory)
-        wire.receivers[member_id] = self.receptions
+        self.inbox = SnapshotInbox(directory)
+        wire.receivers[member_id] = self.inbox
 
     def install(self, message: InstallSnapshot) -> None:
         """Install the snapshot as the core and the node would."""
         hard_state = HardState(message.term, None)
-        self.directory.switch(self.receptions.take(message.snapshot), hard_state)
+        self.directory.switch(self.inbox.take(message.snapshot), hard_state)
         self.directory.log.sync()
         self.directory.switch_is_durable()
         self.directory.retire()
@@ -223,10 +223,10 @@ class Follower:
         return StateMachine(self.directory.state).applied_index
 
 
-def test_a_member_gets_the_state_and_the_log_waits_for_it(
+def test_member_receives_the_state_and_the_log_is_retained_until_it_catches_up(
     leader: Leader, follower: Follower
 ) -> None:
-    leader.wire.on_message = follower.install
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", True)]
     assert follower.applied_index == 30
     assert (follower.directory.log.first_index(), follower.directory.log.last_index()) == (31, 30)
@@ -237,10 +237,8 @@ def test_a_member_gets_the_state_and_the_log_waits_for_it(
     assert leader.wakes == 1
 
 
-def test_the_log_does_not_wait_for_a_member_that_gets_no_further(
-    leader: Leader, follower: Follower
-) -> None:
-    leader.wire.on_message = follower.install
+def test_log_is_released_for_a_member_without_progress(leader: Leader, follower: Follower) -> None:
+    leader.transport.on_message = follower.install
     leader.send()
     leader.settle()
     assert leader.snapshots._retained_after == {}
@@ -252,7 +250,7 @@ def chunks_to_send(leader: Leader) -> int:
         return sum(-(-f.size_bytes // CHUNK_BYTES) for f in held.snapshot.manifest.files)
 
 
-def test_a_broken_stream_is_gone_on_with_where_it_broke(leader: Leader, follower: Follower) -> None:
+def test_broken_stream_resumes_without_resending(leader: Leader, follower: Follower) -> None:
     breaks, chunks = 0, chunks_to_send(leader)
 
     def break_often(number: int, content: bytes) -> bytes:
@@ -262,69 +260,71 @@ def test_a_broken_stream_is_gone_on_with_where_it_broke(leader: Leader, follower
             raise Unreachable("the stream broke")
         return content
 
-    leader.wire.on_chunk = break_often
-    leader.wire.on_message = follower.install
+    leader.transport.on_chunk = break_often
+    leader.transport.on_message = follower.install
     for attempt in range(1, 100):
         if leader.send(reports=attempt)[-1][1]:
             break
     assert follower.applied_index == 30
-    assert leader.wire.chunks == chunks + breaks
+    assert leader.transport.chunks == chunks + breaks
     assert breaks >= chunks
 
 
-def test_a_snapshot_goes_on_when_the_member_is_back(leader: Leader, follower: Follower) -> None:
+def test_same_snapshot_resumes_when_the_member_reconnects(
+    leader: Leader, follower: Follower
+) -> None:
     """Restarting with the newest snapshot would never finish on a slow link."""
     chunks = chunks_to_send(leader)
 
-    def go_away_once(number: int, content: bytes) -> bytes:
+    def disconnect_once(number: int, content: bytes) -> bytes:
         if number == 3:
-            leader.wire.away.add("node2")
-            gevent.spawn(come_back)
+            leader.transport.disconnected.add("node2")
+            gevent.spawn(reconnect)
             raise Unreachable("the link is cut")
         return content
 
-    def come_back() -> None:
+    def reconnect() -> None:
         leader.applied(40)
         leader.snapshots.take().release()
-        leader.wire.away.clear()
+        leader.transport.disconnected.clear()
 
-    leader.wire.on_chunk = go_away_once
-    leader.wire.on_message = follower.install
+    leader.transport.on_chunk = disconnect_once
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", True)]
     assert follower.applied_index == 30
-    assert leader.wire.chunks == chunks + 1
+    assert leader.transport.chunks == chunks + 1
     assert leader.message().snapshot.last_included_index == 40
 
 
-def test_a_member_that_stays_away_gets_another_snapshot(
+def test_transfer_fails_if_the_member_does_not_reconnect(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     del follower
     monkeypatch.setattr(sending, "RECONNECT_TIMEOUT_SECONDS", 0.01)
 
-    def go_away(number: int, content: bytes) -> bytes:
+    def disconnect(number: int, content: bytes) -> bytes:
         if number == 3:
-            leader.wire.away.add("node2")
+            leader.transport.disconnected.add("node2")
             raise Unreachable("the link is cut")
         return content
 
-    leader.wire.on_chunk = go_away
+    leader.transport.on_chunk = disconnect
     assert leader.send() == [("node2", False)]
     assert leader.snapshots._retained_after == {}
 
 
-def test_the_log_waits_while_one_entry_takes_long(leader: Leader, follower: Follower) -> None:
-    leader.wire.on_message = follower.install
-    leader.wire.held_up.add("node2")
+def test_log_is_retained_while_the_link_is_congested(leader: Leader, follower: Follower) -> None:
+    leader.transport.on_message = follower.install
+    leader.transport.congested.add("node2")
     leader.send()
     gevent.sleep(3 * sending.CATCH_UP_TIMEOUT_SECONDS)  # longer than it gets without congestion
     assert leader.snapshots._retained_after == {"node2": 30}
-    leader.wire.held_up.clear()
+    leader.transport.congested.clear()
     leader.settle()
     assert leader.snapshots._retained_after == {}
 
 
-def test_the_log_does_not_outgrow_the_state_for_a_member(leader: Leader) -> None:
+def test_retained_log_is_limited_to_the_size_of_the_state(leader: Leader) -> None:
     kept_bytes = leader.directory.log.sizes.bytes_after(30)
     leader.snapshots._configured_thresholds = Thresholds(400, 1)
     leader.snapshots.retain_log("node2", 30)
@@ -335,15 +335,15 @@ def test_the_log_does_not_outgrow_the_state_for_a_member(leader: Leader) -> None
     leader.snapshots.limit_retained_log("node2", 0)
 
 
-def test_a_flipped_byte_on_the_way_is_found_and_sent_again(
+def test_file_corrupted_in_transit_is_rejected_and_sent_again(
     leader: Leader, follower: Follower, caplog: pytest.LogCaptureFixture
 ) -> None:
 
     def flip(number: int, content: bytes) -> bytes:
         return content[:-1] + bytes([content[-1] ^ 1]) if number == 1 else content
 
-    leader.wire.on_chunk = flip
-    leader.wire.on_message = follower.install
+    leader.transport.on_chunk = flip
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", False)]
     assert "was corrupted in transit" in caplog.text
     assert follower.applied_index == 0
@@ -353,7 +353,7 @@ def test_a_flipped_byte_on_the_way_is_found_and_sent_again(
     assert (leader.snapshots.failed, leader.snapshots.sent) == ({"node2": 1}, {"node2": 1})
 
 
-def test_a_leader_with_a_damaged_table_stops(leader: Leader, follower: Follower) -> None:
+def test_leader_with_a_corrupt_table_stops(leader: Leader, follower: Follower) -> None:
     """Its live state shares that table."""
     with leader.snapshots.take() as held:
         file = next(f for f in held.snapshot.manifest.files if f.name.endswith(".sst"))
@@ -364,11 +364,11 @@ def test_a_leader_with_a_damaged_table_stops(leader: Leader, follower: Follower)
     leader.sender.send(leader.message())
     leader.settle()
     assert follower.applied_index == 0
-    (why,) = leader.deaths
-    assert file.name in why
+    (message,) = leader.deaths
+    assert file.name in message
 
 
-def test_a_damaged_file_of_the_snapshot_alone_costs_that_snapshot(
+def test_corruption_only_in_the_snapshot_leads_to_a_new_snapshot(
     leader: Leader, follower: Follower
 ) -> None:
     newest = leader.message().snapshot
@@ -377,7 +377,7 @@ def test_a_damaged_file_of_the_snapshot_alone_costs_that_snapshot(
     found.release()
     path = next(found.snapshot.path.glob("state/MANIFEST*"))
     path.write_bytes(path.read_bytes()[:-1] + b"#")
-    leader.wire.on_message = follower.install
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", False)]
     assert leader.snapshots.find(newest) is None
     assert leader.send(reports=2)[-1] == ("node2", False)  # there is another one by now
@@ -386,195 +386,201 @@ def test_a_damaged_file_of_the_snapshot_alone_costs_that_snapshot(
     assert leader.deaths == []
 
 
-def test_a_fresh_snapshot_is_taken_for_a_member_if_the_newest_is_old(
-    leader: Leader, follower: Follower
-) -> None:
+def test_old_snapshot_is_renewed_before_sending(leader: Leader, follower: Follower) -> None:
     grow(leader.directory, 200)
     leader.applied(200)
-    leader.wire.on_message = follower.install
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", False)]
     assert leader.send(reports=2)[-1] == ("node2", True)
     assert follower.applied_index == 200
 
 
-def test_where_space_is_short_a_new_snapshot_waits_for_the_core_to_ask_for_it(
+def test_with_low_disk_space_a_new_snapshot_is_kept_until_the_core_requests_it(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise it would be deleted and created again forever."""
     monkeypatch.setattr(leader.directory, "is_short_of_space", lambda: True)
     monkeypatch.setattr(snapshots, "CHECK_SECONDS", 0.001)
-    leader.wire.on_message = follower.install
-    leader.directory.snapshots.remove_old(kept=0)
+    leader.transport.on_message = follower.install
+    leader.directory.snapshots.remove_old(keep=0)
     assert leader.send() == [("node2", False)]  # there is another one now, of entry 40
     runner = gevent.spawn(leader.snapshots.run)
     leader.settle()
     gevent.sleep(0.05)  # many polls
     runner.kill()
-    assert leader.directory.snapshots.is_any_here()
+    assert leader.directory.snapshots.has_any()
     assert leader.send(reports=2)[-1] == ("node2", True)
 
 
-def test_what_has_arrived_stays_until_it_is_a_state(
+def test_received_snapshot_is_held_until_its_state_is_prepared(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With low disk space, snapshots can be deleted at any time."""
     prepare = DataDirectory.prepare
 
     def removing_all(directory: DataDirectory, snapshot: Snapshot) -> Installation:
-        directory.snapshots.remove_old(kept=0)
+        directory.snapshots.remove_old(keep=0)
         return prepare(directory, snapshot)
 
     monkeypatch.setattr(DataDirectory, "prepare", removing_all)
-    leader.wire.on_message = follower.install
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", True)]
-    follower.directory.snapshots.remove_old(kept=0)
-    assert not follower.directory.snapshots.is_any_here()
+    follower.directory.snapshots.remove_old(keep=0)
+    assert not follower.directory.snapshots.has_any()
 
 
-def test_a_member_that_is_away_costs_nothing(leader: Leader, follower: Follower) -> None:
-    leader.wire.away.add("node2")
-    leader.wire.on_message = follower.install
+def test_nothing_is_read_or_retained_for_a_disconnected_member(
+    leader: Leader, follower: Follower
+) -> None:
+    leader.transport.disconnected.add("node2")
+    leader.transport.on_message = follower.install
     leader.sender.send(leader.message())
     gevent.sleep(0.05)
     assert leader.snapshots._retained_after == {}
     assert leader.raft.reports == []
-    leader.wire.away.clear()
+    leader.transport.disconnected.clear()
     assert leader.await_reports(1) == [("node2", True)]
 
 
-def test_members_whose_links_are_slow_keep_nobody_waiting(
+def test_slow_links_do_not_delay_other_transfers(
     leader: Leader, tmp_path: Path, follower: Follower
 ) -> None:
     del follower
-    all_have_begun = Event()
+    all_started = Event()
 
     def wait_for_the_others(number: int, content: bytes) -> bytes:
         if number == 4:
-            all_have_begun.set()
-        all_have_begun.wait()
+            all_started.set()
+        all_started.wait()
         return content
 
-    leader.wire.on_chunk = wait_for_the_others
+    leader.transport.on_chunk = wait_for_the_others
     with opened(tmp_path / "a") as a, opened(tmp_path / "b") as b, opened(tmp_path / "c") as c:
         for member_id, directory in (("a", a), ("b", b), ("c", c)):
             join(directory)
-            Follower(directory, leader.wire, member_id)
+            Follower(directory, leader.transport, member_id)
         for member_id in ("a", "b", "c", "node2"):
             leader.sender.send(leader.message(member_id))
         reports = leader.await_reports(4)
         assert sorted(reports) == [(i, True) for i in ("a", "b", "c", "node2")]
-        for receiver in leader.wire.receivers.values():
+        for receiver in leader.transport.receivers.values():
             receiver.discard()
 
 
-def test_few_chunks_are_read_at_once(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
-    reading = most_reading = 0
+def test_concurrent_chunk_reads_are_limited(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reading = max_reading = 0
 
     def read(_source: object, _file: int, _offset: int, size_bytes: int) -> bytes:
-        nonlocal reading, most_reading
+        nonlocal reading, max_reading
         reading += 1
-        most_reading = max(most_reading, reading)
+        max_reading = max(max_reading, reading)
         time.sleep(0.005)  # in a native thread
         reading -= 1
         return bytes(size_bytes)
 
     monkeypatch.setattr(sending.OutgoingSnapshot, "_read", read)
-    pace = RateLimiter(0, lambda: False)
+    limiter = RateLimiter(0, lambda: False)
     with leader.snapshots.take() as held:
-        sources = [sending.OutgoingSnapshot(held.snapshot, pace, lambda: None) for _ in range(6)]
+        sources = [sending.OutgoingSnapshot(held.snapshot, limiter, lambda: None) for _ in range(6)]
     readers = [gevent.spawn(source.read, SnapshotPosition(), 10) for source in sources]
     gevent.joinall(readers, raise_error=True)
-    assert most_reading == 2
+    assert max_reading == 2
 
 
-def test_a_leader_that_leads_no_more_stops_sending(leader: Leader, follower: Follower) -> None:
+def test_transfer_stops_without_a_report_when_leadership_is_lost(
+    leader: Leader, follower: Follower
+) -> None:
 
     def lose(number: int, content: bytes) -> bytes:
         if number == 2:
             leader.raft.role = Role.FOLLOWER
         return content
 
-    leader.wire.on_chunk = lose
+    leader.transport.on_chunk = lose
     leader.sender.send(leader.message())
     leader.settle()
-    assert leader.wire.chunks == 2
+    assert leader.transport.chunks == 2
     assert leader.raft.reports == []
     assert follower.applied_index == 0
 
 
-def test_a_newer_wish_takes_the_place_of_an_older_one(leader: Leader, follower: Follower) -> None:
+def test_newer_request_replaces_a_running_transfer(leader: Leader, follower: Follower) -> None:
 
-    def ask_again(number: int, content: bytes) -> bytes:
+    def request_again(number: int, content: bytes) -> bytes:
         if number == 2:
             leader.raft.term = 2
             leader.sender.send(leader.message())
         return content
 
-    leader.wire.on_chunk = ask_again
-    leader.wire.on_message = follower.install
+    leader.transport.on_chunk = request_again
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", True)]
     assert follower.directory.log.hard_state() == HardState(2, None)
 
 
-def test_transfers_keep_to_the_rate_together(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rate_limit_applies_to_all_transfers_together(monkeypatch: pytest.MonkeyPatch) -> None:
     slept: list[float] = []
     now = 100.0
     monkeypatch.setattr("anchor.node.snapshots.sending.time.monotonic", lambda: now)
     monkeypatch.setattr("anchor.node.snapshots.sending.gevent.sleep", slept.append)
-    pace = RateLimiter(1000, lambda: False)
+    limiter = RateLimiter(1000, lambda: False)
     for _ in range(3):
-        pace.wait(500)
+        limiter.wait(500)
     assert slept == [0.5, 1.0]
     RateLimiter(0, lambda: False).wait(1 << 40)
     assert len(slept) == 2
 
 
-def test_a_transfer_rests_while_clients_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_transfer_pauses_only_while_client_writes_are_pending(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     slept: list[float] = []
     now = 100.0
     monkeypatch.setattr("anchor.node.snapshots.sending.time.monotonic", lambda: now)
     monkeypatch.setattr("anchor.node.snapshots.sending.gevent.sleep", slept.append)
     busy = True
-    pace = RateLimiter(0, lambda: busy)
-    pace.wait(1 << 20)
+    limiter = RateLimiter(0, lambda: busy)
+    limiter.wait(1 << 20)
     now += 0.01
-    pace.wait(1 << 20)
+    limiter.wait(1 << 20)
     assert slept == [MAX_BUSY_PAUSE_SECONDS, pytest.approx(0.01 * BUSY_PAUSE_FACTOR)]
     busy = False
     now += 0.01
-    pace.wait(1 << 20)
+    limiter.wait(1 << 20)
     assert len(slept) == 2
 
 
 # --------------------------------------------------------------------- the receiving side
 
 
-def test_a_snapshot_without_room_for_it_is_refused(
+def test_snapshot_that_does_not_fit_is_rejected_before_any_chunk(
     leader: Leader,
     follower: Follower,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    reserve_bytes = follower.directory.room.reserve_bytes()
+    reserve_bytes = follower.directory.disk.reserve_bytes()
     monkeypatch.setattr(follower.directory, "free_bytes", lambda: reserve_bytes)
     assert leader.send() == [("node2", False)]
     assert "only 0 are available" in caplog.text
-    assert leader.wire.chunks == 0
+    assert leader.transport.chunks == 0
 
 
-def test_a_disk_that_fills_up_meanwhile_leaves_the_old_state(
+def test_disk_full_during_a_transfer_keeps_the_old_state_and_allows_a_retry(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write = Reception.write
+    write = SnapshotStaging.write
 
-    def fill_up(reception: Reception, content: bytes) -> None:
-        if leader.wire.chunks == 3:
+    def fill_up(staging: SnapshotStaging, content: bytes) -> None:
+        if leader.transport.chunks == 3:
             raise DiskFullError("no space left on the disk")
-        write(reception, content)
+        write(staging, content)
 
-    leader.wire.on_message = follower.install
+    leader.transport.on_message = follower.install
     with monkeypatch.context() as patch:
-        patch.setattr(Reception, "write", fill_up)
+        patch.setattr(SnapshotStaging, "write", fill_up)
         assert leader.send() == [("node2", False)]
     assert not follower.directory.snapshots.receiving_path().exists()
     assert follower.applied_index == 0
@@ -582,30 +588,30 @@ def test_a_disk_that_fills_up_meanwhile_leaves_the_old_state(
     assert follower.applied_index == 30
 
 
-def test_a_transfer_leaves_the_reserve_to_the_node_when_others_fill_the_disk(
+def test_transfer_aborts_when_another_process_fills_the_disk(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     free = [1 << 40]
 
     def fill_up(number: int, content: bytes) -> bytes:
         if number == 3:
-            free[0] = follower.directory.room.reserve_bytes() // 2 - 1
+            free[0] = follower.directory.disk.reserve_bytes() // 2 - 1
         return content
 
     monkeypatch.setattr("anchor.node.snapshots.receiving.SPACE_CHECK_BYTES", 1)
     monkeypatch.setattr(follower.directory, "free_bytes", lambda: free[0])
-    leader.wire.on_chunk = fill_up
-    leader.wire.on_message = follower.install
+    leader.transport.on_chunk = fill_up
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", False)]
-    assert leader.wire.chunks == 3
+    assert leader.transport.chunks == 3
     assert not follower.directory.snapshots.receiving_path().exists()
     assert follower.applied_index == 0
     free[0] = 1 << 40
-    leader.wire.on_chunk = lambda _number, content: content
+    leader.transport.on_chunk = lambda _number, content: content
     assert leader.send(reports=2)[-1] == ("node2", True)
 
 
-def test_a_transfer_that_goes_on_needs_room_for_what_is_missing(
+def test_resumed_transfer_needs_space_for_the_missing_bytes(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sending, "RECONNECT_TIMEOUT_SECONDS", 0.0)
@@ -617,16 +623,16 @@ def test_a_transfer_that_goes_on_needs_room_for_what_is_missing(
         return content
 
     monkeypatch.setattr(follower.directory, "free_bytes", lambda: free[0])
-    leader.wire.on_chunk = break_off
+    leader.transport.on_chunk = break_off
     assert leader.send() == [("node2", False)]
     assert follower.directory.snapshots.receiving_path().exists()
-    free[0] = follower.directory.room.reserve_bytes() + 1
+    free[0] = follower.directory.disk.reserve_bytes() + 1
     assert leader.send(reports=2)[-1] == ("node2", False)
-    assert leader.wire.chunks == 3
+    assert leader.transport.chunks == 3
     assert not follower.directory.snapshots.receiving_path().exists()
 
 
-def test_old_snapshots_make_room_for_one_that_arrives(
+def test_old_snapshots_are_deleted_to_fit_an_incoming_one(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     removed: list[int] = []
@@ -636,45 +642,45 @@ def test_old_snapshots_make_room_for_one_that_arrives(
 
     monkeypatch.setattr(follower.directory, "free_bytes", free_bytes)
     monkeypatch.setattr(follower.directory.snapshots, "prune_for_new", lambda: removed.append(1))
-    leader.wire.on_message = follower.install
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", True)]
 
 
 @pytest.mark.parametrize("damage", [lambda table: table[:-1], lambda table: table[:-1] + b"#"])
-def test_a_copy_that_is_damaged_costs_that_snapshot_alone(
+def test_corrupt_table_copy_only_discards_the_snapshot(
     leader: Leader,
     follower: Follower,
     monkeypatch: pytest.MonkeyPatch,
     damage: Callable[[bytes], bytes],
 ) -> None:
     """Without hard links, the state has its own copy of the table."""
-    monkeypatch.setattr(leader.directory._sharing, "is_copying", True)
+    monkeypatch.setattr(leader.directory._linker, "is_copying", True)
     grow(leader.directory, 50)
     leader.applied(50)
     with leader.snapshots.take() as held:
         path = next(held.snapshot.path.rglob("*.sst"))
     path.write_bytes(damage(path.read_bytes()))
-    leader.wire.on_message = follower.install
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", False)]
     assert leader.send(reports=2)[-1] == ("node2", True)  # a new one, of the state
     assert leader.deaths == []
 
 
-def test_a_state_that_is_copied_needs_room_of_its_own(
+def test_without_hard_links_space_for_the_state_copy_is_checked_up_front(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (sent, *_) = leader.directory.snapshots.all()
-    free_bytes = sent.manifest.size_bytes * 3 // 2 + follower.directory.room.reserve_bytes()
+    free_bytes = sent.manifest.size_bytes * 3 // 2 + follower.directory.disk.reserve_bytes()
     monkeypatch.setattr(follower.directory, "free_bytes", lambda: free_bytes)
-    monkeypatch.setattr(follower.directory._sharing, "is_copying", True)
-    leader.wire.on_message = follower.install
+    monkeypatch.setattr(follower.directory._linker, "is_copying", True)
+    leader.transport.on_message = follower.install
     assert leader.send() == [("node2", False)]
-    assert leader.wire.chunks == 0
-    monkeypatch.setattr(follower.directory._sharing, "is_copying", False)
+    assert leader.transport.chunks == 0
+    monkeypatch.setattr(follower.directory._linker, "is_copying", False)
     assert leader.send(reports=2)[-1] == ("node2", True)
 
 
-def test_a_state_that_cannot_be_made_ready_leaves_no_snapshot_either(
+def test_failed_preparation_deletes_the_snapshot(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The retry needs that space."""
@@ -682,7 +688,7 @@ def test_a_state_that_cannot_be_made_ready_leaves_no_snapshot_either(
     def full(_directory: object, _snapshot: object) -> None:
         raise DiskFullError("no space left on the disk")
 
-    leader.wire.on_message = follower.install
+    leader.transport.on_message = follower.install
     with monkeypatch.context() as patch:
         patch.setattr(DataDirectory, "prepare", full)
         assert leader.send() == [("node2", False)]
@@ -692,81 +698,81 @@ def test_a_state_that_cannot_be_made_ready_leaves_no_snapshot_either(
 
 
 @pytest.mark.parametrize(
-    ("change", "why"),
+    ("change", "message"),
     [
         (lambda m: replace(m, format_version=2), "format 2 is not supported"),
         (lambda m: replace(m, files=(replace(m.files[0], name="../x"),)), "not a file name"),
         (lambda m: replace(m, files=(m.files[0], m.files[0])), "the same name"),
     ],
 )
-def test_what_a_hostile_sender_announces_is_refused(
+def test_invalid_manifest_is_rejected(
     leader: Leader,
     follower: Follower,
     change: Callable[[SnapshotManifest], SnapshotManifest],
-    why: str,
+    message: str,
 ) -> None:
     with leader.snapshots.take() as held:
         source = sending.OutgoingSnapshot(
             held.snapshot, RateLimiter(0, lambda: False), lambda: None
         )
-    with pytest.raises(SnapshotRejected, match=why):
-        follower.receptions.receive(leader.message(), change(source.manifest))
+    with pytest.raises(SnapshotRejected, match=message):
+        follower.inbox.receive(leader.message(), change(source.manifest))
 
 
-def test_a_snapshot_that_is_not_what_it_says_is_refused(leader: Leader, follower: Follower) -> None:
+def test_snapshot_with_wrong_metadata_is_rejected_and_deleted(
+    leader: Leader, follower: Follower
+) -> None:
     with leader.snapshots.take() as held:
         source = sending.OutgoingSnapshot(
             held.snapshot, RateLimiter(0, lambda: False), lambda: None
         )
         message = leader.message()
-        lie = replace(message, snapshot=replace(message.snapshot, last_included_index=99))
+        wrong = replace(message, snapshot=replace(message.snapshot, last_included_index=99))
         with pytest.raises(SnapshotRejected, match="another index or term"):
-            leader.wire.send_snapshot(lie, source)
+            leader.transport.send_snapshot(wrong, source)
         source.close()
     assert follower.directory.snapshots.all() == []
     assert [p.name for p in (follower.directory.path / "state").iterdir()] == ["00000001"]
 
 
-def test_a_snapshot_the_core_has_no_use_for_leaves_no_state(
-    leader: Leader, follower: Follower
-) -> None:
+def test_snapshot_that_the_log_has_overtaken_is_deleted(leader: Leader, follower: Follower) -> None:
     leader.send()
     assert len(list((follower.directory.path / "state").iterdir())) == 2
-    follower.receptions.discard_if_overtaken(29)
+    follower.inbox.discard_if_overtaken(29)
     assert len(list((follower.directory.path / "state").iterdir())) == 2
     assert len(follower.directory.snapshots.all()) == 1
-    follower.receptions.discard_if_overtaken(30)
+    follower.inbox.discard_if_overtaken(30)
     assert len(list((follower.directory.path / "state").iterdir())) == 1
     assert follower.directory.snapshots.all() == []
     with pytest.raises(StorageError, match="is missing"):
-        follower.receptions.take(leader.message().snapshot)
+        follower.inbox.take(leader.message().snapshot)
 
 
-def test_a_crash_at_any_step_of_a_transfer_leaves_the_old_state_or_the_new_one(
+def test_crash_at_any_transfer_step_leaves_the_old_or_the_new_state(
     leader: Leader, follower: Follower, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The receiver's directory is copied before and after each step, and each copy is opened."""
-    path, pictures = follower.directory.path, tmp_path / "pictures"
-    leader.wire.on_message = follower.install
+    path, copies = follower.directory.path, tmp_path / "pictures"
+    leader.transport.on_message = follower.install
     with monkeypatch.context() as patch:
-        camera = Camera(path, pictures, patch)
+        recorder = CrashRecorder(path, copies, patch)
         for name in ("write", "finish", "_finish_file"):
-            camera.watch(Reception, name)
-        camera.watch(RocksState, "close")
+            recorder.watch(SnapshotStaging, name)
+        recorder.watch(RocksState, "close")
         for name in ("prepare", "switch", "retire"):
-            camera.watch(DataDirectory, name)
-        camera.watch(follower.directory.log, "install")
-        camera.watch(follower.directory.log, "sync")
+            recorder.watch(DataDirectory, name)
+        recorder.watch(follower.directory.log, "install")
+        recorder.watch(follower.directory.log, "sync")
         assert leader.send() == [("node2", True)]
-        camera.take()
+        recorder.take()
     seen = []
-    for number in range(camera.taken):
-        with opened(pictures / str(number)) as directory:
+    for number in range(recorder.taken):
+        with opened(copies / str(number)) as directory:
             machine = StateMachine(directory.state)
             seen.append((machine.applied_index, directory.log.first_index()))
             assert len(list((directory.path / "state").iterdir())) == 1
             names = {p.name for p in (directory.path / "snapshots").iterdir()}
-            assert names <= {one.path.name for one in directory.snapshots.all()}
+            assert names <= {snapshot.path.name for snapshot in directory.snapshots.all()}
             if machine.applied_index:
                 found = machine.get(b"k")
                 assert found is not None

@@ -11,9 +11,15 @@ import time
 from typing import TYPE_CHECKING
 
 from tests.linearizability import Kind
-from tests.soak.asking import Fate, Reply
+from tests.soak.asking import Certainty, Reply
 from tests.soak.clients import Client, Style
-from tests.soak.etcd.ranges import BELOW, Clearing, Listing, Ranged, Replacing
+from tests.soak.etcd.ranges import (
+    CHILD_SUFFIXES,
+    EtcdOnlyRequest,
+    PutWithPrevious,
+    RangeDelete,
+    RangeRead,
+)
 from tests.soak.etcd.wording import reply_of, request_of
 from tests.soak.requests import Request
 from tests.soak.transactions import Transaction, transaction_of
@@ -25,55 +31,59 @@ if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
     from tests.linearizability import Operation
     from tests.soak.clients import Write
-    from tests.soak.etcd.lines import Door
+    from tests.soak.etcd.lines import EtcdApi
     from tests.soak.keys import Keys
 
-RANGES_SHARE = 0.3  # of reads: a key and its children
-STALE_SHARE = 0.3  # of reads: serializable
-BELOW_SHARE = 0.2  # of keys: a child key, which only these clients write
-CLEARING_SHARE = 0.05  # of writes: range deletes
-REPLACING_SHARE = 0.2  # of unconditional puts: with prev_kv
+RANGE_RATIO = 0.3  # of reads: a key and its children
+STALE_RATIO = 0.3  # of reads: serializable
+CHILD_KEY_RATIO = 0.2  # of keys: a child key, which only these clients write
+RANGE_DELETE_RATIO = 0.05  # of writes: range deletes
+PREV_KV_RATIO = 0.2  # of unconditional puts: with prev_kv
 
 STALE = {"X-Consistency": "stale"}
 
 
-class Interpreter:
+class TranslatingConnection:
     """A connection that translates native requests to the etcd API."""
 
-    def __init__(self, door: Door, node: NodeProcess, patience_seconds: float) -> None:
+    def __init__(self, api: EtcdApi, node: NodeProcess, timeout_seconds: float) -> None:
         self.node = node
-        self._line = door.line(node, patience_seconds)
+        self._connection = api.connect(node, timeout_seconds)
 
     @property
     def is_open(self) -> bool:
         """False once the connection has been closed."""
-        return self._line.is_open
+        return self._connection.is_open
 
-    def run(self, asked: Request | Transaction | Ranged, headers: Mapping[str, str]) -> Reply:
+    def run(
+        self, sendable: Request | Transaction | EtcdOnlyRequest, headers: Mapping[str, str]
+    ) -> Reply:
         """Send a request and return the response in native form."""
-        return reply_of(asked, self._line.report(request_of(asked, stale=headers == STALE)))
+        return reply_of(
+            sendable, self._connection.report(request_of(sendable, stale=headers == STALE))
+        )
 
     def close(self) -> None:
         """Close the connection."""
-        self._line.close()
+        self._connection.close()
 
 
-class Branches:
+class KeysWithChildren:
     """A key pool that adds child keys to the shared keys."""
 
     def __init__(self, keys: Keys) -> None:
-        self.own = keys.own
+        self.unique = keys.unique
         self._keys = keys
 
-    def shared(self, chance: random.Random) -> str:
+    def shared(self, rng: random.Random) -> str:
         """Return a shared key or one of its children."""
-        return self.several(chance, 1)[0]
+        return self.objects(rng, 1)[0]
 
-    def several(self, chance: random.Random, count: int) -> list[str]:
+    def objects(self, rng: random.Random, count: int) -> list[str]:
         """Return ``count`` distinct keys."""
         return [
-            key + chance.choice(BELOW) if chance.random() < BELOW_SHARE else key
-            for key in self._keys.several(chance, count)
+            key + rng.choice(CHILD_SUFFIXES) if rng.random() < CHILD_KEY_RATIO else key
+            for key in self._keys.objects(rng, count)
         ]
 
 
@@ -85,48 +95,48 @@ class EtcdClient(Client):
         name: str,
         nodes: Sequence[NodeProcess],
         keys: Keys,
-        door: Door,
+        api: EtcdApi,
         consistencies: Sequence[str],
     ) -> None:
         self.stale: list[Operation] = []
-        self._trunks = keys
+        self._parent_keys = keys
 
-        def line(node: NodeProcess, patience_seconds: float) -> Interpreter:
-            return Interpreter(door, node, patience_seconds)
+        def connect(node: NodeProcess, timeout_seconds: float) -> TranslatingConnection:
+            return TranslatingConnection(api, node, timeout_seconds)
 
-        super().__init__(name, nodes, Branches(keys), Style.PLAIN, consistencies, line)
+        super().__init__(name, nodes, KeysWithChildren(keys), Style.PLAIN, consistencies, connect)
 
     def _read(self, key: str) -> None:
-        chance = self._chance
-        read: Request | Listing = Request(Kind.GET, key)
-        if chance.random() < RANGES_SHARE:
-            read = Listing(self._trunks.shared(chance))
-        is_stale = chance.random() < STALE_SHARE
-        consistency = "stale" if is_stale else chance.choice(self._consistencies)
+        rng = self._rng
+        read: Request | RangeRead = Request(Kind.GET, key)
+        if rng.random() < RANGE_RATIO:
+            read = RangeRead(self._parent_keys.shared(rng))
+        is_stale = rng.random() < STALE_RATIO
+        consistency = "stale" if is_stale else rng.choice(self._consistencies)
         began = time.monotonic()
         reply = self._send(read, {"X-Consistency": consistency})
-        if reply.fate is not Fate.DECIDED:
+        if reply.certainty is not Certainty.DECIDED:
             return
-        told = None if reply.code else read.on_announcement(reply)
-        if told is None:
-            self._complain(f"{read} ({consistency})", reply)
+        operations = None if reply.code else read.on_announcement(reply)
+        if operations is None:
+            self._report(f"{read} ({consistency})", reply)
         elif is_stale:
             ended = time.monotonic()
-            signed = self._signed(told, began, ended)
-            self.stale += [operation._replace(began=0.0) for operation in signed]
+            stamped = self._stamped(operations, began, ended)
+            self.stale += [operation._replace(began=0.0) for operation in stamped]
         else:
-            self._known |= read.seen(reply)
-            self._record(told, began, time.monotonic())
+            self._known |= read.observed_states(reply)
+            self._record(operations, began, time.monotonic())
 
     def _choose_write(self) -> Write:
-        chance = self._chance
-        if chance.random() < CLEARING_SHARE:
-            return Clearing(self._trunks.shared(chance))
+        rng = self._rng
+        if rng.random() < RANGE_DELETE_RATIO:
+            return RangeDelete(self._parent_keys.shared(rng))
         write = super()._choose_write()
         if not isinstance(write, Request):
             return write
         if write.expected is not None:
-            return transaction_of([write], self._known, chance)
-        if write.kind is Kind.PUT and chance.random() < REPLACING_SHARE:
-            return Replacing(write)
+            return transaction_of([write], self._known, rng)
+        if write.kind is Kind.PUT and rng.random() < PREV_KV_RATIO:
+            return PutWithPrevious(write)
         return write

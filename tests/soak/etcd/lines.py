@@ -12,7 +12,7 @@ import grpc
 from google.protobuf import json_format
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.soak.asking import Fate
+from tests.soak.asking import Certainty
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
 
 CONNECT_SECONDS = 0.5
-CHANNEL = (
+CHANNEL_OPTIONS = (
     ("grpc.enable_retries", 0),
     ("grpc.use_local_subchannel_pool", 1),  # one connection per channel
     ("grpc.max_receive_message_length", -1),
@@ -32,7 +32,7 @@ class Call(NamedTuple):
 
     path: str  # in gRPC
     json_path: str
-    answer: type[Message]
+    response_type: type[Message]
     streams: bool = False
 
 
@@ -49,75 +49,75 @@ CALLS: dict[type[Message], Call] = {
 }
 
 
-class Said(NamedTuple):
+class EtcdResult(NamedTuple):
     """A response message, or a gRPC status name and error text."""
 
-    fate: Fate
+    certainty: Certainty
     to_response: Any = None  # the response message, if any
     code: str = ""
     text: str = ""
 
 
-def fate_of(code: str) -> Fate:
+def certainty_of(code: str) -> Certainty:
     """Classify a gRPC status. Only ``UNAVAILABLE`` leaves the outcome open.
 
     A node must never return ``DEADLINE_EXCEEDED`` or ``CANCELLED``, on which etcd's client resends
     a write. They count as decided, so the caller reports them as invalid.
     """
     if code == "UNAVAILABLE":
-        return Fate.IN_DOUBT
-    return Fate.NOTHING_DONE if code == "RESOURCE_EXHAUSTED" else Fate.DECIDED
+        return Certainty.IN_DOUBT
+    return Certainty.NOT_APPLIED if code == "RESOURCE_EXHAUSTED" else Certainty.DECIDED
 
 
-class EtcdLine(Protocol):
+class EtcdConnection(Protocol):
     """A connection to one node, kept until a request fails."""
 
     node: NodeProcess
     is_open: bool
 
-    def report(self, request: Message) -> Said:
+    def report(self, request: Message) -> EtcdResult:
         """Send a request and wait for the response. Close the connection if there is none."""
 
     def close(self) -> None:
         """Close the connection."""
 
 
-class GrpcLine:
+class GrpcConnection:
     """A gRPC connection that uses grpcio, an independent implementation."""
 
-    def __init__(self, node: NodeProcess, patience_seconds: float) -> None:
+    def __init__(self, node: NodeProcess, timeout_seconds: float) -> None:
         self.node = node
         self.is_open = True
-        self._patience_seconds = patience_seconds
+        self._timeout_seconds = timeout_seconds
         self._channel: Any = None
 
-    def report(self, request: Message) -> Said:
+    def report(self, request: Message) -> EtcdResult:
         if not self._connect():
             self.close()
-            return Said(Fate.NOTHING_DONE)
+            return EtcdResult(Certainty.NOT_APPLIED)
         call = CALLS[type(request)]
         path = f"/etcdserverpb.{call.path}"
-        how = (path, type(request).SerializeToString, call.answer.FromString)
+        method = (path, type(request).SerializeToString, call.response_type.FromString)
         try:
             if call.streams:
-                answers = self._channel.stream_stream(*how)(
-                    iter([request]), timeout=self._patience_seconds
+                responses = self._channel.stream_stream(*method)(
+                    iter([request]), timeout=self._timeout_seconds
                 )
-                answer = next(answers)
-                answers.cancel()
-                return Said(Fate.DECIDED, answer)
+                answer = next(responses)
+                responses.cancel()
+                return EtcdResult(Certainty.DECIDED, answer)
             # Time out locally: a gRPC deadline would look like the node's DEADLINE_EXCEEDED.
-            asked = self._channel.unary_unary(*how).future(request)
+            future = self._channel.unary_unary(*method).future(request)
             try:
-                return Said(Fate.DECIDED, asked.result(timeout=self._patience_seconds))
+                return EtcdResult(Certainty.DECIDED, future.result(timeout=self._timeout_seconds))
             except grpc.FutureTimeoutError:
-                asked.cancel()
+                future.cancel()
         except grpc.RpcError as error:
             code = error.code().name
             if not (call.streams and code == "DEADLINE_EXCEEDED"):
-                return Said(fate_of(code), None, code, error.details() or "")
+                return EtcdResult(certainty_of(code), None, code, error.details() or "")
         self.close()
-        return Said(Fate.IN_DOUBT)
+        return EtcdResult(Certainty.IN_DOUBT)
 
     def _connect(self) -> bool:
         """Check that the node is reachable first, so that a failure here had no effect."""
@@ -127,7 +127,7 @@ class GrpcLine:
                 socket.create_connection(address, CONNECT_SECONDS).close()
             except OSError:
                 return False
-            self._channel = grpc.insecure_channel("{}:{}".format(*address), CHANNEL)
+            self._channel = grpc.insecure_channel("{}:{}".format(*address), CHANNEL_OPTIONS)
         return True
 
     def close(self) -> None:
@@ -136,63 +136,66 @@ class GrpcLine:
             self._channel.close()
 
 
-class JsonLine:
+class JsonConnection:
     """An HTTP connection to the JSON gateway."""
 
-    def __init__(self, node: NodeProcess, patience_seconds: float) -> None:
+    def __init__(self, node: NodeProcess, timeout_seconds: float) -> None:
         self.node = node
         self.is_open = True
         self._connection = http.client.HTTPConnection(
-            node.host, node.http_port, timeout=patience_seconds
+            node.host, node.http_port, timeout=timeout_seconds
         )
 
-    def report(self, request: Message) -> Said:
-        call, fate = CALLS[type(request)], Fate.NOTHING_DONE
+    def report(self, request: Message) -> EtcdResult:
+        call, certainty = CALLS[type(request)], Certainty.NOT_APPLIED
         try:
             if self._connection.sock is None:
                 self._connection.connect()
-            fate = Fate.IN_DOUBT
-            self._connection.request("POST", f"/v3/{call.json_path}", written(request))
+            certainty = Certainty.IN_DOUBT
+            self._connection.request("POST", f"/v3/{call.json_path}", to_json(request))
             response = self._connection.getresponse()
-            said = json.loads(response.read())
+            document = json.loads(response.read())
         except (OSError, http.client.BadStatusLine, http.client.IncompleteRead):
             self.close()
-            return Said(fate)
-        if failed := said.get("error"):
-            error = failed if call.streams else said
-            code = name_of(error)
-            return Said(fate_of(code), None, code, error["message"])
-        return Said(Fate.DECIDED, read(said["result"] if call.streams else said, call.answer()))
+            return EtcdResult(certainty)
+        if failed := document.get("error"):
+            error = failed if call.streams else document
+            code = status_name_of(error)
+            return EtcdResult(certainty_of(code), None, code, error["message"])
+        return EtcdResult(
+            Certainty.DECIDED,
+            from_json(document["result"] if call.streams else document, call.response_type()),
+        )
 
     def close(self) -> None:
         self.is_open = False
         self._connection.close()
 
 
-def written(request: Message) -> bytes:
+def to_json(request: Message) -> bytes:
     """Encode a request as JSON."""
     return json_format.MessageToJson(request, indent=None).encode()
 
 
-def read(said: dict[str, Any], answer: Any) -> Any:
+def from_json(document: dict[str, Any], response: Any) -> Any:
     """Parse a JSON document into a response message."""
-    return json_format.ParseDict(said, answer)
+    return json_format.ParseDict(document, response)
 
 
 _CODES = {status.value[0]: status.name for status in grpc.StatusCode}
 
 
-def name_of(error: dict[str, Any]) -> str:
+def status_name_of(error: dict[str, Any]) -> str:
     """Return the gRPC status name of a JSON error."""
     return _CODES[error["grpc_code"] if "grpc_code" in error else error["code"]]
 
 
-class Door(Enum):
+class EtcdApi(Enum):
     """The two ways to use the etcd API."""
 
     GRPC = "grpc"
     JSON = "json"
 
-    def line(self, node: NodeProcess, patience_seconds: float) -> EtcdLine:
+    def connect(self, node: NodeProcess, timeout_seconds: float) -> EtcdConnection:
         """Return a new connection to a node."""
-        return (GrpcLine if self is Door.GRPC else JsonLine)(node, patience_seconds)
+        return (GrpcConnection if self is EtcdApi.GRPC else JsonConnection)(node, timeout_seconds)

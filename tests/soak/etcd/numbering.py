@@ -13,10 +13,10 @@ from tests.linearizability import Kind, Operation, Outcome
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from tests.soak.following import Following
+    from tests.soak.following import WatchLog
 
 
-def etags_of(history: Iterable[Operation], followings: Iterable[Following]) -> dict[int, int]:
+def etags_of(history: Iterable[Operation], logs: Iterable[WatchLog]) -> dict[int, int]:
     """Return the ETag of each revision for which it is known."""
     etags = {
         operation.revision: operation.etag
@@ -24,24 +24,26 @@ def etags_of(history: Iterable[Operation], followings: Iterable[Following]) -> d
         if operation.kind is Kind.PUT and operation.outcome is Outcome.DONE
         if operation.revision is not None and operation.etag is not None
     }
-    for following in followings:
-        for revision, told in following.told.items():
-            for held in told.changes.values():
-                if held is not None and held[1] is not None:
-                    etags.setdefault(revision, held[1])
+    for log in logs:
+        for revision, events in log.revisions.items():
+            for value in events.changes.values():
+                if value is not None and value[1] is not None:
+                    etags.setdefault(revision, value[1])
     return etags
 
 
 def with_etags(history: Sequence[Operation], etags: Mapping[int, int]) -> list[Operation]:
     """Replace revisions with ETags in a history. Conditions occur only in transactions."""
-    vague = {each.together for each in history if each.expected and each.expected not in etags}
-    said = []
+    unresolved = {
+        each.transaction for each in history if each.expected and each.expected not in etags
+    }
+    converted = []
     for operation in history:
         expected = operation.expected and etags.get(operation.expected)
-        if operation.together in vague:
-            if operation.outcome is Outcome.REFUSED:
+        if operation.transaction in unresolved:
+            if operation.outcome is Outcome.REJECTED:
                 continue  # rejected for an unknown reason; its reads are still kept
             expected = None
         etag = None if operation.etag is None else etags.get(operation.etag)
-        said.append(operation._replace(expected=expected, etag=etag))
-    return said
+        converted.append(operation._replace(expected=expected, etag=etag))
+    return converted

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.requests import ABSENT, Request, Seen
+from tests.soak.requests import ABSENT, KeyState, Request
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -19,15 +19,15 @@ if TYPE_CHECKING:
 
     from tests.soak.asking import Reply
 
-BELOW = ("/a", "/b")
+CHILD_SUFFIXES = ("/a", "/b")
 
 
-def keys_at(key: str) -> list[str]:
+def keys_in_range(key: str) -> list[str]:
     """Return all possible keys of a key's range, in order."""
-    return [key, *(f"{key}{below}" for below in BELOW)]
+    return [key, *(f"{key}{suffix}" for suffix in CHILD_SUFFIXES)]
 
 
-def end_of(key: str) -> str:
+def range_end_of(key: str) -> str:
     """Return the exclusive end of a key's range."""
     return f"{key}0"
 
@@ -36,47 +36,49 @@ def reads_of(
     key: str, kvs: Iterable[pb.KeyValue], revision: int, together: str
 ) -> list[Operation] | None:
     """Convert a range result to reads. Return None if it has unexpected or unordered keys."""
-    found = {each.key.decode(): each for each in kvs}
-    if list(found) != [each for each in keys_at(key) if each in found]:
+    by_key = {each.key.decode(): each for each in kvs}
+    if list(by_key) != [each for each in keys_in_range(key) if each in by_key]:
         return None
     reads = []
-    for each in keys_at(key):
-        held = found.get(each)
-        value, etag = (held.value.decode().rstrip(), held.mod_revision) if held else (None, None)
+    for each in keys_in_range(key):
+        stored = by_key.get(each)
+        value, etag = (
+            (stored.value.decode().rstrip(), stored.mod_revision) if stored else (None, None)
+        )
         read = Operation("", Kind.GET, each, 0.0, outcome=Outcome.DONE, value=value, etag=etag)
-        reads.append(read._replace(revision=revision, together=together))
+        reads.append(read._replace(revision=revision, transaction=together))
     return reads
 
 
-class Listing(NamedTuple):
+class RangeRead(NamedTuple):
     """A range read."""
 
     key: str
 
     def message_of(self, *, stale: bool) -> Message:
         """Return the etcd request, which is serializable if ``stale``."""
-        key, end = self.key.encode(), end_of(self.key).encode()
+        key, end = self.key.encode(), range_end_of(self.key).encode()
         return pb.RangeRequest(key=key, range_end=end, serializable=stale)
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Return the reads, or None if the reply is invalid."""
         if reply.code:
             return None
-        answer = pb.RangeResponse.FromString(reply.body)
-        if answer.count != len(answer.kvs) or answer.more:
+        response = pb.RangeResponse.FromString(reply.body)
+        if response.count != len(response.kvs) or response.more:
             return None
-        return reads_of(self.key, answer.kvs, answer.header.revision, "all")
+        return reads_of(self.key, response.kvs, response.header.revision, "all")
 
-    def seen(self, reply: Reply) -> Mapping[str, Seen]:
+    def observed_states(self, reply: Reply) -> Mapping[str, KeyState]:
         """Return the key states that the reply reveals."""
-        found = {
-            each.key.decode(): Seen(each.mod_revision, each.value.decode(), each.mod_revision)
+        by_key = {
+            each.key.decode(): KeyState(each.mod_revision, each.value.decode(), each.mod_revision)
             for each in pb.RangeResponse.FromString(reply.body).kvs
         }
-        return dict.fromkeys(keys_at(self.key), ABSENT) | found
+        return dict.fromkeys(keys_in_range(self.key), ABSENT) | by_key
 
 
-class Clearing(NamedTuple):
+class RangeDelete(NamedTuple):
     """A range delete with ``prev_kv``."""
 
     key: str
@@ -85,36 +87,39 @@ class Clearing(NamedTuple):
     @property
     def message(self) -> Message:
         """The etcd request."""
-        key, end = self.key.encode(), end_of(self.key).encode()
+        key, end = self.key.encode(), range_end_of(self.key).encode()
         return pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=True)
 
     def on_request(self) -> list[Operation]:
         """Return a delete for every possible key, without client name or outcome."""
-        return [Operation("", Kind.DELETE, key, 0.0, together="all") for key in keys_at(self.key)]
+        return [
+            Operation("", Kind.DELETE, key, 0.0, transaction="all")
+            for key in keys_in_range(self.key)
+        ]
 
     def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Return reads of the previous values and deletes of the keys that existed."""
         if reply.code:
             return None
-        answer = pb.DeleteRangeResponse.FromString(reply.body)
-        revision, deleted = answer.header.revision, len(answer.prev_kvs)
-        before = reads_of(self.key, answer.prev_kvs, revision - (deleted > 0), "before")
-        if before is None or answer.deleted != deleted:
+        response = pb.DeleteRangeResponse.FromString(reply.body)
+        revision, deleted = response.header.revision, len(response.prev_kvs)
+        before = reads_of(self.key, response.prev_kvs, revision - (deleted > 0), "before")
+        if before is None or response.deleted != deleted:
             return None
-        gone = {read.key for read in before if read.value is not None}
+        deleted_keys = {read.key for read in before if read.value is not None}
         deletions = [
             each._replace(outcome=Outcome.DONE, revision=revision)
             for each in self.on_request()
-            if each.key in gone
+            if each.key in deleted_keys
         ]
         return [*before, *deletions]
 
-    def seen(self, _: Reply) -> Mapping[str, Seen]:
+    def observed_states(self, _: Reply) -> Mapping[str, KeyState]:
         """Return the key states after the delete."""
-        return dict.fromkeys(keys_at(self.key), ABSENT)
+        return dict.fromkeys(keys_in_range(self.key), ABSENT)
 
 
-class Replacing(NamedTuple):
+class PutWithPrevious(NamedTuple):
     """A put with ``prev_kv``."""
 
     write: Request
@@ -134,11 +139,11 @@ class Replacing(NamedTuple):
         """Return the put and a read of the previous value, or None if the reply is invalid."""
         if reply.code:
             return None
-        answer = pb.PutResponse.FromString(reply.body)
-        revision = answer.header.revision
+        response = pb.PutResponse.FromString(reply.body)
+        revision = response.header.revision
         value, etag = None, None
-        if answer.HasField("prev_kv"):
-            before = answer.prev_kv
+        if response.HasField("prev_kv"):
+            before = response.prev_kv
             value, etag = before.value.decode().rstrip(), before.mod_revision
             if before.key.decode() != self.write.key:
                 return None
@@ -150,10 +155,10 @@ class Replacing(NamedTuple):
             ),
         ]
 
-    def seen(self, reply: Reply) -> Mapping[str, Seen]:
+    def observed_states(self, reply: Reply) -> Mapping[str, KeyState]:
         """Return the key's state after the put."""
         revision = pb.PutResponse.FromString(reply.body).header.revision
-        return {self.write.key: Seen(revision, self.write.content, revision)}
+        return {self.write.key: KeyState(revision, self.write.content, revision)}
 
 
-Ranged: TypeAlias = Listing | Clearing | Replacing
+EtcdOnlyRequest: TypeAlias = RangeRead | RangeDelete | PutWithPrevious

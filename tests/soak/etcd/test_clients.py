@@ -14,9 +14,9 @@ from tests.api.fakes import FakeStore
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
-from tests.soak.asking import Fate
+from tests.soak.asking import Certainty
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.lines import CALLS, Said, fate_of
+from tests.soak.etcd.lines import CALLS, EtcdResult, certainty_of
 from tests.soak.etcd.numbering import with_etags
 from tests.soak.keys import Keys
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from tests.cluster.processes import NodeProcess
-    from tests.soak.etcd.lines import Door
+    from tests.soak.etcd.lines import EtcdApi
 
 METHODS = {
     pb.RangeRequest: "range",
@@ -36,7 +36,7 @@ METHODS = {
 }
 
 
-class Memory:
+class MemoryApi:
     """An etcd API and its only connection, backed by a sequential in-memory store."""
 
     node = cast("NodeProcess", SimpleNamespace(node_id="memory"))
@@ -46,101 +46,104 @@ class Memory:
         self.store = FakeStore()
         self._service = EtcdService(self.store)
 
-    def queue(self, _node: NodeProcess, _patience_seconds: float) -> Memory:
+    def queue(self, _node: NodeProcess, _timeout_seconds: float) -> MemoryApi:
         """Return the only connection."""
         return self
 
-    def report(self, request: Message) -> Said:
+    def report(self, request: Message) -> EtcdResult:
         """Execute the request immediately."""
         assert type(request) in CALLS
         try:
-            return Said(Fate.DECIDED, getattr(self._service, METHODS[type(request)])(request))
+            return EtcdResult(
+                Certainty.DECIDED, getattr(self._service, METHODS[type(request)])(request)
+            )
         except EtcdError as error:
-            return Said(fate_of(error.code.name), None, error.code.name, error.text)
+            return EtcdResult(certainty_of(error.code.name), None, error.code.name, error.text)
 
     def close(self) -> None:
         """Do nothing."""
 
 
-def history_of(memory: Memory, steps: int = 250) -> tuple[list[Operation], list[str]]:
+def history_of(memory: MemoryApi, steps: int = 250) -> tuple[list[Operation], list[str]]:
     """Run three clients in turn and return their history and all failures."""
-    keys, door = Keys("k"), cast("Door", memory)
+    keys, api = Keys("k"), cast("EtcdApi", memory)
     clients = [
-        EtcdClient(f"c{number}", [memory.node], keys, door, ("linearizable",))
-        for number in range(3)
+        EtcdClient(f"c{number}", [memory.node], keys, api, ("linearizable",)) for number in range(3)
     ]
     for _ in range(steps):
         for client in clients:
-            client._act()  # as its thread does
+            client._step()  # as its thread does
     etags = {revision: 2 * revision for revision in range(memory.store.revision + 1)}
-    told = [each for client in clients for each in with_etags(client.history, etags)]
+    history = [each for client in clients for each in with_etags(client.history, etags)]
     stale = [each for client in clients for each in with_etags(client.stale, etags)]
-    violations = [*check(told), check_revisions([*told, *stale])]
-    wrong = [str(each) for each in violations if each is not None]
-    return told, wrong + [why for client in clients for why in client.wrong]
+    violations = [*check(history), check_revisions([*history, *stale])]
+    failures = [str(each) for each in violations if each is not None]
+    return history, failures + [message for client in clients for message in client.failures]
 
 
-def test_one_order_explains_what_they_are_told() -> None:
+def test_history_of_a_correct_store_is_linearizable() -> None:
     """It covers puts, deletes, ranges, and successful and failed transactions."""
-    told, wrong = history_of(Memory())
-    assert wrong == []
-    assert {each.kind for each in told} == set(Kind)
-    assert {each.outcome for each in told} == {Outcome.DONE, Outcome.REFUSED}
+    history, failures = history_of(MemoryApi())
+    assert failures == []
+    assert {each.kind for each in history} == set(Kind)
+    assert {each.outcome for each in history} == {Outcome.DONE, Outcome.REJECTED}
 
 
-class Forgetful(Memory):
+class FalseErrors(MemoryApi):
     """Applies some writes but reports that it did not."""
 
-    def report(self, request: Message) -> Said:
+    def report(self, request: Message) -> EtcdResult:
         """Report an error for every tenth revision."""
-        said = super().report(request)
-        if isinstance(request, pb.PutRequest) and said.to_response.header.revision % 10 == 0:
-            return Said(Fate.NOTHING_DONE, None, "RESOURCE_EXHAUSTED", "too many requests")
-        return said
+        result = super().report(request)
+        if isinstance(request, pb.PutRequest) and result.to_response.header.revision % 10 == 0:
+            return EtcdResult(
+                Certainty.NOT_APPLIED, None, "RESOURCE_EXHAUSTED", "too many requests"
+            )
+        return result
 
 
-class Behind(Memory):
+class StaleReads(MemoryApi):
     """Serves stale reads."""
 
-    def report(self, request: Message) -> Said:
+    def report(self, request: Message) -> EtcdResult:
         """Read at the previous revision."""
         if isinstance(request, pb.RangeRequest) and self.store.revision > 2:
             request.revision = self.store.revision - 1
-            said = super().report(request)
-            said.to_response.header.revision = request.revision
-            return said
+            result = super().report(request)
+            result.to_response.header.revision = request.revision
+            return result
         return super().report(request)
 
 
-class Credulous(Memory):
+class IgnoredConditions(MemoryApi):
     """Ignores the conditions of transactions."""
 
-    def report(self, request: Message) -> Said:
+    def report(self, request: Message) -> EtcdResult:
         """Drop the comparisons."""
         if isinstance(request, pb.TxnRequest):
             request.ClearField("compare")
         return super().report(request)
 
 
-class Impatient(Memory):
+class RetryableErrors(MemoryApi):
     """Returns a status on which etcd's client would resend a write."""
 
-    def report(self, request: Message) -> Said:
+    def report(self, request: Message) -> EtcdResult:
         """Fail every put."""
         if isinstance(request, pb.PutRequest):
-            return Said(fate_of("DEADLINE_EXCEEDED"), None, "DEADLINE_EXCEEDED", "")
+            return EtcdResult(certainty_of("DEADLINE_EXCEEDED"), None, "DEADLINE_EXCEEDED", "")
         return super().report(request)
 
 
 @pytest.mark.parametrize(
-    ("fault", "why"),
+    ("fault", "message"),
     [
-        (Forgetful, "nothing explains revision"),
-        (Behind, "had already got revision"),
-        (Credulous, "nothing explains revision"),
-        (Impatient, "DEADLINE_EXCEEDED"),
+        (FalseErrors, "nothing explains revision"),
+        (StaleReads, "had already got revision"),
+        (IgnoredConditions, "nothing explains revision"),
+        (RetryableErrors, "DEADLINE_EXCEEDED"),
     ],
 )
-def test_what_nobody_may_be_told_is_found(fault: Callable[[], Memory], why: str) -> None:
-    _, wrong = history_of(fault(), steps=60)
-    assert any(why in each for each in wrong), wrong
+def test_faulty_store_is_detected(fault: Callable[[], MemoryApi], message: str) -> None:
+    _, failures = history_of(fault(), steps=60)
+    assert any(message in each for each in failures), failures

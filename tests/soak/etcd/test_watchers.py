@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.soak.etcd.watchers import Interpreter, creation
-from tests.soak.following import Following, Scope
+from tests.soak.etcd.watchers import StreamDecoder, create_request
+from tests.soak.following import Scope, WatchLog
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -34,38 +34,38 @@ def deletion(revision: int, key: str) -> pb.Event:
     return pb.Event(type=pb.Event.DELETE, kv=pb.KeyValue(key=key.encode(), mod_revision=revision))
 
 
-def told(revision: int, *events: pb.Event, fragment: bool = False) -> pb.WatchResponse:
+def response(revision: int, *events: pb.Event, fragment: bool = False) -> pb.WatchResponse:
     """Return a watch response."""
     header = pb.ResponseHeader(revision=revision)
     return pb.WatchResponse(header=header, events=events, fragment=fragment)
 
 
-def well() -> list[pb.WatchResponse]:
+def valid_responses() -> list[pb.WatchResponse]:
     """Return valid responses, with several revisions in one and one revision in fragments."""
     return [
         pb.WatchResponse(header=pb.ResponseHeader(revision=9), created=True),
-        told(7, put(6, "k/a"), put(7, "k/a", 2, 6), put(7, "k/b")),
-        told(8, deletion(8, "k/a"), fragment=True),
-        told(8, put(8, "k/b", 2, 7)),
-        told(9),
-        told(10, put(10, "k/a")),
+        response(7, put(6, "k/a"), put(7, "k/a", 2, 6), put(7, "k/b")),
+        response(8, deletion(8, "k/a"), fragment=True),
+        response(8, put(8, "k/b", 2, 7)),
+        response(9),
+        response(10, put(10, "k/a")),
     ]
 
 
-def heard(answers: list[pb.WatchResponse]) -> tuple[Following, list[str]]:
+def decode(responses: list[pb.WatchResponse]) -> tuple[WatchLog, list[str]]:
     """Decode the responses and return the resulting log and its failures."""
-    following = Following("w", Scope("k/"), SINCE)
-    interpreter = Interpreter(following)
-    for answer in answers:
-        interpreter.take(answer)
-    return following, following.wrong + interpreter.wrong
+    log = WatchLog("w", Scope("k/"), SINCE)
+    decoder = StreamDecoder(log)
+    for each in responses:
+        decoder.feed(each)
+    return log, log.failures + decoder.failures
 
 
-def test_parts_are_put_together_and_revisions_told_apart() -> None:
-    following, wrong = heard(well())
-    assert wrong == []
-    assert following.revision == 10
-    assert {number: set(each.changes) for number, each in following.told.items()} == {
+def test_fragments_are_joined_and_revisions_are_separated() -> None:
+    log, failures = decode(valid_responses())
+    assert failures == []
+    assert log.revision == 10
+    assert {number: set(each.changes) for number, each in log.revisions.items()} == {
         6: {"k/a"},
         7: {"k/a", "k/b"},
         8: {"k/a", "k/b"},
@@ -73,37 +73,37 @@ def test_parts_are_put_together_and_revisions_told_apart() -> None:
     }
 
 
-def repeat(answers: list[pb.WatchResponse]) -> None:
+def repeat(responses: list[pb.WatchResponse]) -> None:
     """Duplicate a response."""
-    answers.insert(2, answers[1])
+    responses.insert(2, responses[1])
 
 
-def halve(answers: list[pb.WatchResponse]) -> None:
+def split_revision(responses: list[pb.WatchResponse]) -> None:
     """Split a revision without marking the fragment."""
-    answers[2].fragment = False
+    responses[2].fragment = False
 
 
-def promise_too_much(answers: list[pb.WatchResponse]) -> None:
+def overstate_progress(responses: list[pb.WatchResponse]) -> None:
     """Report progress beyond an event that is still to come."""
-    answers[4].header.revision = 10
+    responses[4].header.revision = 10
 
 
-def cancel(answers: list[pb.WatchResponse]) -> None:
+def cancel(responses: list[pb.WatchResponse]) -> None:
     """Cancel the watch without a reason."""
-    answers[4].canceled = True
+    responses[4].canceled = True
 
 
-@pytest.mark.parametrize("fault", [repeat, halve, promise_too_much, cancel])
-def test_what_is_told_wrong_is_found(fault: Callable[[list[pb.WatchResponse]], None]) -> None:
-    answers = well()
-    fault(answers)
-    _, wrong = heard(answers)
-    assert wrong
+@pytest.mark.parametrize("fault", [repeat, split_revision, overstate_progress, cancel])
+def test_faulty_stream_is_detected(fault: Callable[[list[pb.WatchResponse]], None]) -> None:
+    responses = valid_responses()
+    fault(responses)
+    _, failures = decode(responses)
+    assert failures
 
 
-def test_who_was_told_that_the_past_is_forgotten_goes_on_with_what_is_left() -> None:
+def test_watcher_resumes_at_the_compact_revision() -> None:
     compacted = pb.WatchResponse(canceled=True, compact_revision=20)
-    following, wrong = heard([compacted])
-    assert wrong == []
-    assert following.forgotten == [(SINCE, 19)]
-    assert creation(following, fragment=False).create_request.start_revision == 20
+    log, failures = decode([compacted])
+    assert failures == []
+    assert log.gaps == [(SINCE, 19)]
+    assert create_request(log, fragment=False).create_request.start_revision == 20

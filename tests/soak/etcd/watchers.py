@@ -13,45 +13,45 @@ from typing import TYPE_CHECKING, Any
 import grpc
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.soak.etcd.lines import CHANNEL, name_of, read, written
-from tests.soak.watchers import PAUSE_SECONDS, SILENCE_SECONDS, Watcher
+from tests.soak.etcd.lines import CHANNEL_OPTIONS, from_json, status_name_of, to_json
+from tests.soak.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from tests.cluster.processes import NodeProcess
-    from tests.soak.following import Following
+    from tests.soak.following import WatchLog
 
-PROGRESS_SHARE = 0.1  # of responses: followed by a progress request
-FRAGMENTS_SHARE = 0.5  # of streams: large responses may be fragmented
+PROGRESS_RATIO = 0.1  # of responses: followed by a progress request
+FRAGMENT_RATIO = 0.5  # of streams: large responses may be fragmented
 
 
-class Interpreter:
+class StreamDecoder:
     """Converts the responses of one etcd watch stream to native events."""
 
-    def __init__(self, following: Following) -> None:
-        self._following = following
+    def __init__(self, log: WatchLog) -> None:
+        self._log = log
         self._events: list[pb.Event] = []  # of an incomplete fragmented response
-        self.wrong: list[str] = []
+        self.failures: list[str] = []
 
-    def take(self, answer: pb.WatchResponse) -> None:
+    def feed(self, response: pb.WatchResponse) -> None:
         """Process one response."""
-        if answer.canceled:
-            if answer.compact_revision:
-                self._following.skip_to(answer.compact_revision - 1)
+        if response.canceled:
+            if response.compact_revision:
+                self._log.skip_to(response.compact_revision - 1)
             else:
-                self.wrong.append(f"cancelled: {answer.cancel_reason}")
-        elif answer.events:
-            self._events += answer.events
-            if not answer.fragment:
-                self._tell(answer.header.revision)
-        elif not answer.created:  # a progress notification
-            self._following.hear({"revision": answer.header.revision}, time.monotonic())
+                self.failures.append(f"cancelled: {response.cancel_reason}")
+        elif response.events:
+            self._events += response.events
+            if not response.fragment:
+                self._flush(response.header.revision)
+        elif not response.created:  # a progress notification
+            self._log.receive({"revision": response.header.revision}, time.monotonic())
 
-    def _tell(self, revision: int) -> None:
+    def _flush(self, revision: int) -> None:
         events, self._events = self._events, []
         if events[-1].kv.mod_revision > revision:
-            self.wrong.append(
+            self.failures.append(
                 f"event of revision {events[-1].kv.mod_revision} under header {revision}"
             )
         for _, changes in groupby(events, lambda event: event.kv.mod_revision):
@@ -59,7 +59,7 @@ class Interpreter:
             for document in documents[:-1]:
                 document["more"] = True
             for document in documents:
-                self._following.hear(document, time.monotonic())
+                self._log.receive(document, time.monotonic())
 
 
 def document_of(event: pb.Event) -> dict[str, Any]:
@@ -68,31 +68,31 @@ def document_of(event: pb.Event) -> dict[str, Any]:
     if event.type == pb.Event.DELETE:
         document["type"] = "delete"
     else:
-        document |= {"type": "put", **held_in(event.kv)}
+        document |= {"type": "put", **fields_of(event.kv)}
     if event.HasField("prev_kv"):
-        document["previous"] = held_in(event.prev_kv)
+        document["previous"] = fields_of(event.prev_kv)
     return document
 
 
-def held_in(found: pb.KeyValue) -> dict[str, Any]:
+def fields_of(stored: pb.KeyValue) -> dict[str, Any]:
     """Convert an etcd key-value to the fields of a native event."""
     return {
-        "value": found.value.decode(),
-        "version": found.version,
-        "create_revision": found.create_revision,
-        "mod_revision": found.mod_revision,
+        "value": stored.value.decode(),
+        "version": stored.version,
+        "create_revision": stored.create_revision,
+        "mod_revision": stored.mod_revision,
     }
 
 
-def creation(following: Following, *, fragment: bool) -> pb.WatchRequest:
+def create_request(log: WatchLog, *, fragment: bool) -> pb.WatchRequest:
     """Return a request for all changes that are not in the log yet."""
-    scope = following.scope
+    scope = log.scope
     end = f"{scope.key[:-1]}{chr(ord(scope.key[-1]) + 1)}" if scope.is_prefix else ""
     create = pb.WatchCreateRequest(
         key=scope.key.encode(),
         range_end=end.encode(),
-        start_revision=following.revision + 1,
-        prev_kv=following.previous,
+        start_revision=log.revision + 1,
+        prev_kv=log.previous,
         fragment=fragment,
     )
     return pb.WatchRequest(create_request=create)
@@ -101,16 +101,16 @@ def creation(following: Following, *, fragment: bool) -> pb.WatchRequest:
 class EtcdWatcher(Watcher):
     """The common part of the gRPC and the JSON watcher."""
 
-    def _begin(self) -> Interpreter:
+    def _new_decoder(self) -> StreamDecoder:
         """Return a decoder for a new stream, so that fragments of two streams never mix."""
-        interpreter = Interpreter(self.following)
-        interpreter.wrong = self.wrong
-        return interpreter
+        decoder = StreamDecoder(self.log)
+        decoder.failures = self.failures
+        return decoder
 
     def _end_with(self, code: str, text: str) -> None:
         """Handle the end of a stream. etcd's client reconnects only after certain codes."""
         if code != "UNAVAILABLE":
-            self.wrong.append(
+            self.failures.append(
                 f"{self.name}, {self._node.node_id}: the watch ended with {code} {text}"
             )
         time.sleep(PAUSE_SECONDS)
@@ -119,43 +119,43 @@ class EtcdWatcher(Watcher):
 class GrpcWatcher(EtcdWatcher):
     """A gRPC watcher that requires its node to have a leader."""
 
-    def _follow_at(self, node: NodeProcess) -> None:
-        asked: queue.SimpleQueue[pb.WatchRequest | None] = queue.SimpleQueue()
-        asked.put(creation(self.following, fragment=self._chance.random() < FRAGMENTS_SHARE))
-        with grpc.insecure_channel(f"{node.host}:{node.http_port}", CHANNEL) as channel:
+    def _watch_on(self, node: NodeProcess) -> None:
+        requests: queue.SimpleQueue[pb.WatchRequest | None] = queue.SimpleQueue()
+        requests.put(create_request(self.log, fragment=self._rng.random() < FRAGMENT_RATIO))
+        with grpc.insecure_channel(f"{node.host}:{node.http_port}", CHANNEL_OPTIONS) as channel:
             watch: Any = channel.stream_stream(
                 "/etcdserverpb.Watch/Watch",
                 pb.WatchRequest.SerializeToString,
                 pb.WatchResponse.FromString,
             )
-            answers = watch(
-                iter(asked.get, None),
-                timeout=min(self._draw_stay(), SILENCE_SECONDS),
+            responses = watch(
+                iter(requests.get, None),
+                timeout=min(self._draw_stay(), READ_TIMEOUT_SECONDS),
                 metadata=(("hasleader", "true"),),
             )
             try:
-                self._listen_to(answers, asked)
+                self._read_stream(responses, requests)
             except grpc.RpcError as error:
                 # the watcher's own deadline
                 if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
                     self._end_with(error.code().name, error.details() or "")
             finally:
-                answers.cancel()
-                asked.put(None)
+                responses.cancel()
+                requests.put(None)
 
-    def _listen_to(
+    def _read_stream(
         self,
-        answers: Iterable[pb.WatchResponse],
-        asked: queue.SimpleQueue[pb.WatchRequest | None],
+        responses: Iterable[pb.WatchResponse],
+        requests: queue.SimpleQueue[pb.WatchRequest | None],
     ) -> None:
-        interpreter = self._begin()
-        for answer in answers:
-            self.connections += answer.created
-            interpreter.take(answer)
-            if answer.canceled or self._is_done:
+        decoder = self._new_decoder()
+        for response in responses:
+            self.connections += response.created
+            decoder.feed(response)
+            if response.canceled or self._is_done:
                 return
-            if self._chance.random() < PROGRESS_SHARE:
-                asked.put(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+            if self._rng.random() < PROGRESS_RATIO:
+                requests.put(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
         self._end_with("OK", "")
 
 
@@ -163,12 +163,12 @@ class JsonWatcher(EtcdWatcher):
     """A JSON gateway watcher, which often disconnects in the middle of a line."""
 
     def _request(self) -> tuple[str, str, bytes]:
-        self._interpreter = self._begin()
-        wanted = creation(self.following, fragment=self._chance.random() < FRAGMENTS_SHARE)
-        return "POST", "/v3/watch", written(wanted)
+        self._decoder = self._new_decoder()
+        request = create_request(self.log, fragment=self._rng.random() < FRAGMENT_RATIO)
+        return "POST", "/v3/watch", to_json(request)
 
-    def _hear(self, document: dict[str, Any]) -> None:
-        self._interpreter.take(read(document["result"], pb.WatchResponse()))
+    def _on_line(self, document: dict[str, Any]) -> None:
+        self._decoder.feed(from_json(document["result"], pb.WatchResponse()))
 
-    def _end(self, said: dict[str, Any]) -> None:
-        self._end_with(name_of(said["error"]), said["error"]["message"])
+    def _on_error(self, document: dict[str, Any]) -> None:
+        self._end_with(status_name_of(document["error"]), document["error"]["message"])

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.linearizability import Kind
-from tests.soak.asking import Fate, Reply
-from tests.soak.etcd.ranges import Clearing, Listing, Ranged, Replacing
+from tests.soak.asking import Certainty, Reply
+from tests.soak.etcd.ranges import EtcdOnlyRequest, PutWithPrevious, RangeDelete, RangeRead
 from tests.soak.transactions import Transaction
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from tests.soak.etcd.lines import Said
+    from tests.soak.etcd.lines import EtcdResult
     from tests.soak.requests import Request
 
 _TARGETS = {
@@ -37,36 +37,36 @@ _RELATIONS = {
 }
 
 
-def request_of(asked: Request | Transaction | Ranged, *, stale: bool = False) -> Message:
+def request_of(request: Request | Transaction | EtcdOnlyRequest, *, stale: bool = False) -> Message:
     """Return the etcd message for a request. ``stale`` applies to reads."""
-    if isinstance(asked, Listing):
-        return asked.message_of(stale=stale)
-    if isinstance(asked, Clearing | Replacing):
-        return asked.message
-    if isinstance(asked, Transaction):
-        _, _, body = asked.sent
-        said = json.loads(body)
+    if isinstance(request, RangeRead):
+        return request.message_of(stale=stale)
+    if isinstance(request, RangeDelete | PutWithPrevious):
+        return request.message
+    if isinstance(request, Transaction):
+        _, _, body = request.encoded
+        document = json.loads(body)
         return pb.TxnRequest(
-            compare=map(comparison_of, said["if"]),
-            success=map(operation_of, said["then"]),
-            failure=map(operation_of, said["else"]),
+            compare=map(comparison_of, document["if"]),
+            success=map(operation_of, document["then"]),
+            failure=map(operation_of, document["else"]),
         )
-    key = asked.key.encode()
-    if asked.kind is Kind.GET:
+    key = request.key.encode()
+    if request.kind is Kind.GET:
         return pb.RangeRequest(key=key, serializable=stale)
-    assert asked.expected is None
-    if asked.kind is Kind.PUT:
-        return pb.PutRequest(key=key, value=asked.content.encode())
+    assert request.expected is None
+    if request.kind is Kind.PUT:
+        return pb.PutRequest(key=key, value=request.content.encode())
     return pb.DeleteRangeRequest(key=key)
 
 
 def comparison_of(condition: Mapping[str, Any]) -> pb.Compare:
     """Convert a transaction's condition."""
-    ((name, wanted),) = [each for each in condition.items() if each[0] != "key"]
-    ((relation, wanted),) = (wanted if isinstance(wanted, dict) else {"=": wanted}).items()
+    ((name, operand),) = [each for each in condition.items() if each[0] != "key"]
+    ((relation, operand),) = (operand if isinstance(operand, dict) else {"=": operand}).items()
     target, field = _TARGETS[name]
     compare = pb.Compare(key=condition["key"].encode(), target=target, result=_RELATIONS[relation])
-    setattr(compare, field, wanted.encode() if isinstance(wanted, str) else wanted)
+    setattr(compare, field, operand.encode() if isinstance(operand, str) else operand)
     return compare
 
 
@@ -75,56 +75,62 @@ def operation_of(operation: Mapping[str, str]) -> pb.RequestOp:
     if "get" in operation:
         return pb.RequestOp(request_range=pb.RangeRequest(key=operation["get"].encode()))
     if "delete" in operation:
-        doomed = pb.DeleteRangeRequest(key=operation["delete"].encode())
-        return pb.RequestOp(request_delete_range=doomed)
+        delete = pb.DeleteRangeRequest(key=operation["delete"].encode())
+        return pb.RequestOp(request_delete_range=delete)
     key, value = operation["put"].encode(), operation["value"].encode()
     return pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
 
 
-def reply_of(asked: Request | Transaction | Ranged, said: Said) -> Reply:
+def reply_of(request: Request | Transaction | EtcdOnlyRequest, result: EtcdResult) -> Reply:
     """Convert a result to a native reply. For etcd-only requests, the body is the message."""
-    if said.to_response is None:
-        return Reply(said.fate, 0, said.code, body=said.text.encode())
-    revision = said.to_response.header.revision
-    if isinstance(asked, Ranged):
-        return Reply(Fate.DECIDED, 200, "", None, revision, said.to_response.SerializeToString())
-    if isinstance(asked, Transaction):
-        return Reply(Fate.DECIDED, 200, "", None, revision, _results_of(asked, said.to_response))
-    if asked.kind is Kind.GET:
-        if not said.to_response.kvs:
-            return Reply(Fate.DECIDED, 404, "", None, revision)
-        (found,) = said.to_response.kvs
-        return Reply(Fate.DECIDED, 200, "", found.mod_revision, revision, found.value)
-    return Reply(Fate.DECIDED, 200, "", revision if asked.kind is Kind.PUT else None, revision)
+    if result.to_response is None:
+        return Reply(result.certainty, 0, result.code, body=result.text.encode())
+    revision = result.to_response.header.revision
+    if isinstance(request, EtcdOnlyRequest):
+        return Reply(
+            Certainty.DECIDED, 200, "", None, revision, result.to_response.SerializeToString()
+        )
+    if isinstance(request, Transaction):
+        return Reply(
+            Certainty.DECIDED, 200, "", None, revision, _results_of(request, result.to_response)
+        )
+    if request.kind is Kind.GET:
+        if not result.to_response.kvs:
+            return Reply(Certainty.DECIDED, 404, "", None, revision)
+        (stored,) = result.to_response.kvs
+        return Reply(Certainty.DECIDED, 200, "", stored.mod_revision, revision, stored.value)
+    return Reply(
+        Certainty.DECIDED, 200, "", revision if request.kind is Kind.PUT else None, revision
+    )
 
 
-def _results_of(asked: Transaction, answer: pb.TxnResponse) -> bytes:
+def _results_of(request: Transaction, txn_response: pb.TxnResponse) -> bytes:
     """Return the native response body of a transaction."""
-    _, _, body = asked.sent
-    done = json.loads(body)["then" if answer.succeeded else "else"]
+    _, _, body = request.encoded
+    branch = json.loads(body)["then" if txn_response.succeeded else "else"]
     results = [
         _result_of(operation, response)
-        for operation, response in zip(done, answer.responses, strict=True)
+        for operation, response in zip(branch, txn_response.responses, strict=True)
     ]
-    told = {
-        "succeeded": answer.succeeded,
-        "revision": answer.header.revision,
+    document = {
+        "succeeded": txn_response.succeeded,
+        "revision": txn_response.header.revision,
         "results": results,
     }
-    return json.dumps(told).encode()
+    return json.dumps(document).encode()
 
 
 def _result_of(operation: Mapping[str, str], response: pb.ResponseOp) -> dict[str, object]:
     kind = response.WhichOneof("response")
     if kind == "response_range":
-        return {"get": operation["get"], **_found_in(response.response_range.kvs)}
+        return {"get": operation["get"], **_fields_of(response.response_range.kvs)}
     name = {"response_put": "put", "response_delete_range": "delete"}[kind]
     return {name: operation[name]}
 
 
-def _found_in(kvs: Iterable[pb.KeyValue]) -> dict[str, object]:
-    found = next(iter(kvs), None)
-    if found is None:
+def _fields_of(kvs: Iterable[pb.KeyValue]) -> dict[str, object]:
+    stored = next(iter(kvs), None)
+    if stored is None:
         return {"value": None}
-    revision = found.mod_revision
-    return {"value": found.value.decode(), "mod_index": revision, "mod_revision": revision}
+    revision = stored.mod_revision
+    return {"value": stored.value.decode(), "mod_index": revision, "mod_revision": revision}

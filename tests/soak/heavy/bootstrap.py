@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import POLL_SECONDS
-from tests.soak.hosts import PATIENCE_SECONDS
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def bootstrap(nodes: Sequence[NodeProcess]) -> list[str]:
         writer.start()
         node.start()
     try:
-        first = acknowledged.get(timeout=PATIENCE_SECONDS)
+        first = acknowledged.get(timeout=HANG_TIMEOUT_SECONDS)
     except queue.Empty:
         raise AssertionError("no node of the new cluster acknowledged a write") from None
     finally:

@@ -14,7 +14,7 @@ from tests.soak.heavy.watchers import Watchers
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from tests.soak.heavy.scene import Scene
+    from tests.soak.heavy.scene import StepContext
     from tests.soak.hosts import Host
 
 LEASE_TTL_SECONDS = 10
@@ -25,28 +25,30 @@ VALUE_BYTES = 101
 class Lease:
     """A lease that clientv3 keeps alive. With one node, it shares the workload's connection."""
 
-    def __init__(self, scene: Scene, nodes: Sequence[Host]) -> None:
-        self._scene = scene
+    def __init__(self, context: StepContext, nodes: Sequence[Host]) -> None:
+        self._context = context
         self._nodes = [node.node_id for node in nodes]
-        self._key = f"leases/{scene.revision}/{'-'.join(self._nodes)}"
-        self.job = scene.client.start("lease", "grpc", nodes, key=self._key, ttl=LEASE_TTL_SECONDS)
+        self._key = f"leases/{context.revision}/{'-'.join(self._nodes)}"
+        self.job = context.client.start(
+            "lease", "grpc", nodes, key=self._key, ttl=LEASE_TTL_SECONDS
+        )
 
     def check(self, leader: Host) -> list[str]:
         has_key = leader.request("GET", f"/kv/{self._key}")[0] != 404
-        impact = self._scene.impact
+        impact = self._context.impact
         return check_lease(self._key, self._nodes, self.job.reports, impact, has_key=has_key)
 
 
 @contextmanager
-def bystanders(scene: Scene) -> Iterator[None]:
+def bystanders(context: StepContext) -> Iterator[None]:
     """Watch, write and renew leases through every node; add the violations to the context."""
-    hosts = scene.hosts
+    hosts = context.hosts
     routes = list(itertools.product(APIS, hosts.all))
-    watchers = Watchers(scene, "watched/")
+    watchers = Watchers(context, "watched/")
     for api, node in routes:
         watchers.add(api, node)
     leases = [
-        Lease(scene, nodes) for node in hosts.all for nodes in ([node], hosts.starting_at(node))
+        Lease(context, nodes) for node in hosts.all for nodes in ([node], hosts.starting_at(node))
     ]
     for lease in leases:
         lease.job.result()
@@ -65,8 +67,8 @@ def bystanders(scene: Scene) -> Iterator[None]:
     finally:
         stopped.set()
         writer.join()
-    scene.violations += watchers.check()
+    context.violations += watchers.check()
     leader_id = hosts.settle()["node_id"]
     leader = next(host for host in hosts.all if host.node_id == leader_id)
     for lease in leases:
-        scene.violations += lease.check(leader)
+        context.violations += lease.check(leader)

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from tests.cluster.processes import command, eventually
 from tests.cluster.secure import make_secure
-from tests.soak.hosts import PATIENCE_SECONDS, Host, Hosts
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
 
 NICENESS = -10
 FLAGS = ("--history-bytes", "128MiB")  # bounds the disk use
@@ -83,15 +83,15 @@ class HeavyHosts(Hosts):
         Raises AssertionError if a node has exited or the cluster does not recover.
         """
 
-        def is_whole() -> bool:
+        def is_healthy() -> bool:
             for host in self.all:
                 if host.has_exited:
                     last_lines = host.log_path.read_text(errors="replace")[-600:]
                     raise AssertionError(f"{host.node_id} has exited: {last_lines}")
             return self.cluster.is_healthy()
 
-        eventually("all nodes follow one leader", is_whole, PATIENCE_SECONDS)
-        self.cluster.wait_until_caught_up(PATIENCE_SECONDS)
+        eventually("all nodes follow one leader", is_healthy, HANG_TIMEOUT_SECONDS)
+        self.cluster.wait_until_caught_up(HANG_TIMEOUT_SECONDS)
         return eventually("the leader responds", lambda: self.cluster.leader().status())
 
     def starting_at(self, first: Host) -> list[Host]:

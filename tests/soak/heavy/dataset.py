@@ -44,11 +44,11 @@ class Dataset:
     def keys(self, group: Group) -> list[str]:
         return [f"{group.prefix}{number:05}" for number in range(round(group.keys * self._scale))]
 
-    def sample(self, group: Group, count: int, chance: random.Random) -> dict[str, int]:
+    def sample(self, group: Group, count: int, rng: random.Random) -> dict[str, int]:
         """Choose up to ``count`` keys of a group, and a new value size for each."""
         keys = self.keys(group)
-        chosen = chance.sample(keys, min(count, len(keys)))
-        return {key: chance.randint(group.min_bytes, group.max_bytes) for key in chosen}
+        chosen = rng.sample(keys, min(count, len(keys)))
+        return {key: rng.randint(group.min_bytes, group.max_bytes) for key in chosen}
 
     def record(self, puts: Iterable[Record]) -> None:
         """Note the results of puts. A put that failed may still take effect, even much later."""

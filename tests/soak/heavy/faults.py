@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tests.cluster.processes import eventually
 from tests.soak.heavy.checks import Impact
-from tests.soak.hosts import PATIENCE_SECONDS
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 
 if TYPE_CHECKING:
     import random
@@ -34,9 +34,9 @@ class Victims(Enum):
     LEADER = auto()
     ALL = auto()
 
-    def choose(self, hosts: Sequence[Host], leader: Host, chance: random.Random) -> list[Host]:
+    def choose(self, hosts: Sequence[Host], leader: Host, rng: random.Random) -> list[Host]:
         if self is Victims.FOLLOWER:
-            return [chance.choice([host for host in hosts if host is not leader])]
+            return [rng.choice([host for host in hosts if host is not leader])]
         return [leader] if self is Victims.LEADER else list(hosts)
 
 
@@ -68,24 +68,24 @@ def slow_disk(victims: Sequence[Host], _: random.Random) -> None:
 def _change_syncs(victims: Sequence[Host], behaviour: str, seconds: float) -> None:
     with ExitStack() as stack:
         for host in victims:
-            stack.enter_context(host.fsync_does(behaviour))
+            stack.enter_context(host.fsync_fault(behaviour))
         time.sleep(seconds)
 
 
-def power_cuts(victims: Sequence[Host], chance: random.Random) -> None:
+def power_cuts(victims: Sequence[Host], rng: random.Random) -> None:
     """Cut the power CUTS_PER_STEP times, each time once the victims respond again."""
     for _ in range(CUTS_PER_STEP):
-        _power_cut(victims, chance)
+        _power_cut(victims, rng)
         eventually(
             "the nodes start after a power cut",
             lambda: all(host.has_exited or host.status() for host in victims),
-            PATIENCE_SECONDS,
+            HANG_TIMEOUT_SECONDS,
         )
         if any(host.has_exited for host in victims):
             return  # HeavyHosts.settle reports it, with the node's log
 
 
-def _power_cut(victims: Sequence[Host], chance: random.Random) -> None:
+def _power_cut(victims: Sequence[Host], rng: random.Random) -> None:
     """Cut the power while another program syncs a file on the same file system, and restart.
 
     The other program's syncs commit the ext4 journal, and with it the size of a log file whose
@@ -95,7 +95,7 @@ def _power_cut(victims: Sequence[Host], chance: random.Random) -> None:
     writers = [threading.Thread(target=_sync_until_cut, args=[path], daemon=True) for path in paths]
     for writer in writers:
         writer.start()
-    time.sleep(chance.uniform(*LOAD_SECONDS))
+    time.sleep(rng.uniform(*LOAD_SECONDS))
     for host in victims:
         host.cut_power()
     for host, writer, path in zip(victims, writers, paths, strict=True):

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tests.soak.clients import Client, Style
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.lines import Door
+from tests.soak.etcd.lines import EtcdApi
 from tests.soak.etcd.numbering import etags_of, with_etags
 from tests.soak.keys import Keys
 from tests.soak.rounds import CONSISTENCIES
@@ -27,10 +27,9 @@ class Recorders:
             Client(f"{name}/{style.value}", hosts.all, keys, style, CONSISTENCIES)
             for style in Style
         ]
-        doors = () if hosts.variant.tls else tuple(Door)  # these clients do not support TLS
+        apis = () if hosts.variant.tls else tuple(EtcdApi)  # these clients do not support TLS
         self._etcd = [
-            EtcdClient(f"{name}/{door.value}", hosts.all, keys, door, CONSISTENCIES)
-            for door in doors
+            EtcdClient(f"{name}/{api.value}", hosts.all, keys, api, CONSISTENCIES) for api in apis
         ]
         self._all = [*self._native, *self._etcd]
         for client in self._all:
@@ -40,11 +39,13 @@ class Recorders:
     def finish(self) -> tuple[list[Operation], list[str]]:
         """Stop the clients; return their history and the invalid responses that they received."""
         for client in self._all:
-            client.end()
+            client.stop()
         for client in self._all:
             client.join()
         history = [operation for client in self._native for operation in client.history]
         etags = etags_of(history, ())
         for client in self._etcd:
             history += with_etags(client.history, etags)
-        return history, [f"response: {wrong}" for client in self._all for wrong in client.wrong]
+        return history, [
+            f"response: {failure}" for client in self._all for failure in client.failures
+        ]

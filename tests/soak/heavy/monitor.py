@@ -57,8 +57,8 @@ def take_peak_rss(process_id: int) -> int:
     """Return the highest RSS of a process since the last call, in bytes."""
     status = Path(f"/proc/{process_id}/status").read_text()
     Path(f"/proc/{process_id}/clear_refs").write_text("5")  # resets VmHWM; see proc(5)
-    found = re.search(r"VmHWM:\s*(\d+)", status)
-    return 1024 * int(found[1]) if found else 0  # a zombie has none
+    match = re.search(r"VmHWM:\s*(\d+)", status)
+    return 1024 * int(match[1]) if match else 0  # a zombie has none
 
 
 def cpu_seconds_of(process_id: int) -> float:

@@ -112,7 +112,7 @@ class Run:
             f"{time.strftime('%H:%M:%S')} {finished.name} ({hosts.variant.name}): {finished.totals}"
         )
         with (self._directory / "steps.log").open("a") as log:
-            log.writelines(f"{finished.name} {text}\n" for _, text in finished.diary)
+            log.writelines(f"{finished.name} {text}\n" for _, text in finished.timeline)
         if finished.totals.violations:
             evidence = self._directory / f"{finished.name}-evidence"
             finished.keep_evidence(evidence)

@@ -18,7 +18,7 @@ from tests.soak.heavy.checks import Impact, check_elections, check_log, check_me
 from tests.soak.heavy.client import HeavyClient
 from tests.soak.heavy.history import Recorders
 from tests.soak.heavy.monitor import Peaks
-from tests.soak.heavy.scene import Scene
+from tests.soak.heavy.scene import StepContext
 from tests.soak.heavy.steps import FILL, STEPS, Step
 from tests.stopwatch import Stopwatch
 
@@ -67,11 +67,11 @@ class Round:
         self.name = name
         self.totals = Totals()
         self.is_broken = False
-        self.diary: list[tuple[float, str]] = []
+        self.timeline: list[tuple[float, str]] = []
         self._hosts = hosts
         self._dataset = dataset
         self._monitor = monitor
-        self._chance = random.Random(name)
+        self._rng = random.Random(name)
         self._term = 0
         self._stalls_seen: set[tuple[str, float]] = set()  # the gauge repeats each for 60 s
         self._history: list[Operation] = []
@@ -101,7 +101,9 @@ class Round:
     def keep_evidence(self, directory: Path) -> None:
         """Write the steps, the violations, the history and the logs into a new directory."""
         directory.mkdir()
-        keep_findings(directory, self.diary, self.totals.violations, self._history, self._anomalies)
+        keep_findings(
+            directory, self.timeline, self.totals.violations, self._history, self._anomalies
+        )
         for host in self._hosts.all:
             (directory / host.log_path.name).write_bytes(host.log_path.read_bytes())
 
@@ -109,7 +111,7 @@ class Round:
         totals, began = Totals(), time.monotonic()
         log_sizes = {host: host.log_path.stat().st_size for host in self._hosts.all}
         try:
-            impact = self._play(name, step, totals)
+            impact = self._run_workload(name, step, totals)
             term = self._hosts.settle()["term"]
             totals.violations += check_elections(self._term, term, impact)
             totals.elections, self._term = term - self._term, term
@@ -124,19 +126,19 @@ class Round:
                     self._stalls_seen.add(stall)
                     totals.violations += check_stall(*stall, log, self._monitor.machine.pauses())
                 totals.violations += check_log(node, log)
-            self._note(f"{name} took {time.monotonic() - began:.1f} s: {totals}")
+            self._record(f"{name} took {time.monotonic() - began:.1f} s: {totals}")
             self.totals.add(totals, name)
 
-    def _play(self, name: str, step: Step, totals: Totals) -> Impact:
+    def _run_workload(self, name: str, step: Step, totals: Totals) -> Impact:
         """Run the workload and the fault among bystanders; return what the fault explains."""
-        hosts, chance, fault = self._hosts, self._chance, step.fault
+        hosts, rng, fault = self._hosts, self._rng, step.fault
         status = hosts.settle()
         leader = next(host for host in hosts.all if host.node_id == status["node_id"])
-        victims = fault.victims.choose(hosts.all, leader, chance) if fault else []
+        victims = fault.victims.choose(hosts.all, leader, rng) if fault else []
         impact = fault.impact(victims) if fault else Impact()
-        self._note(f"{name} begins; leader {leader.node_id}, victims {sorted(impact.victims)}")
+        self._record(f"{name} begins; leader {leader.node_id}, victims {sorted(impact.victims)}")
         with HeavyClient(hosts) as client, Stopwatch() as stopwatch:
-            scene = Scene(
+            context = StepContext(
                 hosts=hosts,
                 leader=leader,
                 revision=status["revision"],
@@ -144,17 +146,17 @@ class Round:
                 client=client,
                 dataset=self._dataset,
                 stopwatch=stopwatch,
-                chance=random.Random(chance.random()),
+                rng=random.Random(rng.random()),
                 violations=totals.violations,
             )
-            with bystanders(scene), ThreadPoolExecutor(1) as pool:
-                workload = pool.submit(step.workload, scene)
+            with bystanders(context), ThreadPoolExecutor(1) as pool:
+                workload = pool.submit(step.workload, context)
                 try:
                     if fault:
                         totals.faults[name] += 1
-                        fault.inject(victims, chance)
+                        fault.inject(victims, rng)
                 finally:
-                    scene.fault_ended.set()
+                    context.fault_ended.set()
                 workload.result()
         totals.operations, totals.bytes = client.operations, client.bytes
         return impact
@@ -165,5 +167,5 @@ class Round:
         if status not in {200, 410}:  # the node may have compacted as far automatically
             self.totals.violations.append(f"errors: compaction failed: {response!r}")
 
-    def _note(self, text: str) -> None:
-        self.diary.append((time.monotonic(), f"{time.strftime('%H:%M:%S')} {text}"))
+    def _record(self, text: str) -> None:
+        self.timeline.append((time.monotonic(), f"{time.strftime('%H:%M:%S')} {text}"))

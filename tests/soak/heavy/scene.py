@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 @dataclass
-class Scene:
+class StepContext:
     """``leader`` and ``revision`` are those at the start of the step."""
 
     hosts: HeavyHosts
@@ -28,10 +28,10 @@ class Scene:
     client: HeavyClient
     dataset: Dataset
     stopwatch: Stopwatch
-    chance: random.Random
+    rng: random.Random
     violations: list[str]
     fault_ended: threading.Event = field(default_factory=threading.Event)
 
     def any_node(self) -> Host:
         """Choose a node; the leader half of the time, since its stalls cause elections."""
-        return self.chance.choice([self.leader, *self.hosts.all])
+        return self.rng.choice([self.leader, *self.hosts.all])

@@ -10,13 +10,13 @@ from tests.soak.heavy.faults import Fault, Victims, hung_disk, power_cuts, slow_
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.soak.heavy.scene import Scene
+    from tests.soak.heavy.scene import StepContext
 
 
 class Step(NamedTuple):
     """A workload, and the fault that happens while it runs."""
 
-    workload: Callable[[Scene], None]
+    workload: Callable[[StepContext], None]
     fault: Fault | None = None
 
 

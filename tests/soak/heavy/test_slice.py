@@ -38,6 +38,6 @@ def test_heavy_clients_and_bad_disks_harm_no_other_client(tmp_path: Path) -> Non
         build_program(SOURCE)
         finished = Round("slice", hosts, Dataset(scale=0.25), monitor)
         finished.run(STEPS)
-    print(*(text for _, text in finished.diary), hosts.cluster.logs(), sep="\n")
+    print(*(text for _, text in finished.timeline), hosts.cluster.logs(), sep="\n")
     assert not finished.totals.violations, "\n".join(finished.totals.violations)
     assert finished.totals.peaks.stalls["cpu"] > 0, "the stalls were not measured"

@@ -11,7 +11,7 @@ from tests.soak.heavy.checks import check_requests, check_watcher
 
 if TYPE_CHECKING:
     from tests.soak.heavy.client import Job
-    from tests.soak.heavy.scene import Scene
+    from tests.soak.heavy.scene import StepContext
     from tests.soak.hosts import Host
 
 MAX_WAIT_SECONDS = 30.0  # an event that has not arrived by then counts as missed
@@ -22,31 +22,31 @@ MAX_REPORTED = 3  # of a hundred watchers with the same problem
 class Watchers:
     """Watchers that read promptly and know all nodes. Add them before the first write."""
 
-    def __init__(self, scene: Scene, prefix: str) -> None:
+    def __init__(self, context: StepContext, prefix: str) -> None:
         self.prefix = prefix
-        self._scene = scene
+        self._context = context
         self._watches: list[Job] = []
         self._writes: list[Job] = []
         self._keys = itertools.cycle(f"{prefix}{number}" for number in range(KEYS))
 
     def add(self, api: str, node: Host, count: int = 1) -> None:
-        scene = self._scene
-        nodes = scene.hosts.starting_at(node)
+        context = self._context
+        nodes = context.hosts.starting_at(node)
         self._watches += [
-            scene.client.start("watch", api, nodes, key=self.prefix, since=scene.revision)
+            context.client.start("watch", api, nodes, key=self.prefix, since=context.revision)
             for _ in range(count)
         ]
 
     def write(self, api: str, node: Host, size: int) -> Job:
         """Start a put of one watched key."""
-        job = self._scene.client.start("put", api, [node], values={next(self._keys): size})
+        job = self._context.client.start("put", api, [node], values={next(self._keys): size})
         self._writes.append(job)
         return job
 
     def await_events(self) -> None:
         """Wait until every watcher has the last acknowledged write, or MAX_WAIT_SECONDS."""
         last = max(record.revision for job in self._writes for record in job.result().records)
-        stopwatch = self._scene.stopwatch
+        stopwatch = self._context.stopwatch
         deadline = stopwatch.seconds + MAX_WAIT_SECONDS
         for watch in self._watches:
             while stopwatch.seconds < deadline and not any(
@@ -57,7 +57,7 @@ class Watchers:
     def check(self) -> list[str]:
         """Wait for the outstanding writes and events, and return the violations."""
         self.await_events()
-        impact, seconds_between = self._scene.impact, self._scene.stopwatch.seconds_between
+        impact, seconds_between = self._context.impact, self._context.stopwatch.seconds_between
         writes = [job.result() for job in self._writes]
         events = [(f"{job.name} of {self.prefix}", list(job.reports)) for job in self._watches]
         streams = [report for _, reports in events for report in reports]

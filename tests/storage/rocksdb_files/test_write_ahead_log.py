@@ -36,16 +36,16 @@ if TYPE_CHECKING:
 LAST = 201
 
 
-class Victim:
+class Target:
     """A directory whose newest write-ahead log can be replaced."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.raft = path / "raft.db"
-        (self.log,) = (found for found in self.raft.glob("*.log") if found.stat().st_size)
+        (self.log,) = (file for file in self.raft.glob("*.log") if file.stat().st_size)
         self.content = self.log.read_bytes()
         self.counts = SyncMark.read(path / "synced")
-        self.whole = list(records(self.log))
+        self.records = list(records(self.log))
 
     def last_index_with(self, content: bytes) -> int:
         """Give the last index found with this content; raises CorruptionError."""
@@ -56,7 +56,7 @@ class Victim:
             assert [index for index, _ in database.entries(1, last)] == list(range(1, last + 1))
         return last
 
-    def refuses(self, content: bytes) -> bool:
+    def rejects(self, content: bytes) -> bool:
         """Whether this content is refused, with the file's name; else all must be there."""
         try:
             last = self.last_index_with(content)
@@ -65,10 +65,10 @@ class Victim:
         assert last == LAST
         return False
 
-    def piece_positions(self) -> list[int]:
+    def record_offsets(self) -> list[int]:
         """Give where each record begins, if all fit into one block each."""
         positions, position = [], 0
-        for record in self.whole:
+        for record in self.records:
             positions.append(position)
             position += 7 + len(record)
         assert position == len(self.content) < BLOCK_BYTES
@@ -76,7 +76,7 @@ class Victim:
 
 
 @pytest.fixture(scope="module")
-def victim(tmp_path_factory: pytest.TempPathFactory) -> Victim:
+def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
     """Give a directory as a killed process leaves it: all in the write-ahead log."""
     root = tmp_path_factory.mktemp("wal")
     with as_after_a_crash(root / "d", root / "copy") as directory:
@@ -84,7 +84,7 @@ def victim(tmp_path_factory: pytest.TempPathFactory) -> Victim:
         for index in range(2, LAST + 1):
             directory.log.sync()
             directory.log.append([entry(index)])
-    return Victim(root / "copy")
+    return Target(root / "copy")
 
 
 def flipped(content: bytes, position: int, mask: int) -> bytes:
@@ -92,36 +92,38 @@ def flipped(content: bytes, position: int, mask: int) -> bytes:
     return content[:position] + bytes([content[position] ^ mask]) + content[position + 1 :]
 
 
-def test_an_undamaged_log_is_whole(victim: Victim) -> None:
+def test_undamaged_log_is_complete(target: Target) -> None:
     """The control."""
-    assert victim.last_index_with(victim.content) == LAST
+    assert target.last_index_with(target.content) == LAST
 
 
-def test_a_flipped_byte_is_refused_wherever_it_is(victim: Victim) -> None:
+def test_flipped_byte_is_rejected_anywhere(target: Target) -> None:
     """Each 97th byte, so that all parts of records are met, first and last ones included."""
-    for position in [*range(0, len(victim.content), 97), len(victim.content) - 1]:
-        assert victim.refuses(flipped(victim.content, position, 0xFF))
+    for position in [*range(0, len(target.content), 97), len(target.content) - 1]:
+        assert target.rejects(flipped(target.content, position, 0xFF))
 
 
 @pytest.mark.parametrize("mask", [0x01, 0x10, 0x80])
 @pytest.mark.parametrize("byte", [4, 5, 6], ids=["length low", "length high", "type"])
-def test_a_flipped_bit_in_a_header_is_refused(victim: Victim, byte: int, mask: int) -> None:
+def test_flipped_bit_in_a_header_is_rejected(target: Target, byte: int, mask: int) -> None:
     """RocksDB takes a record that seems to go on behind the end for a torn one.
 
     It drops that and all that follow.
     """
-    for position in victim.piece_positions()[::20] + victim.piece_positions()[-1:]:
-        assert victim.refuses(flipped(victim.content, position + byte, mask))
+    for position in target.record_offsets()[::20] + target.record_offsets()[-1:]:
+        assert target.rejects(flipped(target.content, position + byte, mask))
 
 
 @settings(max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(data=st.data())
-def test_damage_of_any_kind_is_refused(victim: Victim, data: st.DataObject) -> None:
+def test_random_damage_never_loses_a_synced_record_silently(
+    target: Target, data: st.DataObject
+) -> None:
     """Zeros, noise, bytes cut out or doubled: if something is missing, it is refused.
 
     Only bytes from within the last record to the end may be missing.
     """
-    size = len(victim.content)
+    size = len(target.content)
     start = data.draw(st.integers(0, size - 1), label="start")
     end = min(size, start + data.draw(st.sampled_from([1, 7, 60, 512, 4096]), label="length"))
     kind = data.draw(st.sampled_from(["zeros", "noise", "cut out", "doubled"]), label="kind")
@@ -129,76 +131,74 @@ def test_damage_of_any_kind_is_refused(victim: Victim, data: st.DataObject) -> N
         "zeros": bytes(end - start),
         "noise": random.Random(start).randbytes(end - start),
         "cut out": b"",
-        "doubled": victim.content[start:end] * 2,
+        "doubled": target.content[start:end] * 2,
     }[kind]
-    damaged = victim.content[:start] + middle + victim.content[end:]
+    damaged = target.content[:start] + middle + target.content[end:]
     with suppress(CorruptionError):
-        last = victim.last_index_with(damaged)
-        assert last >= LAST - (start > victim.piece_positions()[-1])
+        last = target.last_index_with(damaged)
+        assert last >= LAST - (start > target.record_offsets()[-1])
 
 
-def test_a_torn_last_record_is_accepted(victim: Victim) -> None:
+def test_last_record_torn_at_any_byte_is_accepted(target: Target) -> None:
     """Cut at any byte of it, all records before it are there."""
-    start = victim.piece_positions()[-1]
-    for end in range(start, len(victim.content)):
-        assert victim.last_index_with(victim.content[:end]) == LAST - 1
+    start = target.record_offsets()[-1]
+    for end in range(start, len(target.content)):
+        assert target.last_index_with(target.content[:end]) == LAST - 1
 
 
 @pytest.mark.parametrize("tail", [bytes(1), bytes(100), bytes(50_000), b"x", b"garbage" * 9])
-def test_space_behind_the_end_is_accepted(victim: Victim, tail: bytes) -> None:
+def test_zeros_or_a_torn_record_after_the_end_are_accepted(target: Target, tail: bytes) -> None:
     """Zeros that were never written to, or a torn header and record of whatever bytes."""
-    assert victim.last_index_with(victim.content + tail) == LAST
+    assert target.last_index_with(target.content + tail) == LAST
 
 
 @pytest.mark.parametrize("kind", [5, 6, 7, 8, 11])
 @pytest.mark.parametrize("size_bytes", [7, 20], ids=["header", "more"])
-def test_a_torn_record_of_a_recycled_log_is_refused(
-    victim: Victim, kind: int, size_bytes: int
+def test_torn_record_with_a_recycled_type_is_rejected(
+    target: Target, kind: int, size_bytes: int
 ) -> None:
     """RocksDB would never end to read it."""
     torn = (b"crc_" + (1000).to_bytes(2, "little") + bytes([kind])).ljust(size_bytes, b"x")
     with pytest.raises(CorruptionError, match=f"ends in a record of unknown kind {kind}"):
-        victim.last_index_with(victim.content + torn)
+        target.last_index_with(target.content + torn)
 
 
 @pytest.mark.parametrize("missing_records", [2, 50, 199])
-def test_a_log_that_lost_more_than_its_last_record_is_refused(
-    victim: Victim, missing_records: int
-) -> None:
+def test_log_that_lost_synced_records_is_rejected(target: Target, missing_records: int) -> None:
     """RocksDB alone cannot know; the sync mark does."""
-    end = victim.piece_positions()[-missing_records]
+    end = target.record_offsets()[-missing_records]
     with pytest.raises(CorruptionError, match="has lost what it promised to keep"):
-        victim.last_index_with(victim.content[:end])
+        target.last_index_with(target.content[:end])
 
 
-def test_an_empty_log_is_refused(victim: Victim) -> None:
+def test_empty_log_is_rejected(target: Target) -> None:
     """RocksDB takes it for one never written to."""
     with pytest.raises(CorruptionError):
-        victim.last_index_with(b"")
+        target.last_index_with(b"")
 
 
-def test_a_deleted_log_is_refused(victim: Victim) -> None:
+def test_deleted_log_is_rejected(target: Target) -> None:
     """RocksDB does not miss it."""
-    victim.log.unlink()
+    target.log.unlink()
     with pytest.raises(CorruptionError):
-        inspect_raft_database(victim.raft, NODE_ID, victim.counts)
+        inspect_raft_database(target.raft, NODE_ID, target.counts)
 
 
-def test_a_refused_start_changes_nothing(victim: Victim) -> None:
+def test_rejected_start_changes_no_file(target: Target) -> None:
     """No file is repaired, flushed or deleted on the way to the refusal."""
-    victim.log.write_bytes(flipped(victim.content, 5000, 1))
-    before = {p: p.read_bytes() for p in victim.raft.iterdir() if not p.name.startswith("LOG")}
-    with pytest.raises(CorruptionError, match=rf"{victim.log}: "), opened(victim.path):
+    target.log.write_bytes(flipped(target.content, 5000, 1))
+    before = {p: p.read_bytes() for p in target.raft.iterdir() if not p.name.startswith("LOG")}
+    with pytest.raises(CorruptionError, match=rf"{target.log}: "), opened(target.path):
         pass
-    after = {p: p.read_bytes() for p in victim.raft.iterdir() if not p.name.startswith("LOG")}
+    after = {p: p.read_bytes() for p in target.raft.iterdir() if not p.name.startswith("LOG")}
     assert after == before
 
 
-def test_a_torn_record_of_a_real_start_is_dropped_for_good(victim: Victim, tmp_path: Path) -> None:
+def test_torn_record_stays_dropped_after_the_next_crash(target: Target, tmp_path: Path) -> None:
     """The log goes on from the record before, and is whole after the next crash."""
-    victim.log.write_bytes(victim.content[:-3])
+    target.log.write_bytes(target.content[:-3])
     path, copy = tmp_path / "d", tmp_path / "copy"
-    shutil.copytree(victim.path, path)
+    shutil.copytree(target.path, path)
     with as_after_a_crash(path, copy) as directory:
         assert directory.log.last_index() == LAST - 1
         directory.log.append([entry(LAST, 1), entry(LAST + 1, 1)])
@@ -207,24 +207,26 @@ def test_a_torn_record_of_a_real_start_is_dropped_for_good(victim: Victim, tmp_p
         assert directory.log.entries(1, LAST + 1, 1 << 30)[1:] == entries(2, LAST + 1)
 
 
-def test_records_larger_than_a_block_are_read(tmp_path: Path) -> None:
+def test_records_larger_than_a_block_are_read_and_a_missing_fragment_is_detected(
+    tmp_path: Path,
+) -> None:
     """Their pieces are put together; a piece that is missing is noticed."""
     with as_after_a_crash(tmp_path / "d", tmp_path / "copy") as directory:
         directory.bootstrap("c", configuration())
         for start in (2, 2000, 3000):
             directory.log.append(entries(directory.log.last_index() + 1, start + 1000))
         directory.log.sync()
-    victim = Victim(tmp_path / "copy")
-    assert len(victim.content) > 5 * BLOCK_BYTES
-    assert max(len(record) for record in victim.whole) > 2 * BLOCK_BYTES
-    check_checksums(victim.log)
-    for block in range(len(victim.content) // BLOCK_BYTES):
+    target = Target(tmp_path / "copy")
+    assert len(target.content) > 5 * BLOCK_BYTES
+    assert max(len(record) for record in target.records) > 2 * BLOCK_BYTES
+    check_checksums(target.log)
+    for block in range(len(target.content) // BLOCK_BYTES):
         start, end = block * BLOCK_BYTES, (block + 1) * BLOCK_BYTES
-        for middle in (b"", bytes(BLOCK_BYTES), victim.content[start:end] * 2):
-            assert victim.refuses(victim.content[:start] + middle + victim.content[end:])
+        for middle in (b"", bytes(BLOCK_BYTES), target.content[start:end] * 2):
+            assert target.rejects(target.content[:start] + middle + target.content[end:])
 
 
-def test_the_checksum_is_crc_32c_as_rocksdb_masks_it() -> None:
+def test_checksum_is_crc_32c_with_rocksdbs_mask() -> None:
     """The check value of the catalogue of CRCs, rotated by 15 bits, plus RocksDB's constant."""
     crc = 0xE3069283
     rotated = (crc >> 15 | crc << 17) & 0xFFFFFFFF
