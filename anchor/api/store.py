@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.listing import KeyPage, LockPage, ReadPosition
     from anchor.security.access_policy import AccessRecords
-    from anchor.storage.backup_format import BackupHeader
+    from anchor.storage.backup.file_format import BackupHeader
     from anchor.transport import TargetMember
 
 

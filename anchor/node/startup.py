@@ -27,7 +27,7 @@ from anchor.node.snapshots.receiving import SnapshotInbox
 from anchor.raft import Member, Options, Raft
 from anchor.replica.auto_compaction import MIN_REVISIONS_KEPT
 from anchor.storage import DataDirectory, StorageError
-from anchor.storage.recovery import latest_configuration
+from anchor.storage.backup.recovery import latest_configuration
 from anchor.system import allocator
 from anchor.transport import LocalMember, Transport, TransportOptions
 

@@ -6,7 +6,7 @@ A :class:`DataDirectory` is opened by one process, completely or not at all. It 
 ``raft.db``     RocksDB: the log, the term and the vote, synced before anything is acknowledged
 ``state/``      RocksDB: the state machine's data; it has no write-ahead log of its own
 ``snapshots/``  copies of the state at one entry, each of which replaces the log up to that entry
-``synced``      how much of ``raft.db`` is known to be durable: :mod:`~anchor.storage.sync_mark`
+``synced``      how much of ``raft.db`` is known to be durable: :mod:`~anchor.storage.log.sync_mark`
 ``ballast``     space that is reserved for votes on a full disk: :mod:`~anchor.storage.disk_space`
 ``lock``        locked by the process that has the directory open
 ==============  ====================================================================================
@@ -69,7 +69,7 @@ the start, read or scrub that finds it:
 - RocksDB verifies the checksum of each log record at start-up, and of each table block on reading.
 - RocksDB does not notice wrong lengths, holes or missing logs
   (:mod:`~anchor.storage.rocksdb_files.write_ahead_log`), or lost synced writes
-  (:mod:`~anchor.storage.sync_mark`). This package checks for them before RocksDB can attempt a
+  (:mod:`~anchor.storage.log.sync_mark`). This package checks for them before RocksDB can attempt a
   repair (:mod:`~anchor.storage.inspection`).
 - Every open checks the identity and format, that the log has no gaps, that the hard state is not
   older than the log, and that the state matches the log.
@@ -111,19 +111,19 @@ from anchor.storage.errors import (
     UnsupportedFormatError,
     translate_os,
 )
-from anchor.storage.memory_log import MemoryLog
-from anchor.storage.rocks_log import RocksLog
+from anchor.storage.log.memory_log import MemoryLog
+from anchor.storage.log.rocks_log import RocksLog
+from anchor.storage.log.stable import Identity
 from anchor.storage.scrub import Scrub
-from anchor.storage.snapshot_manifest import (
+from anchor.storage.snapshots.manifest import (
     SNAPSHOT_FORMAT,
     TABLE_SUFFIX,
     SnapshotManifest,
     checked_file,
 )
-from anchor.storage.snapshot_staging import SnapshotStaging
-from anchor.storage.snapshots import Snapshot, SnapshotStore
-from anchor.storage.stable import Identity
-from anchor.storage.state import RocksState
+from anchor.storage.snapshots.staging import SnapshotStaging
+from anchor.storage.snapshots.store import Snapshot, SnapshotStore
+from anchor.storage.state.database import RocksState
 
 __all__ = [
     "SNAPSHOT_FORMAT",

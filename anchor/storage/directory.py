@@ -14,7 +14,7 @@ from anchor.frozen import frozen
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
-from anchor.storage import formats, inspection, stable
+from anchor.storage import formats, inspection
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.disk_space import BALLAST_FILE, DiskSpace
 from anchor.storage.errors import (
@@ -24,6 +24,11 @@ from anchor.storage.errors import (
     translate_os,
 )
 from anchor.storage.hard_links import TableLinker
+from anchor.storage.log import stable
+from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, WriteCounts
+from anchor.storage.log.rocks_log import RocksLog
+from anchor.storage.log.stable import Identity
+from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.network_volume import HOLDER_FILE
 from anchor.storage.ownership import (
     FILE_SYSTEM_ENTRIES,
@@ -31,14 +36,10 @@ from anchor.storage.ownership import (
     permission_denied_message,
     warn_root,
 )
-from anchor.storage.raft_database import RaftBatch, RaftDatabase, WriteCounts
 from anchor.storage.rocks import SLICE_SPACE_FACTOR, sizes_on
-from anchor.storage.rocks_log import RocksLog
 from anchor.storage.scrub import Scrub
-from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
-from anchor.storage.stable import Identity
-from anchor.storage.state import RocksState
-from anchor.storage.sync_mark import SyncMark
+from anchor.storage.snapshots.store import Snapshot, SnapshotStore, metadata_of
+from anchor.storage.state.database import RocksState
 from anchor.storage.torn_tails import discard_torn_tails
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync_ancestors, sync_directory
@@ -148,7 +149,7 @@ class DataDirectory:
     ) -> None:
         """Atomically and durably set the cluster id and append the entries. Blocking.
 
-        Only :mod:`anchor.storage.recovery` may call this; it explains when that is safe.
+        Only :mod:`anchor.storage.backup.recovery` may call this; it explains when that is safe.
         """
         before = self.identity
         succeeds = before.succeeds if before.cluster_id == cluster_id else before.cluster_id

@@ -17,16 +17,16 @@ from typing import TYPE_CHECKING
 
 from anchor.raft import Configuration, EntryKind
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import stable
 from anchor.storage.errors import CorruptionError, StorageError, UnsupportedFormatError
+from anchor.storage.log import stable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
     from pathlib import Path
 
     from anchor.raft import Entry, HardState, LogStorage
-    from anchor.storage.rocks_log import RocksLog
-    from anchor.storage.stable import Identity
+    from anchor.storage.log.rocks_log import RocksLog
+    from anchor.storage.log.stable import Identity
 
 FORMAT_OF_PROTOCOL = {5: 2}
 """Each new protocol gets a new format. Protocols 1 to 4 share format 1."""

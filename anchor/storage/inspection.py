@@ -11,21 +11,22 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import FsmError, StateMachine
 from anchor.settings import VERSION
-from anchor.storage import formats, rocks, stable
+from anchor.storage import formats, rocks
 from anchor.storage.errors import CorruptionError, ForeignDirectoryError, UnsupportedFormatError
-from anchor.storage.raft_database import RaftDatabase
+from anchor.storage.log import stable
+from anchor.storage.log.raft_database import RaftDatabase
+from anchor.storage.log.stable import DIRECTORY_FORMAT, Identity
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.record_file import check_checksums
 from anchor.storage.rocksdb_files.write_ahead_log import check_write_ahead_logs
-from anchor.storage.stable import DIRECTORY_FORMAT, Identity
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from anchor.storage.raft_database import WriteCounts
-    from anchor.storage.rocks_log import RocksLog
-    from anchor.storage.state import RocksState
+    from anchor.storage.log.raft_database import WriteCounts
+    from anchor.storage.log.rocks_log import RocksLog
+    from anchor.storage.state.database import RocksState
 
 
 def inspect_raft_database(

@@ -3,8 +3,8 @@
 The binding holds the GIL in ``write``, ``get`` and ``create_checkpoint``, and releases it in
 ``flush_wal``, ``flush``, ``compact_range`` and ``close``. A write is therefore never synchronous.
 It goes to the page cache (a few µs, hub-safe), and is made durable by ``flush_wal`` in a native
-thread or by the kernel (:mod:`anchor.storage.kernel_sync`). Checkpoints bypass the binding
-(:mod:`anchor.storage.checkpoint`).
+thread or by the kernel (:mod:`anchor.storage.log.kernel_sync`). Checkpoints bypass the binding
+(:mod:`anchor.storage.state.checkpoint`).
 
 For the same reason RocksDB must never stall a write until a flush or compaction has finished: that
 would freeze the whole process. Its stall thresholds are out of reach, and the caller keeps the
@@ -200,7 +200,7 @@ def open_raft(path: Path, *, create: bool = False, read_only: bool = False) -> R
         family.set_block_based_table_factory(_log_tables(cache))
         family.set_compression_type(DBCompressionType.none())
         # Small, because every compaction rewrites the log's newest table: the write count
-        # (anchor.storage.raft_database) sorts after all entries.
+        # (anchor.storage.log.raft_database) sorts after all entries.
         family.set_target_file_size_base(8 * _MEBIBYTE)
     options = _database_options()
     options.create_if_missing(create)
@@ -225,7 +225,7 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
     """Open a generation of the state. Blocking."""
     options, sizes = _database_options(), sizes_on(path.parent)
     options.create_if_missing(create)
-    # Each snapshot parses it in Python, in at most 30 ms (anchor.storage.checkpoint).
+    # Each snapshot parses it in Python, in at most 30 ms (anchor.storage.state.checkpoint).
     options.set_max_manifest_file_size(_MEBIBYTE // 8)
     _configure_memtables(options, size_bytes=sizes.state_buffer_bytes)
     _configure_levels(options, sizes)

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from anchor.storage import rocks
 
 if TYPE_CHECKING:
-    from anchor.storage.raft_database import RaftDatabase
-    from anchor.storage.state import RocksState
+    from anchor.storage.log.raft_database import RaftDatabase
+    from anchor.storage.state.database import RocksState
 
 SLICE_SECONDS = 0.001
 

@@ -9,7 +9,7 @@ record on, provided that record was never synced. It discards a tail only if bot
 1. The damage has the shape of unwritten sectors (:mod:`~anchor.storage.rocksdb_files.unwritten`).
 2. Without the tail, the directory still has every write that is known to have been synced. The
    evidence is the sync mark, the receipts in the write-ahead logs, including those behind the hole
-   (:mod:`~anchor.storage.sync_receipt`), and the applied index of the state.
+   (:mod:`~anchor.storage.log.sync_receipt`), and the applied index of the state.
 
 One case cannot be decided without a second fsync for every write: the disk zeroes sectors of the
 last completed syncs, no later receipt survives, and the power fails before the kernel has written
@@ -32,10 +32,10 @@ from typing import TYPE_CHECKING
 
 from anchor.storage import inspection
 from anchor.storage.errors import CorruptionError, StorageError
-from anchor.storage.raft_database import RaftDatabase
-from anchor.storage.rocks_log import RocksLog
+from anchor.storage.log.raft_database import RaftDatabase
+from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.rocksdb_files.unwritten import Tail, find_tails
-from anchor.storage.state import RocksState
+from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync_file
 
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.storage.sync_mark import SyncMark
+    from anchor.storage.log.sync_mark import SyncMark
 
 
 def discard_torn_tails(

@@ -32,7 +32,7 @@ from anchor.raft.entry import Entry
 from anchor.raft.entry import EntryKind as LogEntryKind
 from anchor.replica.errors import Compacted, FutureRevision, Overloaded, PartialBatchError
 from anchor.storage import StorageError
-from anchor.storage.backup_format import BackupHeader
+from anchor.storage.backup.file_format import BackupHeader
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:

@@ -229,7 +229,7 @@ def _start_node() -> Store:
 
     from anchor.api.server import application as server  # noqa: PLC0415
     from tests.api.fakes import FakeStore  # noqa: PLC0415
-    from tests.api.people import delete_user, with_test_users  # noqa: PLC0415
+    from tests.api.users import delete_user, with_test_users  # noqa: PLC0415
 
     refusal = os.environ.get("TEST_START_ERROR")
     if refusal:
@@ -278,7 +278,7 @@ def main() -> int:
     if folder := os.environ.get("TEST_SECURE"):
         from anchor.api.net.tls_accept import TlsAcceptor  # noqa: PLC0415
         from anchor.security.credentials import Credentials  # noqa: PLC0415
-        from tests.security.folders import files_in  # noqa: PLC0415
+        from tests.security.pki import files_in  # noqa: PLC0415
 
         credentials = Credentials(files_in(Path(folder)), "node1")
         is_permissive = "TEST_PERMISSIVE" in os.environ

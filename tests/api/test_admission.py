@@ -36,7 +36,14 @@ from anchor.security.access_policy import (
 )
 from anchor.security.permissions import ALL_KEYS, Permissions, prefix_range
 from anchor.security.users import OPEN, hash_token, token_record_name
-from tests.api.callers import EVERYBODY, NDJSON_HEADERS, TABLE, USERS, SecuredApp, denial_status
+from tests.api.auth.secured_app import (
+    EVERYBODY,
+    NDJSON_HEADERS,
+    TABLE,
+    USERS,
+    SecuredApp,
+    denial_status,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -16,8 +16,8 @@ from anchor.cli import manual
 from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.transport import TargetMember
-from tests.api.asking import problem
 from tests.api.fakes import FakeStore
+from tests.api.problems import problem
 
 
 @pytest.fixture

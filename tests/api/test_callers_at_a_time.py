@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.api.auth.test_connections import *  # noqa: F403 - all its tests, with servers as below
+from tests.api.auth.test_connections import status_as
 from tests.api.serving import SLEEPS, serving
-from tests.api.test_callers import *  # noqa: F403 - all its tests, with servers as below
-from tests.api.test_callers import status_as
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -20,10 +20,10 @@ from anchor.api.frontend.balancing import (
     MAX_MAIN_TLS_CONNECTIONS,
 )
 from tests.api import test_lifecycle as lifecycle
+from tests.api.net.test_tls_accept import client_context, connect
 from tests.api.serving import FRONTS, SLEEPS, Server, eventually, serving
-from tests.api.test_tls import client_context, connect
 from tests.cluster.processes import children_of
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -8,9 +8,9 @@ import pytest
 
 from tests.api import test_lifecycle as lifecycle
 from tests.api.at_a_time import ASKED, WRITTEN
+from tests.api.net.test_sockets import *  # noqa: F403 - all its tests, with the servers below
+from tests.api.net.test_sockets import get, put, request
 from tests.api.serving import Client, Server, serving
-from tests.api.test_sockets import *  # noqa: F403 - all its tests, with the servers below
-from tests.api.test_sockets import get, put, request
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

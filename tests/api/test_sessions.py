@@ -15,8 +15,8 @@ from anchor.api.sessions import SessionId, cluster_digest, parse_session_id
 from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.settings import Settings
-from tests.api.asking import problem
 from tests.api.fakes import FakeStore
+from tests.api.problems import problem
 
 if TYPE_CHECKING:
     from anchor.fsm import KeyValue

@@ -29,22 +29,22 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING
 
-from tests.benchmarks import moments
-from tests.benchmarks.cases import cases_of, without_etcd
-from tests.benchmarks.chart import draw
-from tests.benchmarks.distance import links
-from tests.benchmarks.measuring import measure, measure_established, resident_mebibytes
-from tests.benchmarks.report import ETCD, PLAIN, Report
-from tests.benchmarks.stores import Anchor, Etcd, Store
+from tests.benchmarks.harness import lifecycle
+from tests.benchmarks.harness.cases import cases_of, without_etcd
+from tests.benchmarks.harness.distance import links
+from tests.benchmarks.harness.measuring import measure, measure_established, resident_mebibytes
+from tests.benchmarks.harness.report import ETCD, PLAIN, Report
+from tests.benchmarks.harness.stores import Anchor, Etcd, Store
+from tests.benchmarks.harness.wrk import milliseconds
+from tests.benchmarks.publishing.chart import draw
 from tests.benchmarks.tracing import trace
-from tests.benchmarks.wrk import milliseconds
 from tests.released.versions import NoHistoryError, sources_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from tests.benchmarks.cases import Case
-    from tests.benchmarks.measuring import Measurement
+    from tests.benchmarks.harness.cases import Case
+    from tests.benchmarks.harness.measuring import Measurement
 
 MAX_RUNS_FACTOR = 4  # multiplies the run count while the comparison with a limit is inconclusive
 # With --against, restart the clusters regularly: two clusters of the same code differ by several
@@ -196,15 +196,15 @@ def is_inconclusive(report: Report, case: Case, limit: float | None) -> bool:
 def measure_lifecycle(stores: Sequence[Store], runs: int, report: Report) -> None:
     """Measure idle CPU, failover time, and loading and restarting with a million keys."""
     for store in stores:
-        report.add("idle CPU (% of a core)", store.name, moments.idle_percent(store))
+        report.add("idle CPU (% of a core)", store.name, lifecycle.idle_percent(store))
     for _ in range(runs):
         for store in stores:
-            seconds = moments.failover_seconds(store)
+            seconds = lifecycle.failover_seconds(store)
             report.add("first write after kill -9 of the leader (s)", store.name, seconds)
     for store in stores:
-        for what, value in moments.load_many(store).items():
+        for what, value in lifecycle.load_many(store).items():
             report.add(what, store.name, value)
-        report.add("restart with 1,000,000 keys (s)", store.name, moments.restart_seconds(store))
+        report.add("restart with 1,000,000 keys (s)", store.name, lifecycle.restart_seconds(store))
 
 
 if __name__ == "__main__":

@@ -18,11 +18,11 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.benchmarks.cases import Case
-from tests.benchmarks.measuring import measure
-from tests.benchmarks.moments import MANY_KEYS
-from tests.benchmarks.stores import Anchor
-from tests.benchmarks.wrk import cpu_seconds
+from tests.benchmarks.harness.cases import Case
+from tests.benchmarks.harness.lifecycle import MANY_KEYS
+from tests.benchmarks.harness.measuring import measure
+from tests.benchmarks.harness.stores import Anchor
+from tests.benchmarks.harness.wrk import cpu_seconds
 from tests.cluster.processes import children_of, eventually
 
 if TYPE_CHECKING:

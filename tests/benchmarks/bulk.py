@@ -17,8 +17,8 @@ from typing import NamedTuple
 from anchor.client import Client
 from anchor.client.connections import Request
 from anchor.client.download import open_download
-from tests.benchmarks.stores import VALUE
-from tests.benchmarks.wrk import cpu_seconds
+from tests.benchmarks.harness.stores import VALUE
+from tests.benchmarks.harness.wrk import cpu_seconds
 from tests.cluster.processes import Cluster
 
 

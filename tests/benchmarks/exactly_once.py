@@ -20,10 +20,10 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.benchmarks.cases import KEYS
-from tests.benchmarks.keepalive import Clients
-from tests.benchmarks.stores import VALUE, Anchor
-from tests.benchmarks.wrk import LoadResult, cpu_seconds
+from tests.benchmarks.harness.cases import KEYS
+from tests.benchmarks.harness.keepalive import Clients
+from tests.benchmarks.harness.stores import VALUE, Anchor
+from tests.benchmarks.harness.wrk import LoadResult, cpu_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

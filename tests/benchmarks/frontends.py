@@ -18,8 +18,8 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.benchmarks.stores import VALUE
-from tests.benchmarks.wrk import cpu_seconds, run_wrk
+from tests.benchmarks.harness.stores import VALUE
+from tests.benchmarks.harness.wrk import cpu_seconds, run_wrk
 from tests.cluster.processes import Cluster, children_of, running_cluster
 
 if TYPE_CHECKING:

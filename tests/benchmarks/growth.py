@@ -21,13 +21,13 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from tests.benchmarks.cases import Case
-from tests.benchmarks.measuring import measure, measure_established, resident_mebibytes
-from tests.benchmarks.moments import restart_seconds
-from tests.benchmarks.report import OURS, Report
-from tests.benchmarks.stores import Anchor
-from tests.benchmarks.watching import watching
-from tests.benchmarks.wrk import cpu_seconds
+from tests.benchmarks.harness.cases import Case
+from tests.benchmarks.harness.lifecycle import restart_seconds
+from tests.benchmarks.harness.measuring import measure, measure_established, resident_mebibytes
+from tests.benchmarks.harness.report import OURS, Report
+from tests.benchmarks.harness.stores import Anchor
+from tests.benchmarks.harness.watching import watching
+from tests.benchmarks.harness.wrk import cpu_seconds
 from tests.cluster.processes import eventually
 
 KINDS = ("write", "read", "lease")

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from anchor.client import Client
-from tests.benchmarks.stores import VALUE
+from tests.benchmarks.harness.stores import VALUE
 from tests.cluster.processes import Cluster, children_of
 
 MANY_CLIENTS = 9_900

@@ -18,15 +18,15 @@ import textwrap
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.benchmarks import sentences, tables
-from tests.benchmarks.chart import draw
-from tests.benchmarks.machine import describe
-from tests.benchmarks.pieces import JOBS, ROOT, CannotRunError, Results
+from tests.benchmarks.publishing import sentences, tables
+from tests.benchmarks.publishing.chart import draw
+from tests.benchmarks.publishing.jobs import JOBS, ROOT, CannotRunError, Results
+from tests.benchmarks.publishing.machine import describe
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from tests.benchmarks.pieces import Result
+    from tests.benchmarks.publishing.jobs import Result
 
 PAGE, CHART = ROOT / "anchor/manual/performance.md", ROOT / "examples/speed.svg"
 DIRECTORY = Path("/var/tmp/anchor-benchmarks")  # noqa: S108 - must survive a reboot

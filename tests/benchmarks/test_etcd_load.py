@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.benchmarks.cases import ETCD_KINDS, Case
 from tests.benchmarks.etcd_load import run_etcd_load
+from tests.benchmarks.harness.cases import ETCD_KINDS, Case
 from tests.cluster.processes import running_cluster
 
 if TYPE_CHECKING:

@@ -9,12 +9,12 @@ import pytest
 
 from anchor.cli import manual
 from tests.benchmarks import page
-from tests.benchmarks.cases import WAN_CASES, Case, cases_of, without_etcd
-from tests.benchmarks.chart import draw
 from tests.benchmarks.growth import BASELINE, KINDS, ROWS
-from tests.benchmarks.measuring import Measurement
-from tests.benchmarks.pieces import JOBS, CannotRunError, Job, Result, Results
-from tests.benchmarks.report import ETCD, OURS, Report
+from tests.benchmarks.harness.cases import WAN_CASES, Case, cases_of, without_etcd
+from tests.benchmarks.harness.measuring import Measurement
+from tests.benchmarks.harness.report import ETCD, OURS, Report
+from tests.benchmarks.publishing.chart import draw
+from tests.benchmarks.publishing.jobs import JOBS, CannotRunError, Job, Result, Results
 
 if TYPE_CHECKING:
     from pathlib import Path

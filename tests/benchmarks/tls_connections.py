@@ -25,8 +25,8 @@ from statistics import median
 from urllib.parse import urlsplit
 
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
-from tests.benchmarks.stores import Anchor
-from tests.benchmarks.wrk import cpu_seconds
+from tests.benchmarks.harness.stores import Anchor
+from tests.benchmarks.harness.wrk import cpu_seconds
 
 PAUSE_SECONDS = 0.01
 PROBE_SECONDS = 12  # longer than the burst lasts

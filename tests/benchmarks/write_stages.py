@@ -36,7 +36,7 @@ from anchor.node.startup import ENTRIES_PER_STATE_WRITE
 from anchor.raft import Entry, EntryKind
 from anchor.storage import RocksState
 from tests.api.fakes import FakeStore
-from tests.benchmarks.stores import VALUE
+from tests.benchmarks.harness.stores import VALUE
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.client.waiting import client_kind, pytest_generate_tests
+from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -12,7 +12,7 @@ import pytest
 
 from anchor.client import Client, Unreachable
 from anchor.security.credentials import load
-from tests.security.folders import create_pki, files_in
+from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

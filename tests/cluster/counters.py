@@ -21,9 +21,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.cluster.counting import ClientStats, CounterClient, ServerError
+from tests.cluster.harness.counter_client import ClientStats, CounterClient, ServerError
+from tests.cluster.harness.leader_faults import LeaderFaults
 from tests.cluster.processes import Cluster, eventually, running_cluster
-from tests.cluster.strikes import LeaderFaults
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from anchor.system.failpoints import POINTS, VARIABLE
-from tests.cluster.load import Writers, missing_keys
+from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import READY_SECONDS, Cluster, eventually, running_cluster
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.cluster.load import COMMIT_UNKNOWN, WriteError, Writers, missing_keys
+from tests.cluster.harness.writers import COMMIT_UNKNOWN, WriteError, Writers, missing_keys
 from tests.cluster.processes import Cluster, eventually, running_cluster
 
 MAX_FAILOVER_SECONDS = 3.0

@@ -27,8 +27,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.configurations import ConfigurationMonitor
-from tests.cluster.load import Writers, missing_keys
+from tests.cluster.harness.configuration_monitor import ConfigurationMonitor
+from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually
 from tests.ports import free_ports
 

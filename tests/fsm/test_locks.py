@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from anchor.fsm import Lifetime, ListQuery, Status, Write, list_locks, session_id
-from tests.fsm.history import TOKEN, Driver
+from tests.fsm.driver import TOKEN, Driver
 
 
 def test_listing_locks_reads_one_key_per_session() -> None:

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from anchor.fsm import SessionSequence, StateMachine, Status, Write, session_id
 from anchor.fsm.write_buffer import MAX_BYTES, WriteBuffer
+from tests.fsm.driver import TOKEN, Driver
 from tests.fsm.entries import command, entry_of, put
-from tests.fsm.history import TOKEN, Driver
 from tests.fsm.stores import DictStore
 
 KEYS = st.binary(max_size=2)

@@ -79,7 +79,7 @@ def recording() -> Path:
     """Return the seeds recorded from a real cluster. They are kept so that replays work."""
     directory = CACHE_DIRECTORY / "recording"
     if not directory.exists():
-        from tests.fuzzing.heard import record  # noqa: PLC0415 - after gevent's monkey patching
+        from tests.fuzzing.support.recording import record  # noqa: PLC0415 - after gevent's monkey patching
 
         record(directory)
     return directory

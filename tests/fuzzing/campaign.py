@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from tests.fuzzing.mutation import Mutator
+from tests.fuzzing.mutators.mutator import Mutator
 from tests.fuzzing.target import Finding
 
 if TYPE_CHECKING:

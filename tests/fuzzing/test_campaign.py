@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.fuzzing.campaign import Campaign, Hung, time_limit
-from tests.fuzzing.choices import Choices
-from tests.fuzzing.conversation import sample_messages
-from tests.fuzzing.fields import mutate_protobuf_field, parse
+from tests.fuzzing.mutators.choices import Choices
+from tests.fuzzing.mutators.protobuf_fields import mutate_protobuf_field, parse
+from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target
 
 if TYPE_CHECKING:

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 
-from tests.fuzzing import member
-from tests.fuzzing.mutation import Mutator
+from tests.fuzzing.mutators.mutator import Mutator
+from tests.fuzzing.targets import member
 
 if TYPE_CHECKING:
     import random

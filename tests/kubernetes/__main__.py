@@ -28,15 +28,20 @@ def main() -> int:
         command = [str(python), "-m", "tests.kubernetes", *sys.argv[1:]]
         return subprocess.run(command, cwd=ROOT, check=False).returncode
     # These modules need the test environment's packages.
-    from tests.kubernetes import checking, plain, rendering, running  # noqa: PLC0415
+    from tests.kubernetes import (
+        plain,  # noqa: PLC0415
+        rendering,  # noqa: PLC0415
+        running,  # noqa: PLC0415
+        validation,  # noqa: PLC0415
+    )
 
     if arguments.render:
         plain.write(Path(arguments.render))
         return 0
     problems = [
         f"Kubernetes {version} rejects {error}"
-        for version in (checking.OLDEST, checking.NEWEST)
-        for error in checking.schema_errors(rendering.render(), version)
+        for version in (validation.OLDEST, validation.NEWEST)
+        for error in validation.schema_errors(rendering.render(), version)
     ]
     if not problems and (obstacle := running.why_unavailable()):
         problems = [obstacle]

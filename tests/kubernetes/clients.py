@@ -17,9 +17,9 @@ from typing import Self
 from tests.cluster.processes import NodeProcess, eventually
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
-from tests.soak.asking import Certainty, HttpConnection
-from tests.soak.keys import Keys
-from tests.soak.requests import Request
+from tests.soak.workloads.connection import Certainty, HttpConnection
+from tests.soak.workloads.keys import Keys
+from tests.soak.workloads.requests import Request
 
 PAUSE_SECONDS = 0.02
 TIMEOUT_SECONDS = 1.0  # after this, the client continues on a new connection

@@ -13,9 +13,9 @@ from copy import deepcopy
 from typing import TYPE_CHECKING, Self
 
 from tests.cluster.processes import eventually
-from tests.kubernetes import api
+from tests.kubernetes import secrets_api
 from tests.kubernetes.controller import StatefulSet
-from tests.kubernetes.names import DOMAIN, DnsServer, resolv_conf
+from tests.kubernetes.dns import DOMAIN, DnsServer, resolv_conf
 from tests.kubernetes.network import NODE_ADDRESS, Network, ServiceRoute
 from tests.kubernetes.pods import Pod
 from tests.kubernetes.policies import allowed_ports_of, rules_of
@@ -46,9 +46,11 @@ class Kubernetes:
         self.volumes = Volumes(directory / "volumes", self.find)
         self.sets: dict[str, StatefulSet] = {}
         self._jobs: list[Pod] = []
-        own = {"ports": [{"name": "https", "port": 443, "targetPort": api.PORT}]}
-        self._objects: dict[tuple[str, str], Manifest] = {("Service", api.SERVICE): {"spec": own}}
-        self._addresses = {api.SERVICE: self.network.allocate_service_address()}
+        own = {"ports": [{"name": "https", "port": 443, "targetPort": secrets_api.PORT}]}
+        self._objects: dict[tuple[str, str], Manifest] = {
+            ("Service", secrets_api.SERVICE): {"spec": own}
+        }
+        self._addresses = {secrets_api.SERVICE: self.network.allocate_service_address()}
         self._numbers = itertools.count()
         self._lock = threading.RLock()
         self._changed = threading.Event()
@@ -58,7 +60,7 @@ class Kubernetes:
         (directory / "resolv.conf").write_text(resolv_conf(self.domain))
         bind = ("mount", "--bind", directory / "resolv.conf", "/etc/resolv.conf")
         subprocess.run(bind, check=True)
-        self.api = api.SecretsApi(self, directory / "api")
+        self.api = secrets_api.SecretsApi(self, directory / "api")
         self._threads = [
             threading.Thread(target=run, daemon=True)
             for run in (self._control, self._update_network)
@@ -244,7 +246,7 @@ class Kubernetes:
                     (pod.address, pod.containers[0].port(target))
                     for pod in self._endpoints(service)
                 )
-                if name == api.SERVICE:
+                if name == secrets_api.SERVICE:
                     targets = ((NODE_ADDRESS, target),)
                 yield ServiceRoute(self._addresses[name], port["port"], targets)
 

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.processes import children_of, eventually
 from tests.kubernetes import container as launcher
-from tests.kubernetes.api import ACCOUNT_DIRECTORY
 from tests.kubernetes.network import NAMESPACES
 from tests.kubernetes.probes import Probe
+from tests.kubernetes.secrets_api import ACCOUNT_DIRECTORY
 from tests.kubernetes.specification import command_of, environment_of, security_of
 
 if TYPE_CHECKING:

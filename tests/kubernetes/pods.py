@@ -6,17 +6,17 @@ import threading
 from typing import TYPE_CHECKING, Protocol
 
 from tests.cluster.processes import eventually
+from tests.kubernetes.dns import resolv_conf
 from tests.kubernetes.kubelet import GRACE_SECONDS, Container
-from tests.kubernetes.names import resolv_conf
 from tests.kubernetes.network import NODE_ADDRESS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-    from tests.kubernetes.api import SecretsApi
     from tests.kubernetes.images import Image
     from tests.kubernetes.network import Network
+    from tests.kubernetes.secrets_api import SecretsApi
     from tests.kubernetes.volumes import Manifest, Volumes
 
 

@@ -19,14 +19,14 @@ from typing import TYPE_CHECKING
 
 from build_zipapp import ROOT
 from tests import nftables
-from tests.kubernetes import images, scenarios, spoilt_volumes
+from tests.kubernetes import images, scenarios, volume_faults
 from tests.kubernetes.cluster import Kubernetes
-from tests.kubernetes.story import Deployment
+from tests.kubernetes.deployment import Deployment
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-SCENARIOS = {**scenarios.SCENARIOS, **spoilt_volumes.SCENARIOS}
+SCENARIOS = {**scenarios.SCENARIOS, **volume_faults.SCENARIOS}
 NEW_NAMESPACES = ("--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 

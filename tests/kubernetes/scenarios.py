@@ -9,14 +9,14 @@ import yaml
 
 from tests.cluster.processes import eventually
 from tests.kubernetes import plain
+from tests.kubernetes.deployment import SET, VOLUME, Scenarios
 from tests.kubernetes.rendering import render
-from tests.kubernetes.story import SET, VOLUME, Scenarios
 from tests.released.versions import RELEASED
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from tests.kubernetes.story import Deployment
+    from tests.kubernetes.deployment import Deployment
     from tests.kubernetes.volumes import Manifest
 
 TIMEOUT_SECONDS = 180.0

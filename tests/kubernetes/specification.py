@@ -9,7 +9,7 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tests.kubernetes import api
+from tests.kubernetes import secrets_api
 from tests.kubernetes.volumes import content_of, field_of
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ def environment_of(
     """Return the environment. ``services`` holds the name, address and ports of each Service."""
     found = {"HOSTNAME": pod["metadata"]["name"], "HOME": "/", **image.environment}
     for name, address, ports in services:
-        if name == api.SERVICE or pod["spec"].get("enableServiceLinks", True):
+        if name == secrets_api.SERVICE or pod["spec"].get("enableServiceLinks", True):
             found.update(_links(name, address, ports))
     for source in container.get("envFrom", ()):
         kind, requested = _reference(source)

@@ -16,9 +16,16 @@ from anchor.cli import manual
 from anchor.cli.parse import RunNode, RunSecure, RunSnapshot, RunSubcommand, parse_command_line
 from anchor.settings import VERSION
 from tests.kubernetes import plain
-from tests.kubernetes.checking import NEWEST, OLDEST, pod_of, reference_errors, schema_errors, title
 from tests.kubernetes.rendering import CHART, ROOT, Release, releases
 from tests.kubernetes.rendering import render_errors as refused
+from tests.kubernetes.validation import (
+    NEWEST,
+    OLDEST,
+    pod_of,
+    reference_errors,
+    schema_errors,
+    title,
+)
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -14,9 +14,9 @@ from cryptography import x509
 
 from anchor.security.certificates import CertificateAuthority
 from tests.kubernetes.api_server import ApiServer
-from tests.kubernetes.checking import title
 from tests.kubernetes.releasing import Step, release_all
 from tests.kubernetes.rendering import ROOT, render
+from tests.kubernetes.validation import title
 
 if TYPE_CHECKING:
     from collections.abc import Callable

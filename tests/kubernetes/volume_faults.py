@@ -13,15 +13,15 @@ import signal
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tests.cluster.power import fill
+from tests.cluster.harness.loop_disk import fill
 from tests.cluster.processes import children_of, eventually
 from tests.kubernetes.cluster import TIMEOUT_SECONDS
-from tests.kubernetes.story import SET, VOLUME, Scenarios
+from tests.kubernetes.deployment import SET, VOLUME, Scenarios
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.kubernetes.story import Deployment
+    from tests.kubernetes.deployment import Deployment
 
 VOLUME_BYTES = 256 << 20
 

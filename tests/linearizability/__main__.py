@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.linearizability.checker import check
-from tests.linearizability.made import generate_history
-from tests.linearizability.page import render_html
+from tests.linearizability.generator import generate_history
 from tests.linearizability.recording import read_history
+from tests.linearizability.report.page import render_html
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

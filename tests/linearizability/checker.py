@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tests.linearizability.contradictions import contradiction_in
 from tests.linearizability.history import Kind, Operation, Outcome
+from tests.linearizability.report.text import render_text
 from tests.linearizability.search import Search
-from tests.linearizability.smallest import shrink, without_condition
-from tests.linearizability.text import render_text
+from tests.linearizability.shrinking import shrink, without_condition
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -6,7 +6,7 @@ from itertools import permutations
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.linearizability.history import Kind, Operation, Outcome
-from tests.linearizability.wording import any_of, describe_operation, describe_state
+from tests.linearizability.report.labels import any_of, describe_operation, describe_state
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -6,8 +6,8 @@ from math import inf
 
 from hypothesis import strategies as st
 
+from tests.linearizability.generator import Register
 from tests.linearizability.history import Kind, Operation, Outcome
-from tests.linearizability.made import Register
 
 MAX_OPERATIONS = 6
 DISTANCE = 10  # between the instants at which two operations take effect

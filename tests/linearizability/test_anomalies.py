@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.linearizability.brute_force import observed_etags
+from tests.linearizability.builders import delete, get, lasting, lost, put, rejected
 from tests.linearizability.checker import check
-from tests.linearizability.requests import delete, get, lasting, lost, put, rejected
 from tests.linearizability.search import Search
-from tests.linearizability.smallest import sources_of, without
+from tests.linearizability.shrinking import sources_of, without
 
 if TYPE_CHECKING:
     from tests.linearizability.history import Operation

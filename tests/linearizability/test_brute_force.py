@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from tests.linearizability.brute_force import is_linearizable, observed_etags
 from tests.linearizability.checker import check
 from tests.linearizability.search import Search
-from tests.linearizability.smallest import sources_of, without, without_condition
+from tests.linearizability.shrinking import sources_of, without, without_condition
 from tests.linearizability.strategies import (
     any_histories,
     nearly_valid_histories,

@@ -8,10 +8,10 @@ from collections import defaultdict
 import pytest
 
 from tests.linearizability.brute_force import observed_etags
+from tests.linearizability.builders import get, put
 from tests.linearizability.checker import check
+from tests.linearizability.generator import generate_history
 from tests.linearizability.history import Kind, Operation
-from tests.linearizability.made import generate_history
-from tests.linearizability.requests import get, put
 from tests.linearizability.search import Search
 
 

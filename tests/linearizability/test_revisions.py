@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.linearizability.builders import delete, get, lost, put, rejected
 from tests.linearizability.checker import check
 from tests.linearizability.history import Kind, Operation, Outcome
-from tests.linearizability.requests import delete, get, lost, put, rejected
 from tests.linearizability.revisions import State, check_revisions
 
 

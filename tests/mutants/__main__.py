@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.mutants.judging import Verdict, check_mutant, pytest_arguments, try_runs
+from tests.mutants.checking import Verdict, check_mutant, pytest_arguments, try_runs
 from tests.mutants.mutant import Mutant, Tested
 from tests.mutants.sources import ROOT, copy_sources
 from tests.mutants.table import MUTANTS

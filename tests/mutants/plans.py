@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm import Compact
-from tests.simulation.faults import (
+from tests.simulation.faults.admin import ChangeMembers, Compaction, Join, LeadershipTransfer
+from tests.simulation.faults.basic import (
     ANY,
     FOLLOWER,
     LEADER,
@@ -22,16 +23,15 @@ from tests.simulation.faults import (
     Pause,
     SlowDisk,
 )
-from tests.simulation.moments import Trigger
-from tests.simulation.network import NetworkConditions
-from tests.simulation.operators import ChangeMembers, Compaction, Join, LeadershipTransfer
+from tests.simulation.faults.triggers import Trigger
 from tests.simulation.plan import FAULT_PHASE_MS, Plan
-from tests.simulation.requests import Deduplication
+from tests.simulation.workloads.requests import Deduplication
+from tests.simulation.world.network import NetworkConditions
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.simulation.faults import Fault
+    from tests.simulation.faults.basic import Fault
 
 
 def repeated(

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from tests.mutants.elections import ELECTIONS
-from tests.mutants.encryption import TLS
-from tests.mutants.etcd import ETCD
-from tests.mutants.history import HISTORY
-from tests.mutants.locks import LOCKS
-from tests.mutants.membership import MEMBERSHIP
-from tests.mutants.memory import STALE_DIRECTORIES
-from tests.mutants.owners import OWNERSHIP
-from tests.mutants.parsers import PARSERS
-from tests.mutants.reads import READS
-from tests.mutants.replication import REPLICATION
-from tests.mutants.rights import AUTHORIZATION
-from tests.mutants.state import STATE
-from tests.mutants.storage import STORAGE
-from tests.mutants.writes import WRITES
+from tests.mutants.catalog.authorization import AUTHORIZATION
+from tests.mutants.catalog.elections import ELECTIONS
+from tests.mutants.catalog.etcd import ETCD
+from tests.mutants.catalog.history import HISTORY
+from tests.mutants.catalog.locks import LOCKS
+from tests.mutants.catalog.membership import MEMBERSHIP
+from tests.mutants.catalog.ownership import OWNERSHIP
+from tests.mutants.catalog.parsers import PARSERS
+from tests.mutants.catalog.reads import READS
+from tests.mutants.catalog.replication import REPLICATION
+from tests.mutants.catalog.stale_directories import STALE_DIRECTORIES
+from tests.mutants.catalog.state import STATE
+from tests.mutants.catalog.storage import STORAGE
+from tests.mutants.catalog.tls import TLS
+from tests.mutants.catalog.writes import WRITES
 
 ALL = (
     *ELECTIONS,

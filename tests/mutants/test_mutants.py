@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.mutants import mutant
-from tests.mutants.judging import Verdict, check_mutant
+from tests.mutants.checking import Verdict, check_mutant
 from tests.mutants.mutant import Mutant
 from tests.mutants.sources import PACKAGE, ROOT, mutated
 from tests.mutants.table import ALL, MUTANTS

@@ -12,7 +12,7 @@ from anchor.fsm import encode_put
 from anchor.node.node import Node
 from anchor.node.requests.blocking import Serving
 from anchor.replica.errors import PermissionsChanged, Stopping
-from tests.node.test_space import MIB, FakeDisk
+from tests.node.diskspace.test_monitor import MIB, FakeDisk
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

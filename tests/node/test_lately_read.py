@@ -6,7 +6,7 @@ import random
 
 from anchor.fsm import Lifetime, Write
 from anchor.node.requests.read_cache import MOST_BYTES, MOST_RECORDS, PAUSE_KEYS, LatelyRead
-from tests.fsm.history import TTL_MS, Driver
+from tests.fsm.driver import TTL_MS, Driver
 
 KEYS = [b"%d" % number for number in range(30)]
 

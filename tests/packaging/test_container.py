@@ -9,7 +9,7 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from tests.cli.test_first_process import NAMESPACE, needs_namespaces
+from tests.cli.process.test_pid1 import NAMESPACE, needs_namespaces
 from tests.cluster.processes import children_of, eventually
 from tests.packaging.conftest import PYTHON
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.packaging.conftest import PYTHON, run, serve
 from tests.ports import consecutive_ports
-from tests.tui.terminal import Terminal
+from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

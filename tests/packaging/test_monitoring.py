@@ -18,7 +18,7 @@ from tests.api.fakes import FakeStore
 from tests.node.fake_node import FakeNode
 from tests.packaging.conftest import ROOT
 from tests.prometheus import promtool
-from tests.security.folders import create_pki, files_in
+from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

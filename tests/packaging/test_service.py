@@ -9,7 +9,7 @@ import pytest
 
 from tests.cluster.processes import eventually
 from tests.packaging.conftest import PYTHON
-from tests.packaging.machine import Machine, why_unavailable
+from tests.packaging.systemd_machine import Machine, why_unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

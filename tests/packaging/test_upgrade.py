@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.network import Network
+from tests.cluster.harness.network import Network
 from tests.debian import require_packages
 from tests.packaging.conftest import ROOT
 from tests.ports import free_ports

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 
 from anchor.raft import InstallSnapshot, Message, Options, RejectedError
 from tests.raft.harness import Cluster, configuration
-from tests.raft.lossy import NO_FAULTS, LossyNetwork, NetworkFaults
+from tests.raft.lossy_network import NO_FAULTS, LossyNetwork, NetworkFaults
 
 if TYPE_CHECKING:
     from tests.raft.server import Server

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
 from tests.ports import free_ports
-from tests.released.belongings import read_dataset, store_sample_data
+from tests.released.dataset import read_dataset, store_sample_data
 from tests.released.running import run_script, run_subcommand
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from tests.released.belongings import Dataset, Write
+    from tests.released.dataset import Dataset, Write
 
 
 def test_data_directories_and_a_backup_of_a_release_open_with_identical_contents(

@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
+from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import NodeProcess, bootstrap_single_node
-from tests.cluster.secure import make_secure
-from tests.etcd.real import Stubs
-from tests.etcd.requests import RequestGenerator
-from tests.etcd.test_like_etcd import _normalized_call
+from tests.etcd.compatibility.random_requests import RequestGenerator
+from tests.etcd.compatibility.test_kv import _normalized_call
+from tests.etcd.servers import Stubs
 from tests.ports import free_ports
 from tests.released.history import history_commands, read_history, write_history
 from tests.released.routes import RouteRecorder
-from tests.released.test_turning_back import start
+from tests.released.subcommands import run_subcommands
+from tests.released.test_restore import start
 from tests.released.transcripts import ANY, REVISIONS, Step, differences, normalized
-from tests.released.verbs import run_subcommands
 from tests.released.versions import RELEASED
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -8,7 +8,7 @@ from anchor.settings import NEWEST_PROTOCOL
 from tests.released.running import run_subcommand
 from tests.released.test_data import run_snapshot
 from tests.released.test_history import single_node
-from tests.released.test_turning_back import start
+from tests.released.test_restore import start
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -25,8 +25,8 @@ from tests.released.routes import (
     exercise_without_leader,
 )
 from tests.released.running import run_script
+from tests.released.subcommands import every_subcommand, run_subcommands, without_a_leader
 from tests.released.transcripts import Step, differences, normalized
-from tests.released.verbs import every_subcommand, run_subcommands, without_a_leader
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -8,8 +8,8 @@ import pytest
 
 from anchor.client import Client
 from anchor.settings import NEWEST_PROTOCOL
+from tests.cluster.backups.test_repeated_restore import check_watch_fails, write
 from tests.cluster.processes import READY_SECONDS, NodeProcess, bootstrap_single_node, eventually
-from tests.cluster.test_turning_back import check_watch_fails, write
 from tests.ports import free_ports
 from tests.released.conftest import only_oldest
 from tests.released.test_data import run_snapshot

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from tests.cluster.members.test_changes import post
+from tests.cluster.members.test_rollback import refuses_to_start, rolled_back, write
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
-from tests.cluster.test_membership import post
-from tests.cluster.test_old_copy import refuses_to_start, rolled_back, write
 from tests.released.conftest import only_oldest
 from tests.released.test_upgrade import restart
 

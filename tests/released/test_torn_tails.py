@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.storage import CorruptionError
-from tests.storage.building import NODE_ID, opened
+from tests.storage.builders import NODE_ID, opened
 from tests.storage.test_torn_tails import PAGE_BYTES, newest_log, zero
 
 if TYPE_CHECKING:

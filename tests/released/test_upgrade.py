@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Self
 
 from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.counters import COUNTERS, RunResult, counters_on
-from tests.cluster.counting import CounterClient
-from tests.cluster.load import Writers
+from tests.cluster.harness.counter_client import CounterClient
+from tests.cluster.harness.writers import Writers
 from tests.cluster.membership import missing_anywhere
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
 from tests.released.conftest import only_oldest
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,7 +11,7 @@ import pytest
 
 from anchor.security.cert_chain import preload_chain
 from anchor.security.certificates import CertificateAuthority
-from tests.security.folders import intermediate_ca
+from tests.security.pki import intermediate_ca
 
 pytestmark = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="needs memfd_create")
 

@@ -20,7 +20,7 @@ from anchor.security.certificates import CertificateAuthority, KeyPair
 from anchor.security.credentials import BadCredentials, Credentials, load
 from anchor.security.names import CA_FILE, CA_KEY_FILE, NODE_FILES
 from anchor.settings import CredentialFiles
-from tests.security.folders import create_pki, files_in, intermediate_ca
+from tests.security.pki import create_pki, files_in, intermediate_ca
 
 if TYPE_CHECKING:
     from pathlib import Path

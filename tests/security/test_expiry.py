@@ -16,7 +16,7 @@ from anchor.security import pki_directory
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.credentials import BadCredentials, Credentials
 from anchor.security.names import CA_FILE, CA_KEY_FILE
-from tests.security.folders import create_pki, files_in
+from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

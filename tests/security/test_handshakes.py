@@ -16,7 +16,7 @@ from anchor.security import handshakes
 from anchor.security.credentials import load
 from anchor.security.handshakes import TlsHandshake, run_handshake
 from anchor.security.tls import RECORD_BYTES
-from tests.security.folders import create_pki, files_in
+from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -15,7 +15,7 @@ from gevent import socket as green
 from anchor.security.credentials import load
 from anchor.security.handshakes import run_handshake
 from anchor.security.tls import RECORD_BYTES, TlsStream
-from tests.security.folders import create_pki, files_in
+from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

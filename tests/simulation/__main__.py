@@ -14,8 +14,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 from zlib import crc32
 
-from tests.simulation.seeds import run_in_parallel, run_seeds
-from tests.simulation.shrinking import Reduction
+from tests.simulation.report.shrinking import Reduction
+from tests.simulation.runner import run_in_parallel, run_seeds
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

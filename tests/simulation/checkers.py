@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from anchor.raft import Configuration
     from tests.raft.server import Server
-    from tests.simulation.node import Node
+    from tests.simulation.world.node import Node
 
 MAX_PROMOTION_LAG = 100  # entries; the product promotes a learner only when its lag is smaller
 

@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING
 from anchor.fsm import Compact
 from anchor.replica.replica import KEEP_ALL_HISTORY
 from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
-from tests.simulation import faults, lost_disks, old_copies, operators
-from tests.simulation.faults import ANY, FOLLOWER, LEADER, TRIGGERING, Fault
-from tests.simulation.moments import Trigger
-from tests.simulation.network import RELIABLE, NetworkConditions
-from tests.simulation.node import TICK_MS
-from tests.simulation.requests import Deduplication
+from tests.simulation.faults import admin, lost_disk, rollback
+from tests.simulation.faults import basic as faults
+from tests.simulation.faults.basic import ANY, FOLLOWER, LEADER, TRIGGERING, Fault
+from tests.simulation.faults.triggers import Trigger
+from tests.simulation.workloads.requests import Deduplication
+from tests.simulation.world.network import RELIABLE, NetworkConditions
+from tests.simulation.world.node import TICK_MS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -110,7 +111,7 @@ def generate_plan(seed: int) -> Plan:
     if "join" in kinds:
         kinds += ["members", "members"]  # several, so that changes overlap
     bad_clocks = rng.random() < 0.1
-    upgrades = (operators.Upgrade(FAULT_PHASE_MS * rng.random()),) * (rng.random() < 0.2)
+    upgrades = (admin.Upgrade(FAULT_PHASE_MS * rng.random()),) * (rng.random() < 0.2)
     plan = Plan(
         seed,
         voters=rng.choice((3, 3, 3, 4, 5)),
@@ -218,13 +219,11 @@ _KINDS: dict[str, FaultFactory] = {
     "storm": lambda rng, at_ms, target: faults.DegradedNetwork(
         at_ms, target, rng.uniform(200, 2000), _draw_network(rng)
     ),
-    "lost disk": _with_duration(lost_disks.LostDisk, 0, 1000),
-    "old copy": _with_duration(old_copies.DiskRollback, 100, 3000),
-    "transfer": _with_duration(operators.LeadershipTransfer, 0, 0),
-    "snapshot": lambda rng, at_ms, target: operators.Snapshot(
-        at_ms, target, 0, rng.choice((0, 0, 5))
-    ),
-    "forget": _with_duration(operators.Compaction, 0, 0),
-    "members": _with_duration(operators.ChangeMembers, 500, 3000),
-    "join": _with_duration(operators.Join, 500, 3000),
+    "lost disk": _with_duration(lost_disk.LostDisk, 0, 1000),
+    "old copy": _with_duration(rollback.DiskRollback, 100, 3000),
+    "transfer": _with_duration(admin.LeadershipTransfer, 0, 0),
+    "snapshot": lambda rng, at_ms, target: admin.Snapshot(at_ms, target, 0, rng.choice((0, 0, 5))),
+    "forget": _with_duration(admin.Compaction, 0, 0),
+    "members": _with_duration(admin.ChangeMembers, 500, 3000),
+    "join": _with_duration(admin.Join, 500, 3000),
 }

@@ -16,7 +16,7 @@ from anchor.fsm.encoding.commands import decode_batch
 from tests.fsm.model import Model
 from tests.linearizability.revisions import State
 from tests.raft.invariants import require
-from tests.simulation.ending import ExpiryModel, without_queue_position
+from tests.simulation.workloads.ttl import ExpiryModel, without_queue_position
 
 if TYPE_CHECKING:
     import random

@@ -11,9 +11,9 @@ from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.simulation.explaining import explain, replay_command, report_run
 from tests.simulation.plan import generate_plan
-from tests.simulation.shrinking import NO_REDUCTION, Reduction, failure_of
+from tests.simulation.report.explain import explain, replay_command, report_run
+from tests.simulation.report.shrinking import NO_REDUCTION, Reduction, failure_of
 from tests.simulation.simulation import Simulation
 
 if TYPE_CHECKING:

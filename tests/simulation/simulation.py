@@ -14,29 +14,29 @@ from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
 from tests.raft.invariants import Violation, require
-from tests.simulation.agenda import Overridable
 from tests.simulation.checkers import LeaseSafety
-from tests.simulation.clients import REQUEST_TIMEOUT_MS, Client
-from tests.simulation.cluster import Cluster, make_rng
-from tests.simulation.ending import TtlHolder
-from tests.simulation.faults import ANY, TRIGGERING
-from tests.simulation.lessees import LeaseHolder
-from tests.simulation.locking import FencedResource, LockClient
-from tests.simulation.moments import Trigger
-from tests.simulation.network import LOCAL_LATENCY_MS, RELIABLE
-from tests.simulation.node import raft_options
-from tests.simulation.operators import upgrade
-from tests.simulation.strangers import EtcdClient
-from tests.simulation.watching import Watcher
+from tests.simulation.faults.admin import upgrade
+from tests.simulation.faults.basic import ANY, TRIGGERING
+from tests.simulation.faults.triggers import Trigger
+from tests.simulation.workloads.etcd_client import EtcdClient
+from tests.simulation.workloads.kv_client import REQUEST_TIMEOUT_MS, Client
+from tests.simulation.workloads.leases import LeaseHolder
+from tests.simulation.workloads.locks import FencedResource, LockClient
+from tests.simulation.workloads.ttl import TtlHolder
+from tests.simulation.workloads.watches import Watcher
+from tests.simulation.world.cluster import Cluster, make_rng
+from tests.simulation.world.network import LOCAL_LATENCY_MS, RELIABLE
+from tests.simulation.world.node import raft_options
+from tests.simulation.world.scheduler import Overridable
 
 if TYPE_CHECKING:
     from collections import Counter
     from collections.abc import Iterator
 
     from tests import linearizability
-    from tests.simulation.faults import Fault
-    from tests.simulation.node import Node
+    from tests.simulation.faults.basic import Fault
     from tests.simulation.plan import Plan
+    from tests.simulation.world.node import Node
 
 CONVERGENCE_MS = 20_000.0  # ten maximum election timeouts
 POLL_MS = 50.0

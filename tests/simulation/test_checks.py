@@ -12,12 +12,12 @@ import pytest
 
 from anchor.fsm import CloseSession, KeyValue, Result, StateMachine, encode_command
 from anchor.node.watch.fan_out import WatchHub
-from tests.simulation.network import Network
-from tests.simulation.node import Node
-from tests.simulation.operators import IgnoredOutcome
-from tests.simulation.requests import Deduplication
+from tests.simulation.faults.admin import IgnoredOutcome
+from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.simulation import SimulationFailed
-from tests.simulation.story import scripted
+from tests.simulation.workloads.requests import Deduplication
+from tests.simulation.world.network import Network
+from tests.simulation.world.node import Node
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from anchor.fsm import Change
     from anchor.node.watch.fan_out import WatchScope
     from anchor.replica.writes import Pending
-    from tests.simulation.story import Scenario
+    from tests.simulation.scenarios.scenario import Scenario
 
 
 @contextmanager

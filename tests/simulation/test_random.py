@@ -9,9 +9,9 @@ from collections import Counter
 
 import pytest
 
-from tests.simulation.explaining import explain
 from tests.simulation.plan import generate_plan
-from tests.simulation.shrinking import failure_of
+from tests.simulation.report.explain import explain
+from tests.simulation.report.shrinking import failure_of
 from tests.simulation.simulation import Simulation
 
 SEEDS = 400

@@ -23,11 +23,11 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
-from tests.soak.agenda import FaultSchedule, split_counts
-from tests.soak.clusters import Totals, soak
-from tests.soak.faults import BY_NAME, KINDS, possible_lanes
+from tests.soak.faults.catalog import BY_NAME, KINDS, possible_lanes
+from tests.soak.faults.schedule import FaultSchedule, split_counts
 from tests.soak.heavy import profile as heavy
 from tests.soak.heavy.steps import STEPS
+from tests.soak.runner import Totals, soak
 
 
 def main() -> int:

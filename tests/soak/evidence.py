@@ -6,8 +6,8 @@ import shutil
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tests.linearizability.page import render_html
 from tests.linearizability.recording import write_history
+from tests.linearizability.report.page import render_html
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

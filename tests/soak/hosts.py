@@ -10,13 +10,13 @@ import shutil
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Self
 
-from tests.cluster.clocks import HostClock
-from tests.cluster.network import Network
-from tests.cluster.power import Disk, unavailable_reason
+from tests.cluster.harness.clocks import HostClock
+from tests.cluster.harness.loop_disk import Disk, unavailable_reason
+from tests.cluster.harness.network import Network
 from tests.cluster.processes import Cluster, NodeProcess, eventually
 from tests.cluster.shims import compile_shim
 from tests.ports import free_ports
-from tests.soak.holders import HOLDERS, Holders
+from tests.soak.workloads.lock_holders import HOLDERS, Holders
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,28 +11,28 @@ from typing import TYPE_CHECKING
 from tests.cluster.processes import eventually
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import Violation, check
-from tests.soak.accounts import FinalEntry, check_write_counts
-from tests.soak.asking import Certainty, HttpConnection
-from tests.soak.audience import WatcherGroup
-from tests.soak.clients import Client, Style
+from tests.soak.checks.watcher_group import WatcherGroup
+from tests.soak.checks.write_counts import FinalEntry, check_write_counts
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.lines import EtcdApi
-from tests.soak.etcd.numbering import etags_of, with_etags
-from tests.soak.etcd.tenants import LeaseService
+from tests.soak.etcd.connections import EtcdApi
+from tests.soak.etcd.etags import etags_of, with_etags
+from tests.soak.etcd.leases import LeaseService
 from tests.soak.etcd.watchers import GrpcWatcher, JsonWatcher
-from tests.soak.faults import FULL_DISK
+from tests.soak.faults.catalog import FULL_DISK
+from tests.soak.faults.lanes import Lane
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.soak.keys import Keys
-from tests.soak.programs import AsyncioConnection, AsyncioWatcher
-from tests.soak.requests import Request
-from tests.soak.services import SERVICES, Service, check_early_expiry, check_late_expiry
-from tests.soak.striking import Lane
-from tests.soak.transactions import Transaction
+from tests.soak.workloads.asyncio_client import AsyncioConnection, AsyncioWatcher
+from tests.soak.workloads.clients import Client, Style
+from tests.soak.workloads.connection import Certainty, HttpConnection
+from tests.soak.workloads.keys import Keys
+from tests.soak.workloads.requests import Request
+from tests.soak.workloads.services import SERVICES, Service, check_early_expiry, check_late_expiry
+from tests.soak.workloads.transactions import Transaction
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from tests.soak.faults import Fault
+    from tests.soak.faults.catalog import Fault
     from tests.soak.hosts import Host, Hosts
 
 CLIENTS_PER_STYLE = 2  # plus one reader that is pinned to each node

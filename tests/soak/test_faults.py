@@ -8,24 +8,24 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.network import unavailable_reason as no_rules
-from tests.cluster.power import unavailable_reason as no_disks
+from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
+from tests.cluster.harness.network import unavailable_reason as no_rules
 from tests.cluster.processes import POLL_SECONDS, eventually
-from tests.soak import holders
-from tests.soak.agenda import FaultSchedule
-from tests.soak.faults import BY_NAME, Fault, Kind, possible_lanes
-from tests.soak.holder_faults import current_holder, paused
-from tests.soak.host_faults import without_power
+from tests.soak.faults.catalog import BY_NAME, Fault, Kind, possible_lanes
+from tests.soak.faults.holder import current_holder, paused
+from tests.soak.faults.host import without_power
+from tests.soak.faults.network import isolated
+from tests.soak.faults.schedule import FaultSchedule
+from tests.soak.faults.victims import FaultContext, Target, all_nodes, leader
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Hosts
-from tests.soak.network_faults import isolated
 from tests.soak.rounds import CONSISTENCIES, Round
-from tests.soak.victims import FaultContext, Target, all_nodes, leader
+from tests.soak.workloads import lock_holders as holders
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-    from tests.soak.holders import Holder
+    from tests.soak.workloads.lock_holders import Holder
 
 pytestmark = pytest.mark.long
 
@@ -142,7 +142,7 @@ def test_disks_that_skip_syncs_are_detected(tmp_path: Path) -> None:
 TRUSTING_HOLDER = """
 import sys
 from anchor.client import holding
-from tests.soak.holder import main
+from tests.soak.workloads.lock_holder import main
 holding.SAFE_SHARE = 5.0
 main(*sys.argv[1:])
 """

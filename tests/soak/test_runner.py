@@ -5,12 +5,12 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
-from tests.soak.clusters import Totals, summary_of
-from tests.soak.faults import BY_NAME
+from tests.soak.faults.catalog import BY_NAME
 from tests.soak.rounds import Round
+from tests.soak.runner import Totals, summary_of
 
 if TYPE_CHECKING:
-    from tests.soak.striking import Lane
+    from tests.soak.faults.lanes import Lane
 
 
 class Finished(Round):

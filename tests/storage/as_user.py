@@ -17,8 +17,8 @@ import pytest
 
 from anchor.cli import preflight
 from anchor.storage import StorageError
-from tests.storage.building import opened
-from tests.storage.test_snapshots import grow
+from tests.storage.builders import opened
+from tests.storage.snapshots.test_store import grow
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can be another user")
 

@@ -1,4 +1,4 @@
-"""Children that die at every moment: ``python -m tests.storage.dying LIFE DIRECTORY EVERY``.
+"""Children that die at every moment: ``python -m tests.storage.crash_points LIFE DIRECTORY EVERY``.
 
 It wants ``tests/cluster/dies_at.c`` preloaded. A child lives a life, and is killed when it is about
 to change a file for the nth time; then another one opens what is left, and looks whether all is
@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine
 from anchor.storage import DataDirectory
-from anchor.storage.snapshots import SnapshotStore
-from tests.storage.building import NODE_ID, configuration, opened, table_linker
-from tests.storage.test_snapshots import copy_snapshot, grow, join
+from anchor.storage.snapshots.store import SnapshotStore
+from tests.storage.builders import NODE_ID, configuration, opened, table_linker
+from tests.storage.snapshots.test_store import copy_snapshot, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Callable

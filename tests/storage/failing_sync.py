@@ -12,7 +12,7 @@ from pathlib import Path
 from anchor.raft import HardState
 from anchor.storage import DataDirectory
 from anchor.storage.errors import SyncError
-from tests.storage.building import NODE_ID, entry
+from tests.storage.builders import NODE_ID, entry
 
 
 def main(path: Path) -> None:

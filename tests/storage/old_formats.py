@@ -14,8 +14,8 @@ from pathlib import Path
 from anchor.fsm import StateMachine, encode_batch, encode_delete, encode_put
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage.stable import DIRECTORY_FORMAT
-from tests.storage.building import NODE_ID, configuration, copy_at_rest, opened
+from anchor.storage.log.stable import DIRECTORY_FORMAT
+from tests.storage.builders import NODE_ID, configuration, copy_at_rest, opened
 
 CLUSTER_ID = "old"
 COMMANDS = 40  # entries 2 to 41, in terms 2 and 3

@@ -14,7 +14,7 @@ from anchor.fsm import encode_delete
 from anchor.node.diskspace.storage_load import DirectoryLoad
 from tests.cluster.shims import compile_shim
 from tests.storage import hung_syncs
-from tests.storage.building import opened
+from tests.storage.builders import opened
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.cluster.shims import compile_shim
-from tests.storage.dying import SCENARIOS
+from tests.storage.crash_points import SCENARIOS
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -27,7 +27,7 @@ def test_whatever_is_left_by_a_kill_can_be_opened(tmp_path: Path, name: str, lac
     """And has all that was durable. What was interrupted in the making is made anew."""
     shims = [str(compile_shim(name, tmp_path)) for name in ("dies_at", "poor_disk")]
     preload = {"LD_PRELOAD": ":".join(shims), "DISK_LACKS": lacks}
-    command = [sys.executable, "-m", "tests.storage.dying", name, str(tmp_path), str(EVERY)]
+    command = [sys.executable, "-m", "tests.storage.crash_points", name, str(tmp_path), str(EVERY)]
     result = subprocess.run(
         command, env=os.environ | preload, capture_output=True, text=True, check=False
     )

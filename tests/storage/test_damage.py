@@ -11,7 +11,7 @@ import pytest
 from anchor.fsm import StateMachine, encode_batch, encode_put
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.storage import CorruptionError, DataDirectory, StorageError
-from tests.storage.building import NODE_ID, as_after_a_crash, configuration, opened
+from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
 
 if TYPE_CHECKING:
     from pathlib import Path

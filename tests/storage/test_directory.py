@@ -25,9 +25,9 @@ from anchor.storage import (
     UnsupportedFormatError,
 )
 from anchor.storage import directory as module
-from anchor.storage.raft_database import RaftBatch, RaftDatabase, WriteCounts
-from anchor.storage.sync_mark import SyncMark
-from tests.storage.building import (
+from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, WriteCounts
+from anchor.storage.log.sync_mark import SyncMark
+from tests.storage.builders import (
     NODE_ID,
     as_after_a_crash,
     configuration,

@@ -17,9 +17,9 @@ from anchor.storage.disk_space import (
     COMPACTIONS_BYTES,
     RESERVE_BYTES,
 )
-from anchor.storage.state import RocksState
-from tests.cluster.test_disks import small_disk
-from tests.storage.building import opened
+from anchor.storage.state.database import RocksState
+from tests.cluster.storage.test_disks import small_disk
+from tests.storage.builders import opened
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,13 +12,13 @@ from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import CorruptionError, DataDirectory, UnsupportedFormatError
+from anchor.storage.backup.recovery import examine, recover
+from anchor.storage.backup.restore import restore
 from anchor.storage.formats import FORMAT_OF_PROTOCOL
-from anchor.storage.recovery import examine, recover
-from anchor.storage.restore import restore
-from anchor.storage.stable import DIRECTORY_FORMAT
-from tests.storage.building import NODE_ID, as_after_a_crash, configuration, opened
-from tests.storage.test_backup import INITIAL, backup_of, drained, reader
-from tests.storage.test_snapshots import copy_snapshot
+from anchor.storage.log.stable import DIRECTORY_FORMAT
+from tests.storage.backup.test_restore import INITIAL, backup_of, drained, reader
+from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
+from tests.storage.snapshots.test_store import copy_snapshot
 
 if TYPE_CHECKING:
     from pathlib import Path

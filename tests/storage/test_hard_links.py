@@ -11,8 +11,8 @@ import pytest
 from anchor.fsm import StateMachine
 from anchor.storage import DiskFullError
 from anchor.storage.hard_links import TableLinker
-from tests.storage.building import opened, table_linker
-from tests.storage.test_snapshots import copy_snapshot, grow, join
+from tests.storage.builders import opened, table_linker
+from tests.storage.snapshots.test_store import copy_snapshot, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

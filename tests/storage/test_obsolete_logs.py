@@ -6,7 +6,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from anchor.storage import DataDirectory
-from tests.storage.building import NODE_ID, configuration, copy_at_rest
+from tests.storage.builders import NODE_ID, configuration, copy_at_rest
 from tests.storage.test_torn_tails import append, newest_log
 
 if TYPE_CHECKING:

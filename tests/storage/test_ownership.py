@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.storage import ForeignDirectoryError
+from anchor.storage.backup.restore import check_empty
 from anchor.storage.ownership import permission_denied_message
-from anchor.storage.restore import check_empty
 from tests.storage.as_user import as_root, run_as
-from tests.storage.building import opened
+from tests.storage.builders import opened
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,8 +11,8 @@ import pytest
 
 from anchor.storage import DataDirectory, StorageError
 from anchor.system.fsync import sync_file
-from tests.cluster import power
-from tests.storage.building import NODE_ID, configuration, opened
+from tests.cluster.harness import loop_disk
+from tests.storage.builders import NODE_ID, configuration, opened
 from tests.storage.test_torn_tails import PAGE_BYTES, append, newest_log
 
 if TYPE_CHECKING:
@@ -23,11 +23,11 @@ WRITE_AND_WAIT = 7  # SYNC_FILE_RANGE_WAIT_BEFORE, _WRITE and _WAIT_AFTER
 
 
 @pytest.fixture
-def disk(tmp_path: Path) -> Iterator[power.Disk]:
+def disk(tmp_path: Path) -> Iterator[loop_disk.Disk]:
     """Mount an ext4 file system that does not commit its journal on a timer during the test."""
-    if (obstacle := power.unavailable_reason()) is not None:
+    if (obstacle := loop_disk.unavailable_reason()) is not None:
         pytest.skip(obstacle)
-    disk = power.Disk(tmp_path / "disk", 64, commit_seconds=300)
+    disk = loop_disk.Disk(tmp_path / "disk", 64, commit_seconds=300)
     yield disk
     disk.remove()
 
@@ -41,7 +41,7 @@ def write_back(path: Path, start: int) -> None:
 
 
 def test_synced_entries_survive_when_only_later_unsynced_pages_reach_the_disk(
-    disk: power.Disk,
+    disk: loop_disk.Disk,
 ) -> None:
     """The other writer's fsync commits the new size of the log, and the holes with it."""
     path = disk.path / "node"

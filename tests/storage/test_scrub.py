@@ -10,7 +10,7 @@ import pytest
 from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory
 from tests.fsm.entries import command, put
-from tests.storage.building import NODE_ID, configuration, entries, opened
+from tests.storage.builders import NODE_ID, configuration, entries, opened
 
 if TYPE_CHECKING:
     from pathlib import Path

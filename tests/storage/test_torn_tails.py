@@ -16,15 +16,15 @@ import pytest
 from anchor.fsm import StateMachine, encode_batch, encode_put
 from anchor.raft import Entry, EntryKind
 from anchor.storage import CorruptionError, DataDirectory, ForeignDirectoryError
-from anchor.storage.raft_database import RaftDatabase, WriteCounts
-from anchor.storage.recovery import examine, recover
-from anchor.storage.restore import check_empty
+from anchor.storage.backup.recovery import examine, recover
+from anchor.storage.backup.restore import check_empty
+from anchor.storage.log.raft_database import RaftDatabase, WriteCounts
+from anchor.storage.log.sync_mark import SyncMark
+from anchor.storage.log.sync_receipt import encode_receipt
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.record_file import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.unwritten import SECTOR_BYTES, Tail, find_tails
-from anchor.storage.sync_mark import SyncMark
-from anchor.storage.sync_receipt import encode_receipt
-from tests.storage.building import NODE_ID, as_after_a_crash, configuration, opened
+from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
 
 if TYPE_CHECKING:
     from collections.abc import Callable

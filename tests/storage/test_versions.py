@@ -11,11 +11,12 @@ import pytest
 from anchor.fsm import StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import VERSION
-from anchor.storage import DataDirectory, UnsupportedFormatError, stable
+from anchor.storage import DataDirectory, UnsupportedFormatError
 from anchor.storage.directory import MARK_FILE
-from anchor.storage.stable import DIRECTORY_FORMAT
+from anchor.storage.log import stable
+from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.storage import old_formats
-from tests.storage.building import NODE_ID, configuration, opened
+from tests.storage.builders import NODE_ID, configuration, opened
 from tests.unpacking import unpack
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.system.sd_notify import ServiceManager
-from tests.system.manager import FakeServiceManager
+from tests.system.fake_systemd import FakeServiceManager
 
 if TYPE_CHECKING:
     from pathlib import Path

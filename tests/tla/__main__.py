@@ -12,13 +12,13 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.tla import clusters, worlds
+from tests.tla import clusters, simulations
 from tests.tla.checker import explain, invalid_traces
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from tests.tla.lines import Trace
+    from tests.tla.traces import Trace
 
 MAX_STEPS_PER_RUN = 40_000  # TLC needs a few kilobytes per step
 
@@ -40,8 +40,8 @@ def record_all(seeds: range, clusters_: int, rounds: int) -> Iterable[tuple[str,
     for number in range(clusters_):
         with tempfile.TemporaryDirectory(prefix="anchor-tla-") as directory:
             yield f"cluster {number + 1}", clusters.record(Path(directory), rounds, writes=20)
-    for seed, plan in worlds.covered_plans(seeds).items():
-        yield f"seed {seed}", worlds.record(plan)
+    for seed, plan in simulations.covered_plans(seeds).items():
+        yield f"seed {seed}", simulations.record(plan)
 
 
 def main(argv: Sequence[str] | None = None) -> int:

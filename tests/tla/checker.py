@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from build_zipapp import LOCKS, BuildError, create_environment, install
 from tests.debian import CACHE, locked
-from tests.tla.lines import Step, Translator
+from tests.tla.traces import Step, Translator
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from unittest import mock
 
 from tests.cluster.processes import running_cluster
-from tests.tla.lines import Step, Trace, with_bootstrap_steps
+from tests.tla.traces import Step, Trace, with_bootstrap_steps
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from tests.mutants.mutant import Simulated
 from tests.mutants.table import MUTANTS
-from tests.tla.worlds import record_with_failure
+from tests.tla.simulations import record_with_failure
 
 
 def main(name: str, runs: str) -> int:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from unittest import mock
 
-from tests.simulation import node as nodes
-from tests.simulation.old_copies import DiskRollback
+from tests.simulation.faults.rollback import DiskRollback
 from tests.simulation.plan import generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
-from tests.tla.lines import Trace, with_bootstrap_steps
+from tests.simulation.world import node as nodes
 from tests.tla.recording import RecordedCore, RecordedReplica
+from tests.tla.traces import Trace, with_bootstrap_steps
 
 if TYPE_CHECKING:
     from tests.simulation.plan import Plan

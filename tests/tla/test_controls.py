@@ -12,8 +12,8 @@ import pytest
 from tests.mutants.sources import copy_sources
 from tests.mutants.table import MUTANTS
 from tests.tla.checker import NoCheckerError, invalid_traces, programs
-from tests.tla.lines import Step
-from tests.tla.telling import TraceBuilder
+from tests.tla.trace_builder import TraceBuilder
+from tests.tla.traces import Step
 
 if TYPE_CHECKING:
     from collections.abc import Callable

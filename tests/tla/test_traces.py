@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.simulation.plan import generate_plan
-from tests.tla import clusters, worlds
+from tests.tla import clusters, simulations
 from tests.tla.checker import NoCheckerError, explain, invalid_traces, programs
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ def _checker() -> None:
 
 
 def test_simulation_traces_satisfy_the_specification() -> None:
-    traces = [worlds.record(generate_plan(seed)) for seed in SEEDS]
+    traces = [simulations.record(generate_plan(seed)) for seed in SEEDS]
     for number in invalid_traces(traces):
         pytest.fail(f"seed {SEEDS[number]}:\n{explain(traces[number])}", pytrace=False)
 

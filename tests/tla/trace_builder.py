@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.tla.lines import Trace
+from tests.tla.traces import Trace
 
 SERVERS = ("n1", "n2", "n3")
 

@@ -1,7 +1,7 @@
 """A grpcio echo server and client, for interoperability tests. Run it without gevent.
 
 ``python -m tests.transport.grpcio serve`` starts the server. ``call ADDRESS`` calls the
-``echo_methods`` of ``test_rpc.py`` and prints the responses.
+``echo_methods`` of ``rpc/test_rpc.py`` and prints the responses.
 """
 
 from __future__ import annotations

@@ -20,9 +20,9 @@ from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
 from anchor.transport.rpc import CallFailed, Status
 from anchor.transport.rpc.http2 import PREFACE
-from tests.security.folders import create_pki, files_in
+from tests.security.pki import create_pki, files_in
 from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
-from tests.transport.test_hostile import Caller
+from tests.transport.incoming.test_invalid_calls import Caller
 from tests.transport.test_snapshots import MESSAGE, Receiver, manifest_of
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from anchor.tui.dashboard import Dashboard
 from anchor.tui.model.watcher import KeysChanged
 from tests.tui import clusters
-from tests.tui.store import FakeClient, ImmediateTaskRunner
+from tests.tui.fake_client import FakeClient, ImmediateTaskRunner
 
 if TYPE_CHECKING:
     from anchor.tui.model.view_model import ViewModel

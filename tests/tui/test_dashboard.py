@@ -9,8 +9,8 @@ import pytest
 from anchor.tui.commands import COMMANDS
 from anchor.tui.views.help import KEYS
 from tests.tui import clusters
-from tests.tui.drawing import FakeDashboard
-from tests.tui.store import FakeClient
+from tests.tui.fake_client import FakeClient
+from tests.tui.fake_dashboard import FakeDashboard
 
 if TYPE_CHECKING:
     from collections.abc import Callable

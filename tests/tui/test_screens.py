@@ -18,9 +18,9 @@ from anchor.tui.model.view_model import ViewModel
 from anchor.tui.views.health_banner import banner_lines
 from anchor.tui.widgets.themes import to_ascii
 from tests.tui import clusters
-from tests.tui.drawing import HEALTHY, FakeDashboard
-from tests.tui.store import FakeClient
-from tests.tui.test_locks import NIGHTLY, lock_entry, locks_screen
+from tests.tui.fake_client import FakeClient
+from tests.tui.fake_dashboard import HEALTHY, FakeDashboard
+from tests.tui.views.test_locks import NIGHTLY, lock_entry, locks_screen
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -17,7 +17,7 @@ from tests.cli.processes import run
 from tests.client.fakes import Act, FakeNode, Reply, json_reply, problem
 from tests.stopwatch import Stopwatch
 from tests.tui.clusters import status
-from tests.tui.terminal import Terminal
+from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -1,6 +1,6 @@
 """The ``recover`` subcommand: shows a stopped node's state and forces a new membership.
 
-:mod:`anchor.storage.recovery` explains the changes to the data directory and why they are safe.
+:mod:`anchor.storage.backup.recovery` explains the changes to the data directory and why they are safe.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from anchor.cli.errors import fail
 from anchor.cli.help import WIDTH
 from anchor.cli.output import ERROR, OK, USAGE, table
 from anchor.storage import StorageError
-from anchor.storage.recovery import examine, recover, validate_members
+from anchor.storage.backup.recovery import examine, recover, validate_members
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from anchor.cli.parse import RunRecover
-    from anchor.storage.recovery import Survivor
+    from anchor.storage.backup.recovery import Survivor
 
 
 def run(plan: RunRecover) -> int:

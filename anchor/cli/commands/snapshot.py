@@ -1,7 +1,7 @@
 """The ``snapshot save``, ``info`` and ``restore`` subcommands.
 
-:mod:`anchor.storage.backup_format` defines the file, :mod:`anchor.storage.backup_reader` verifies
-it, and :mod:`anchor.storage.restore` creates a data directory from it.
+:mod:`anchor.storage.backup.file_format` defines the file, :mod:`anchor.storage.backup.reader` verifies
+it, and :mod:`anchor.storage.backup.restore` creates a data directory from it.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from anchor.client import Client, ClientError, NoLeader, Unreachable
 from anchor.client.connections import Request
 from anchor.client.download import open_download
 from anchor.storage import StorageError
-from anchor.storage.backup_reader import BackupReader
-from anchor.storage.restore import InitialMember, restore
+from anchor.storage.backup.reader import BackupReader
+from anchor.storage.backup.restore import InitialMember, restore
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -38,7 +38,7 @@ Who never reads costs at most what is said in :mod:`.connection`, and no other c
 Where HTTP/2 is stricter
 ========================
 
-``tests/etcd/test_http2_rules.py`` has the rules of RFC 9113 that are kept. These are not, as
+``tests/etcd/grpc/test_http2_conformance.py`` has the rules of RFC 9113 that are kept. These are not, as
 nothing here depends on them; nor does h2spec find others, if its requests are calls of gRPC:
 
 =======  ===========================================================================================

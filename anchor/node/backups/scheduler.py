@@ -16,7 +16,7 @@ from anchor.node.backups.failures import BackupFailures
 from anchor.node.backups.launcher import BackupError, BackupLauncher
 from anchor.node.backups.worker import Task
 from anchor.storage import DiskFullError
-from anchor.storage.snapshots import STATE
+from anchor.storage.snapshots.store import STATE
 from anchor.system import aligned_timers
 
 if TYPE_CHECKING:

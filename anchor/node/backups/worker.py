@@ -20,10 +20,10 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 from anchor.frozen import frozen
-from anchor.storage.backup import Backup
+from anchor.storage.backup.writer import Backup
 from anchor.storage.errors import StorageError
-from anchor.storage.stable import Identity
-from anchor.storage.state import RocksState
+from anchor.storage.log.stable import Identity
+from anchor.storage.state.database import RocksState
 from anchor.system import gc_tuning
 from anchor.system.fsync import atomic_write, sync
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import BinaryIO
 
-    from anchor.storage.backup_format import BackupHeader
+    from anchor.storage.backup.file_format import BackupHeader
 
 WRITEBACK_BYTES = 1 << 20
 """Bytes per writeback.

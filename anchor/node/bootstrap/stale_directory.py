@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.storage import StorageError
-from anchor.storage.recovery import latest_configuration
+from anchor.storage.backup.recovery import latest_configuration
 from anchor.transport import Identification, TransportError
 
 if TYPE_CHECKING:

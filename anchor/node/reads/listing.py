@@ -21,7 +21,7 @@ from anchor.fsm import (
     list_locks,
 )
 from anchor.storage import StorageError
-from anchor.storage.backup import StateView
+from anchor.storage.backup.writer import StateView
 from anchor.system.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
 
 if TYPE_CHECKING:

@@ -41,7 +41,7 @@ from anchor.replica.errors import (
     Stopping,
 )
 from anchor.storage import StorageError
-from anchor.storage.backup import StateView
+from anchor.storage.backup.writer import StateView
 from anchor.system.requester import current_requester
 from anchor.system.time_slice import TimeSlice
 

@@ -11,7 +11,7 @@ from gevent.event import Event
 
 from anchor.node.reads.listing import EntryStream
 from anchor.replica.errors import NoLeader, Overloaded
-from anchor.storage.backup import Backup
+from anchor.storage.backup.writer import Backup
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -8,7 +8,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from anchor.fsm import ACCESS_PREFIX
-from anchor.storage.backup_format import (
+from anchor.storage.backup.file_format import (
     BACKUP_FORMAT,
     END,
     END_PART,

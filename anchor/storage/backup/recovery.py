@@ -47,6 +47,7 @@ from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, HardState, Member
 from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL, join_address, split_address
 from anchor.storage import inspection
+from anchor.storage.backup.force_new_cluster import new_cluster_entries
 from anchor.storage.directory import (
     MARK_FILE,
     RAFT_DATABASE,
@@ -55,13 +56,12 @@ from anchor.storage.directory import (
 )
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import ForeignDirectoryError, StorageError
-from anchor.storage.force_new_cluster import new_cluster_entries
 from anchor.storage.formats import unreadable_state
+from anchor.storage.log.raft_database import RaftDatabase
+from anchor.storage.log.rocks_log import RocksLog
+from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.ownership import check_owner
-from anchor.storage.raft_database import RaftDatabase
-from anchor.storage.rocks_log import RocksLog
-from anchor.storage.state import RocksState
-from anchor.storage.sync_mark import SyncMark
+from anchor.storage.state.database import RocksState
 from anchor.storage.torn_tails import without_torn_tails
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.raft import LogStorage
-    from anchor.storage.stable import Identity
+    from anchor.storage.log.stable import Identity
 
 
 @frozen

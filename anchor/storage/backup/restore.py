@@ -2,7 +2,7 @@
 
 The state matches the backup byte for byte: values, indexes, versions, origins, digest and applied
 index. The log starts after it, with a CONFIGURATION entry in a new term that lists only the new
-member, and a revision bump (:mod:`anchor.storage.force_new_cluster`). The cluster id and
+member, and a revision bump (:mod:`anchor.storage.backup.force_new_cluster`). The cluster id and
 incarnation are new, so members of the original cluster are rejected.
 
 The state is written as a second generation beside the new directory's empty one. Once the whole
@@ -20,8 +20,9 @@ from anchor.frozen import frozen
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, HardState, Member, SnapshotMetadata
 from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL
-from anchor.storage import inspection, stable
-from anchor.storage.backup_format import BackupError
+from anchor.storage import inspection
+from anchor.storage.backup.file_format import BackupError
+from anchor.storage.backup.force_new_cluster import new_cluster_entries
 from anchor.storage.directory import (
     MARK_FILE,
     RAFT_DATABASE,
@@ -31,19 +32,19 @@ from anchor.storage.directory import (
 )
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import DiskFullError, ForeignDirectoryError, StorageError
-from anchor.storage.force_new_cluster import new_cluster_entries
 from anchor.storage.formats import with_format_for
+from anchor.storage.log import stable
+from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
 from anchor.storage.ownership import FILE_SYSTEM_ENTRIES, check_owner
-from anchor.storage.raft_database import RaftBatch, RaftDatabase, pack_index
-from anchor.storage.state import RocksState
+from anchor.storage.state.database import RocksState
 from anchor.storage.torn_tails import without_torn_tails
 from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.storage.backup_format import BackupHeader
-    from anchor.storage.backup_reader import BackupReader
+    from anchor.storage.backup.file_format import BackupHeader
+    from anchor.storage.backup.reader import BackupReader
 
 _GENERATION = 2  # generation 1 is the new directory's empty state
 

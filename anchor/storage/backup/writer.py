@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 from anchor.fsm import StateMachine, records_without_history
 from anchor.raft import Configuration
 from anchor.storage import rocks
-from anchor.storage.backup_format import BackupHeader, encode_backup
+from anchor.storage.backup.file_format import BackupHeader, encode_backup
 from anchor.storage.errors import StorageError, translate
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.storage.stable import Identity
-    from anchor.storage.state import RocksState
+    from anchor.storage.log.stable import Identity
+    from anchor.storage.state.database import RocksState
 
 
 class StateView:

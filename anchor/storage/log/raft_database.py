@@ -2,7 +2,7 @@
 
 This module has no Raft logic. Each family counts its writes in a record that every write updates. A
 family that has lost its newest writes is therefore behind the count in the sync mark
-(:mod:`anchor.storage.sync_mark`).
+(:mod:`anchor.storage.log.sync_mark`).
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from rocksdict import ReadOptions, WriteBatch
 
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, SyncError, translate
-from anchor.storage.kernel_sync import KernelSync
+from anchor.storage.log.kernel_sync import KernelSync
+from anchor.storage.log.sync_receipt import encode_receipt, find_receipts, tag_of
 from anchor.storage.rocksdb_files.current_log import CurrentLog
-from anchor.storage.sync_receipt import encode_receipt, find_receipts, tag_of
 from anchor.system.fsync import complete_sync
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ pack_index = _INDEX.pack
 _LAST_INDEX = 2**64 - 2
 _LOG_COUNT = pack_index(2**64 - 1)  # an index that no entry reaches
 _STABLE_COUNT = b"writes"
-_RECEIPT = _LOG_COUNT + b"synced"  # in the log family: see anchor.storage.sync_receipt
+_RECEIPT = _LOG_COUNT + b"synced"  # in the log family: see anchor.storage.log.sync_receipt
 
 
 class WriteCounts(NamedTuple):

@@ -7,18 +7,19 @@ from bisect import bisect_left, bisect_right
 from typing import TYPE_CHECKING
 
 from anchor.raft import Entry, EntryKind, HardState, LogError
-from anchor.storage import rocks, stable
+from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError
-from anchor.storage.log_checks import check_append, check_drop, check_install, check_read
-from anchor.storage.log_sizes import LogSizes
-from anchor.storage.raft_database import RaftBatch, RaftDatabase, pack_index
+from anchor.storage.log import stable
+from anchor.storage.log.checks import check_append, check_drop, check_install, check_read
+from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
+from anchor.storage.log.sizes import LogSizes
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from anchor.raft import SnapshotMetadata
-    from anchor.storage.sync_mark import SyncMark
+    from anchor.storage.log.sync_mark import SyncMark
 
 _TERM = struct.Struct(">xQ")  # the second to ninth byte of an encoded entry
 _ENTRIES_CHECKED_AT_OPEN = 100_000

@@ -8,15 +8,15 @@ import shutil
 from typing import TYPE_CHECKING
 
 from anchor.storage.errors import CorruptionError, translate_os
-from anchor.storage.snapshots import STATE
+from anchor.storage.snapshots.store import STATE
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync
 
 if TYPE_CHECKING:
     from hashlib import _Hash
 
-    from anchor.storage.snapshot_manifest import SnapshotFile, SnapshotManifest
-    from anchor.storage.snapshots import Snapshot, SnapshotStore
+    from anchor.storage.snapshots.manifest import SnapshotFile, SnapshotManifest
+    from anchor.storage.snapshots.store import Snapshot, SnapshotStore
 
 
 class SnapshotStaging:

@@ -34,7 +34,7 @@ from anchor.storage.errors import (
     StorageError,
     translate_os,
 )
-from anchor.storage.snapshot_manifest import (
+from anchor.storage.snapshots.manifest import (
     MANIFEST_FILE,
     TABLE_SUFFIX,
     SnapshotFile,
@@ -42,7 +42,7 @@ from anchor.storage.snapshot_manifest import (
     decode_manifest,
     describe_file,
 )
-from anchor.storage.state import RocksState
+from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync_directory, sync_file
 

@@ -13,10 +13,10 @@ from weakref import WeakSet
 from rocksdict import ReadOptions, WriteBatch
 
 from anchor.storage import rocks
-from anchor.storage.checkpoint import make_checkpoint
 from anchor.storage.errors import translate
-from anchor.storage.large_records import LARGE_RECORD_BYTES, LargeRecords
-from anchor.storage.state_cache import StateCache
+from anchor.storage.state.cache import StateCache
+from anchor.storage.state.checkpoint import make_checkpoint
+from anchor.storage.state.large_records import LARGE_RECORD_BYTES, LargeRecords
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:

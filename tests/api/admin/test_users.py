@@ -10,7 +10,7 @@ import pytest
 from anchor.api.auth.user_admin import AccessReconciler
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.users import OPEN, USER, hash_token
-from tests.api.callers import SecuredApp
+from tests.api.auth.secured_app import SecuredApp
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -20,9 +20,9 @@ from anchor.node.events import Events
 from anchor.replica.errors import Unauthenticated
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.credentials import DAY_SECONDS, Credentials
-from tests.api.callers import SecuredApp
+from tests.api.auth.secured_app import SecuredApp
 from tests.api.fakes import FakeStore
-from tests.security.folders import create_pki, files_in
+from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -25,7 +25,7 @@ from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import NO_PERMISSIONS
-from tests.api.callers import USERS, SecuredApp
+from tests.api.auth.secured_app import USERS, SecuredApp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

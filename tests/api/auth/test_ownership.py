@@ -14,7 +14,7 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range
-from tests.api.callers import NDJSON_HEADERS, SecuredApp
+from tests.api.auth.secured_app import NDJSON_HEADERS, SecuredApp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -9,8 +9,8 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.api.http.origin_policy import OriginPolicy
-from tests.api.asking import problem
 from tests.api.fakes import FakeStore
+from tests.api.problems import problem
 
 if TYPE_CHECKING:
     from tests.api.serving import Client, Server

@@ -14,8 +14,8 @@ from anchor.api.kv.collection import NDJSON
 from anchor.api.kv.ndjson import write_line, write_lines
 from anchor.api.limits import Limits
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader
-from tests.api.asking import problem
 from tests.api.fakes import FakeStore
+from tests.api.problems import problem
 
 if TYPE_CHECKING:
     from falcon.testing import Result

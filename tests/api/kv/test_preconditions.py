@@ -13,8 +13,8 @@ from anchor.api.limits import Limits
 from anchor.fsm import IDEMPOTENCY_TTL_MS, MAX_CACHED_RESULTS
 from anchor.fsm.apply import idempotency
 from anchor.replica import errors
-from tests.api.asking import problem
 from tests.api.fakes import FakeStore
+from tests.api.problems import problem
 
 if TYPE_CHECKING:
     from falcon.testing import Result

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.net.permissive_warnings import REPEAT_SECONDS, PermissiveModeWarner
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
-from tests.api.callers import SecuredApp
+from tests.api.auth.secured_app import SecuredApp
 
 if TYPE_CHECKING:
     import pytest

@@ -9,9 +9,9 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.api.admin.test_backup import open_backups
+from tests.api.net.test_sockets import get, put, request
 from tests.api.serving import Client, Server, eventually, serving
-from tests.api.test_snapshot import open_backups
-from tests.api.test_sockets import get, put, request
 
 EXPORT = b"GET /kv HTTP/1.0\r\nHost: h\r\nAccept: application/x-ndjson\r\n\r\n"
 

@@ -16,7 +16,7 @@ import pytest
 
 from tests.api.serving import Client, Server, say_no_more, serving
 from tests.debian import require_packages
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,11 +7,11 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.wrk import LoadResult
+from tests.benchmarks.harness.wrk import LoadResult
 from tests.golang import build_program
 
 if TYPE_CHECKING:
-    from tests.benchmarks.cases import Case
+    from tests.benchmarks.harness.cases import Case
 
 
 def run_etcd_load(urls: list[str], case: Case, seconds: int) -> LoadResult:

@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from tests.benchmarks.wrk import LoadResult
+from tests.benchmarks.harness.wrk import LoadResult
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

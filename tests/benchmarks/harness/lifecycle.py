@@ -6,12 +6,12 @@ import time
 from statistics import median
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.measuring import resident_mebibytes
-from tests.benchmarks.wrk import cpu_seconds
+from tests.benchmarks.harness.measuring import resident_mebibytes
+from tests.benchmarks.harness.wrk import cpu_seconds
 from tests.cluster.processes import eventually
 
 if TYPE_CHECKING:
-    from tests.benchmarks.stores import Store
+    from tests.benchmarks.harness.stores import Store
 
 MANY_KEYS = 1_000_000
 IDLE_SECONDS = 10

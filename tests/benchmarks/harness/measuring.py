@@ -10,17 +10,17 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.benchmarks.cases import ETCD_KINDS
 from tests.benchmarks.etcd_load import run_etcd_load
-from tests.benchmarks.stores import Etcd
-from tests.benchmarks.wrk import LoadResult, cpu_seconds, run_wrk
+from tests.benchmarks.harness.cases import ETCD_KINDS
+from tests.benchmarks.harness.stores import Etcd
+from tests.benchmarks.harness.wrk import LoadResult, cpu_seconds, run_wrk
 from tests.cluster.processes import children_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from tests.benchmarks.cases import Case
-    from tests.benchmarks.stores import Store
+    from tests.benchmarks.harness.cases import Case
+    from tests.benchmarks.harness.stores import Store
 
 _SYNCS = ",".join(
     f"syscalls:sys_enter_{call}"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from statistics import median
 from typing import Any
 
-from tests.benchmarks.cases import ETCD_GOALS, GOALS, TLS_GOALS, WAN_GOALS, Case
-from tests.benchmarks.measuring import Measurement
+from tests.benchmarks.harness.cases import ETCD_GOALS, GOALS, TLS_GOALS, WAN_GOALS, Case
+from tests.benchmarks.harness.measuring import Measurement
 
 OURS, ETCD, PLAIN = "anchor", "etcd", "plain"
 

@@ -14,11 +14,11 @@ import subprocess
 from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
-from tests.benchmarks.cases import KEYS, SMALL_BYTES
+from tests.benchmarks.harness.cases import KEYS, SMALL_BYTES
 from tests.cluster.processes import Cluster, NodeProcess, eventually
 from tests.debian import NotFoundError, unpack_packages
 from tests.ports import free_ports
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -5,10 +5,10 @@ from __future__ import annotations
 from statistics import median
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.cases import ETCD_KINDS, NATIVE_KINDS
+from tests.benchmarks.harness.cases import ETCD_KINDS, NATIVE_KINDS
 
 if TYPE_CHECKING:
-    from tests.benchmarks.report import Report
+    from tests.benchmarks.harness.report import Report
 
 _WIDTH, _LEFT, _RIGHT, _BAR, _GAP, _HEAD = 760, 270, 60, 20, 12, 42
 # Readable on light and dark backgrounds.

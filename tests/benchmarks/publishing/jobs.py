@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import tests
 from tests.benchmarks.growth import LOAD_BATCH_KEYS, ROWS
-from tests.benchmarks.report import ETCD, Report
+from tests.benchmarks.harness.report import ETCD, Report
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from anchor.settings import VERSION
-from tests.benchmarks.stores import Etcd
+from tests.benchmarks.harness.stores import Etcd
 
 
 def describe() -> str:

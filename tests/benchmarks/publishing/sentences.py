@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from tests.benchmarks.pieces import Result
+    from tests.benchmarks.publishing.jobs import Result
 
 WIDTH = 80
 

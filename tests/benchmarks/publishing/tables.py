@@ -5,15 +5,15 @@ from __future__ import annotations
 from statistics import median
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.cases import WAN_CASES, Case
-from tests.benchmarks.fronts import Throughput
+from tests.benchmarks.frontends import Throughput
 from tests.benchmarks.growth import BASELINE, KINDS, ROWS
-from tests.benchmarks.report import ETCD, OURS, Report
+from tests.benchmarks.harness.cases import WAN_CASES, Case
+from tests.benchmarks.harness.report import ETCD, OURS, Report
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from tests.benchmarks.pieces import Result
+    from tests.benchmarks.publishing.jobs import Result
 
 _KINDS = {"write": "writes", "read": "reads", "lease": "lease reads"}
 

@@ -19,7 +19,7 @@ from anchor.cli.parse import (
 )
 from anchor.tui.widgets.themes import THEMES
 from tests.ports import free_ports
-from tests.tui.terminal import Terminal
+from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:
     from pathlib import Path

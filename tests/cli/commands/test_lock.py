@@ -13,8 +13,8 @@ import pytest
 from anchor.cli.parse import RunSubcommand, UsageErrors, parse_command_line
 from anchor.client import Client
 from tests.cli.processes import COMMAND, environment, run
+from tests.cluster.clients.test_python_client import paused
 from tests.cluster.processes import Cluster, eventually, is_running, running_cluster
-from tests.cluster.test_client import paused
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.storage.recovery import examine
+from anchor.storage.backup.recovery import examine
 from tests.cli.processes import COMMAND, environment, run
-from tests.storage.building import opened
-from tests.storage.test_recovery import ADDRESSES, follower
+from tests.storage.backup.test_recovery import ADDRESSES, follower
+from tests.storage.builders import opened
 
 if TYPE_CHECKING:
     from pathlib import Path

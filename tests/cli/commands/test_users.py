@@ -8,7 +8,7 @@ import pytest
 
 from tests.api.serving import serving
 from tests.cli.processes import run
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

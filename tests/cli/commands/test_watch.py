@@ -20,7 +20,7 @@ from anchor.cli.process.children import EventQueue
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply
-from tests.client.test_watching import NUMBERS, line, put, watch_reply
+from tests.client.test_watch import NUMBERS, line, put, watch_reply
 from tests.cluster.processes import Cluster, eventually, is_running, running_cluster
 
 if TYPE_CHECKING:

@@ -19,12 +19,12 @@ from anchor.etcd import etcd_pb2 as pb
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, problem
 from tests.debian import require_packages
-from tests.etcd.real import running_anchor, running_etcd
+from tests.etcd.servers import running_anchor, running_etcd
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from tests.etcd.real import Stubs
+    from tests.etcd.servers import Stubs
 
 PAGE = 4096
 DIGEST = 32

@@ -21,7 +21,7 @@ import pytest
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.processes import children_of, eventually
 from tests.ports import free_ports
-from tests.tui.terminal import Terminal
+from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

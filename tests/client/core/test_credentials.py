@@ -16,7 +16,7 @@ from anchor.client.connections import NotSent, _exchange_error
 from anchor.client.core.credentials import find_credentials
 from anchor.security import default_directory, pki_directory
 from tests.api.serving import Server, serving
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

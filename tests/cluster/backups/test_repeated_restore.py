@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, Compacted
+from tests.cluster.backups.test_save_and_restore import endpoints, run_cli
 from tests.cluster.processes import READY_SECONDS, NodeProcess, running_cluster
-from tests.cluster.test_backups import endpoints, run_cli
 
 if TYPE_CHECKING:
     from collections.abc import Callable

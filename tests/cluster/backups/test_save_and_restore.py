@@ -14,8 +14,8 @@ import pytest
 
 from anchor.client import Client, Compacted
 from anchor.fsm import decode_value
-from anchor.storage.backup_format import BackupError
-from anchor.storage.backup_reader import BackupReader
+from anchor.storage.backup.file_format import BackupError
+from anchor.storage.backup.reader import BackupReader
 from tests.cluster.processes import (
     READY_SECONDS,
     Cluster,

@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.node.backups.directory import list_backups
-from anchor.storage.backup_reader import BackupReader
+from anchor.storage.backup.reader import BackupReader
 from tests.cluster.processes import eventually, running_cluster
 
 if TYPE_CHECKING:

@@ -10,23 +10,23 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.processes import Cluster, children_of, eventually, running_cluster
-from tests.cluster.secure import new_token, running_secure_cluster
-
-# These run here once more, on the cluster below.
-from tests.cluster.test_exactly_once import (  # noqa: F401
-    test_write_with_a_lost_response_can_be_retried,
-)
-from tests.cluster.test_serving import (  # noqa: F401
+from tests.cluster.clients.test_http_api import (  # noqa: F401
     test_etag_is_the_index_of_the_last_write,
     test_keys_round_trip_byte_for_byte,
     test_largest_value_is_forwarded_by_a_follower,
     test_status_reports_the_leader_and_replication_progress,
     test_write_through_any_node_is_readable_on_every_other,
 )
+
+# These run here once more, on the cluster below.
+from tests.cluster.failover.test_exactly_once import (  # noqa: F401
+    test_write_with_a_lost_response_can_be_retried,
+)
+from tests.cluster.harness.secure import new_token, running_secure_cluster
+from tests.cluster.processes import Cluster, children_of, eventually, running_cluster
 from tests.detours import VARIABLE
 from tests.kubernetes.clients import Clients
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,9 +14,9 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
+from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import running_cluster
-from tests.cluster.secure import running_secure_cluster
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -12,9 +12,9 @@ import pytest
 from anchor.client import Client, Key, Locked
 from anchor.client.core.lock_protocol import LockQueue
 from anchor.client.core.retry import RetryingCaller
-from tests.client.waiting import client_kind, pytest_generate_tests
+from tests.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.cluster.clients.test_python_client import endpoints, paused
 from tests.cluster.processes import eventually
-from tests.cluster.test_client import endpoints, paused
 
 if TYPE_CHECKING:
     from anchor.client import Entry

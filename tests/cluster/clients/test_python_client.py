@@ -19,8 +19,8 @@ from anchor.client import Client, Compacted, Key, PreconditionFailed, Watch
 from anchor.client.connections import Request
 from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
-from tests.client.waiting import client_kind, pytest_generate_tests
-from tests.cluster.load import PAUSE_SECONDS
+from tests.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.cluster.harness.writers import PAUSE_SECONDS
 from tests.cluster.processes import READY_SECONDS, eventually
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ import time
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING
 
-from tests.cluster.clocks import MAX_SKEW_SECONDS, HostClock
+from tests.cluster.failover.test_exactly_once import open_session, sessions
+from tests.cluster.harness.clocks import MAX_SKEW_SECONDS, HostClock
 from tests.cluster.processes import Cluster, NodeProcess, eventually
 from tests.cluster.shims import compile_shim
-from tests.cluster.test_exactly_once import open_session, sessions
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:

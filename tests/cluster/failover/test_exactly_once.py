@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import pytest
 
 from tests.cluster.counters import COUNTERS, RunResult, run
-from tests.cluster.counting import ClientStats
+from tests.cluster.harness.counter_client import ClientStats
 from tests.cluster.membership import is_removed
 from tests.cluster.processes import Cluster, NodeProcess, command, eventually, running_cluster
 from tests.ports import free_ports
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
     from pathlib import Path
 
-    from tests.cluster.strikes import LeaderFaults
+    from tests.cluster.harness.leader_faults import LeaderFaults
 
 
 class RecordedWrite(NamedTuple):

@@ -7,8 +7,8 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.fsm.apply.lease_grace import GRACE_MS
+from tests.cluster.failover.test_exactly_once import open_session
 from tests.cluster.processes import Cluster, NodeProcess, eventually
-from tests.cluster.test_exactly_once import open_session
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:

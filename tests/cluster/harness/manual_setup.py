@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import Cluster, command
-from tests.cluster.secure import make_secure
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,10 +10,10 @@ import gevent
 import pytest
 
 from anchor.node.peer_handler import PeerHandler
-from anchor.storage.recovery import examine
+from anchor.storage.backup.recovery import examine
 from anchor.transport import LocalMember, Transport
+from tests.cluster.members.test_changes import post
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
-from tests.cluster.test_membership import post
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

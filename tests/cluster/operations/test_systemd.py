@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.processes import NodeProcess, children_of
 from tests.ports import free_ports
-from tests.system.manager import FakeServiceManager
+from tests.system.fake_systemd import FakeServiceManager
 
 if TYPE_CHECKING:
     from pathlib import Path

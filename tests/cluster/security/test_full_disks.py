@@ -9,10 +9,10 @@ from base64 import b64encode
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
+from tests.cluster.harness.secure import new_token, request_as
 from tests.cluster.processes import Cluster, NodeProcess, eventually
-from tests.cluster.secure import new_token, request_as
-from tests.cluster.test_disks import MIB, fill, small_disk, status_of
-from tests.security.folders import create_pki
+from tests.cluster.storage.test_disks import MIB, fill, small_disk, status_of
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

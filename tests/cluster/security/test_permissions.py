@@ -10,10 +10,10 @@ import pytest
 
 from anchor.client import Client, Refused
 from anchor.security.pki_directory import replace_administrator
-from tests.cluster.first_hour import cluster_from_manual
+from tests.cluster.backups.test_save_and_restore import run_cli
+from tests.cluster.harness.manual_setup import cluster_from_manual
+from tests.cluster.harness.secure import compact_log, new_token, request_as
 from tests.cluster.processes import NodeProcess, eventually
-from tests.cluster.secure import compact_log, new_token, request_as
-from tests.cluster.test_backups import run_cli
 from tests.ports import free_ports
 
 if TYPE_CHECKING:

@@ -11,10 +11,10 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2
-from tests.cluster.load import Writers
+from tests.cluster.harness.secure import new_token
+from tests.cluster.harness.writers import Writers
 from tests.cluster.processes import eventually, running_cluster
-from tests.cluster.secure import new_token
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -18,12 +18,12 @@ import pytest
 
 from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
+from tests.cluster.backups.test_save_and_restore import run_cli
+from tests.cluster.harness.secure import compact_log, new_token, request_as, running_secure_cluster
 from tests.cluster.processes import NodeProcess, eventually
-from tests.cluster.secure import compact_log, new_token, request_as, running_secure_cluster
-from tests.cluster.test_backups import run_cli
-from tests.etcd.real import program
+from tests.etcd.servers import program
 from tests.ports import free_ports
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

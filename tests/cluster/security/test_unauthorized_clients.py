@@ -16,9 +16,9 @@ from anchor.api.auth.permissions_json import describe_permissions
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.security.names import NODE_FILES, USER_FILES
-from tests.api.callers import TABLE, USERS, denial_status
+from tests.api.auth.secured_app import TABLE, USERS, denial_status
 from tests.cluster.processes import Cluster, NodeProcess
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,8 +11,8 @@ import pytest
 from anchor.client import Client
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster, eventually
 from tests.cluster.shims import compile_shim
-from tests.etcd.test_go_client import go_scenario
-from tests.etcd.test_leases_of_a_cluster import LEASE, keep_alive
+from tests.etcd.clients.test_go_client import go_scenario
+from tests.etcd.services.test_lease_failover import LEASE, keep_alive
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

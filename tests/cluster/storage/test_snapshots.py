@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.cluster.load import Writers, missing_keys
+from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
 from tests.ports import free_ports
 

@@ -14,7 +14,7 @@ import pytest
 
 from anchor.client import Client, Locked, Refused
 from tests.cluster.processes import eventually, running_cluster
-from tests.etcd.real import program, running_anchor, running_etcd
+from tests.etcd.servers import program, running_anchor, running_etcd
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, Key
+from tests.cluster.clients.test_python_client import endpoints
 from tests.cluster.processes import running_cluster
-from tests.cluster.test_client import endpoints
-from tests.etcd.real import running_etcd
+from tests.etcd.servers import running_etcd
 from tests.golang import build_program
 
 if TYPE_CHECKING:

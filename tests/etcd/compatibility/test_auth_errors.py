@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import pytest
 
 from tests.cluster.processes import Cluster
-from tests.etcd.real import running_etcd
-from tests.security.folders import create_pki
+from tests.etcd.servers import running_etcd
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

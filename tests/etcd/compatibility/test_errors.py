@@ -9,7 +9,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from tests.cluster.processes import running_cluster
-from tests.etcd.real import Stubs, running_anchor, running_etcd
+from tests.etcd.servers import Stubs, running_anchor, running_etcd
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import pytest
 
 from tests.cluster.processes import running_cluster
-from tests.etcd.real import running_etcd
+from tests.etcd.servers import running_etcd
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

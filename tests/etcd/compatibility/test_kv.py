@@ -16,8 +16,8 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from tests.etcd.real import Stubs, running_anchor, running_etcd
-from tests.etcd.requests import Request, RequestGenerator
+from tests.etcd.compatibility.random_requests import Request, RequestGenerator
+from tests.etcd.servers import Stubs, running_anchor, running_etcd
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

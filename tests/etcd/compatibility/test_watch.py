@@ -13,8 +13,8 @@ from anchor.etcd.context import ServiceContext
 from anchor.etcd.service import EtcdService
 from anchor.etcd.watch.service import WatchService
 from tests.etcd.nodes import running_node
-from tests.etcd.real import running_etcd
-from tests.etcd.watching import WatchRequests, open_watch_stream
+from tests.etcd.servers import running_etcd
+from tests.etcd.watch.client import WatchRequests, open_watch_stream
 
 if TYPE_CHECKING:
     from collections.abc import Callable

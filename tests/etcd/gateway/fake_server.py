@@ -11,11 +11,11 @@ from tests.api.serving import Server
 class FakeGatewayServer(Server):
     """Runs this module in a subprocess."""
 
-    program = "tests.etcd.gateway_serving"
+    program = "tests.etcd.gateway.fake_server"
 
 
 def _make_service(*_: object) -> object:
-    from tests.etcd.obedient import ScriptedService  # noqa: PLC0415 - in the worker, after the fork
+    from tests.etcd.gateway.scripted_service import ScriptedService  # noqa: PLC0415 - in the worker, after the fork
 
     return ScriptedService()
 

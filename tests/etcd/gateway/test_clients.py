@@ -1,7 +1,7 @@
 """Replays the requests of real JSON gateway clients against a node.
 
 The sequences come from Patroni's ``dcs/etcd3.py`` and lua-resty-etcd's ``v3.lua`` (APISIX).
-``python_clients.py`` covers etcd3gw.
+``tests/etcd/clients/python_clients.py`` covers etcd3gw.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import Cluster, running_cluster
-from tests.security.folders import create_pki
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

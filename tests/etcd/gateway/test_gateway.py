@@ -17,9 +17,9 @@ from anchor.etcd.methods import METHODS
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
 from tests.api.test_two_paths import DETOURS, comparable, is_short
-from tests.etcd.door_serving import FakeGrpcServer
-from tests.etcd.gateway_serving import FakeGatewayServer
-from tests.etcd.obedient import WATCH_ENDED
+from tests.etcd.gateway.fake_server import FakeGatewayServer
+from tests.etcd.gateway.scripted_service import WATCH_ENDED
+from tests.etcd.grpc.fake_server import FakeGrpcServer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

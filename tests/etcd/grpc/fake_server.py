@@ -26,7 +26,7 @@ _log = logging.getLogger("fake")
 class FakeGrpcServer(Server):
     """Runs this module in a subprocess."""
 
-    program = "tests.etcd.door_serving"
+    program = "tests.etcd.grpc.fake_server"
 
 
 class FakeService:

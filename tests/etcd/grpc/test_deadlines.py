@@ -14,7 +14,16 @@ from hpack import Encoder
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc import GrpcServer
 from anchor.transport.rpc.http2 import PREFACE
-from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTINGS, frame, message
+from tests.etcd.grpc.raw_client import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    RANGE,
+    SETTINGS,
+    frame,
+    message,
+)
 
 
 @pytest.mark.parametrize("separate_end_stream", [False, True])

@@ -17,8 +17,16 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import GrpcServer, flow_control, write_throttle
 from anchor.transport.rpc.framing import with_prefix
-from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS, WINDOW, frame
-from tests.etcd.test_slow_clients import MIB, Client, until
+from tests.etcd.grpc.raw_client import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    SETTINGS,
+    WINDOW,
+    frame,
+)
+from tests.etcd.grpc.test_slow_clients import MIB, Client, until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,8 +7,16 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import running_cluster
-from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW, RawClient, frame
-from tests.etcd.real import Stubs
+from tests.etcd.grpc.raw_client import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    WINDOW,
+    RawClient,
+    frame,
+)
+from tests.etcd.servers import Stubs
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,8 +12,8 @@ import pytest
 from hpack import Encoder
 
 from tests.api.serving import serving
-from tests.etcd.door_serving import FakeGrpcServer
-from tests.etcd.raw import (
+from tests.etcd.grpc.fake_server import FakeGrpcServer
+from tests.etcd.grpc.raw_client import (
     ACK,
     CALM,
     CLOSED,

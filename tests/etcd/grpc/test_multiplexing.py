@@ -10,13 +10,13 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.api.serving import serving
+from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import running_cluster
-from tests.cluster.secure import running_secure_cluster
-from tests.etcd.door_serving import FakeGrpcServer
-from tests.etcd.raw import WATCH
-from tests.etcd.test_door import call, connected, get
-from tests.etcd.test_go_client import go_scenario
-from tests.security.folders import create_pki
+from tests.etcd.clients.test_go_client import go_scenario
+from tests.etcd.grpc.fake_server import FakeGrpcServer
+from tests.etcd.grpc.raw_client import WATCH
+from tests.etcd.grpc.test_server import call, connected, get
+from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,8 +13,8 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.api.serving import eventually, serving
-from tests.etcd.door_serving import FakeGrpcServer
-from tests.etcd.raw import (
+from tests.etcd.grpc.fake_server import FakeGrpcServer
+from tests.etcd.grpc.raw_client import (
     CALM,
     CONTINUATION,
     DATA,

@@ -7,8 +7,8 @@ import struct
 import gevent
 
 from anchor.etcd.grpc.response_memory import CONNECTION_RESPONSE_BYTES
-from tests.etcd.raw import SETTINGS, frame
-from tests.etcd.test_slow_clients import CHUNK, MIB, Server, until
+from tests.etcd.grpc.raw_client import SETTINGS, frame
+from tests.etcd.grpc.test_slow_clients import CHUNK, MIB, Server, until
 
 
 def test_calls_beyond_the_budget_of_their_connection_hold_no_chunk() -> None:

@@ -11,10 +11,10 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import METHODS
+from tests.api.admin.test_metrics import scrape
 from tests.api.serving import SLEEPS, serving
-from tests.api.test_metrics import scrape
-from tests.etcd.door_serving import DONE, KILLED, FakeGrpcServer
-from tests.etcd.raw import RANGE
+from tests.etcd.grpc.fake_server import DONE, KILLED, FakeGrpcServer
+from tests.etcd.grpc.raw_client import RANGE
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:

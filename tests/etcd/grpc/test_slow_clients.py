@@ -15,7 +15,7 @@ from hpack import Decoder, Encoder
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.grpc import GrpcServer, flow_control, write_throttle, writer
 from anchor.etcd.responses.chunked import ChunkedMessage
-from tests.etcd.raw import (
+from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,

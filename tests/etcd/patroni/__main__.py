@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 from statistics import median
 
-from tests.benchmarks.stores import Anchor, Etcd, Store
+from tests.benchmarks.harness.stores import Anchor, Etcd, Store
 from tests.debian import NotFoundError
 from tests.etcd.patroni.programs import Programs
 from tests.etcd.patroni.rounds import Round, running_databases

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from tests.benchmarks.stores import Store
+    from tests.benchmarks.harness.stores import Store
     from tests.etcd.patroni.programs import Programs
 
 TIMEOUT_SECONDS = 120.0

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.benchmarks.stores import Anchor
+from tests.benchmarks.harness.stores import Anchor
 from tests.debian import require_packages
 from tests.etcd.patroni.programs import POSTGRESQL, Programs
 from tests.etcd.patroni.rounds import running_databases

@@ -26,9 +26,9 @@ from anchor.security.passwords import hash_password, verify_password
 from anchor.security.permissions import Permissions
 from anchor.security.users import USER
 from anchor.system.context_spawn import spawn_with_context
-from tests.api.callers import SecuredApp
+from tests.api.auth.secured_app import SecuredApp
 from tests.api.serving import serving
-from tests.etcd.real import program
+from tests.etcd.servers import program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,7 +11,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from tests.cluster.processes import eventually, running_cluster
-from tests.etcd.real import Stubs
+from tests.etcd.servers import Stubs
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,7 +9,7 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import eventually, running_cluster
-from tests.etcd.real import program
+from tests.etcd.servers import program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -24,10 +24,10 @@ from anchor.fsm.mvcc import recent_changes
 from anchor.node.watch import fan_out, unsynced
 from anchor.node.watch.fan_out import WatchScope
 from tests.cluster.processes import running_cluster
-from tests.etcd.memory import MemoryNode
-from tests.etcd.raw import DATA, END_HEADERS, HEADERS, WATCH, RawClient, frame
-from tests.etcd.real import Stubs
-from tests.etcd.watching import events_of, open_watch_stream
+from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, RawClient, frame
+from tests.etcd.servers import Stubs
+from tests.etcd.watch.client import events_of, open_watch_stream
+from tests.etcd.watch.memory_node import MemoryNode
 
 if TYPE_CHECKING:
     from pathlib import Path

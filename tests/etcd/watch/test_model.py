@@ -13,8 +13,8 @@ from anchor.etcd.watch import fragments
 from anchor.etcd.watch import service as under_test
 from anchor.etcd.watch.service import WatchService
 from anchor.node.watch import fan_out, unsynced
-from tests.etcd.memory import MemoryNode
-from tests.etcd.watching import WatchClient, events_of, open_watch_stream
+from tests.etcd.watch.client import WatchClient, events_of, open_watch_stream
+from tests.etcd.watch.memory_node import MemoryNode
 
 if TYPE_CHECKING:
     from anchor.etcd import etcd_pb2 as pb

@@ -23,8 +23,8 @@ from anchor.fsm import (
 )
 from anchor.node.watch import fan_out
 from anchor.replica.errors import NoLeader, Stopping
-from tests.etcd.memory import MemoryNode
-from tests.etcd.watching import ended_by, events_of, open_watch_stream
+from tests.etcd.watch.client import ended_by, events_of, open_watch_stream
+from tests.etcd.watch.memory_node import MemoryNode
 from tests.fsm.entries import entry_of
 
 ALL = b"\0"

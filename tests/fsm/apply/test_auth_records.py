@@ -14,8 +14,8 @@ from anchor.fsm import (
     records_without_history,
 )
 from tests.fsm.entries import entry_of
+from tests.fsm.mvcc.test_history import Member
 from tests.fsm.stores import DictStore
-from tests.fsm.test_history import Member
 
 
 def test_an_update_is_a_compare_and_swap_on_the_version() -> None:

@@ -35,9 +35,9 @@ from anchor.fsm import (
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding import commands as codec
 from anchor.fsm.encoding.session_records import AttachedKeys
+from tests.fsm.driver import TOKEN, TTL_MS, Driver
 from tests.fsm.entries import entry_of
-from tests.fsm.history import TOKEN, TTL_MS, Driver
-from tests.fsm.places import check_expiry_index
+from tests.fsm.expiry_index import check_expiry_index
 
 
 def driver_with(*writes: Write) -> Driver:

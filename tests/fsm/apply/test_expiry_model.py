@@ -30,7 +30,7 @@ from anchor.fsm import (
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.fsm.entries import entry_of
-from tests.fsm.places import check_expiry_index
+from tests.fsm.expiry_index import check_expiry_index
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:

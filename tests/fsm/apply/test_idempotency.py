@@ -17,8 +17,8 @@ from anchor.fsm import (
     idempotency_digest,
 )
 from anchor.fsm.apply import idempotency as module
+from tests.fsm.driver import Driver
 from tests.fsm.entries import entry_of
-from tests.fsm.history import Driver
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -25,8 +25,8 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.fsm.encoding.cached_results import CACHED_RESULT_FIELDS
+from tests.fsm.driver import TOKEN, TTL_MS, Driver
 from tests.fsm.entries import entry_of
-from tests.fsm.history import TOKEN, TTL_MS, Driver
 
 
 def test_a_retry_gets_the_cached_result_and_changes_nothing() -> None:

@@ -1,4 +1,4 @@
-"""The rules of transactions, one per test. ``test_history_model.py`` tests random ones."""
+"""The rules of transactions, one per test. ``tests/fsm/mvcc/test_history_model.py`` tests random ones."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from anchor.fsm.encoding.transactions import decode_transaction, transaction_to_
 from anchor.fsm.fsm_pb2 import Comparison as ComparisonMessage
 from anchor.fsm.fsm_pb2 import Operation as OperationMessage
 from anchor.fsm.fsm_pb2 import Transaction as TransactionMessage
-from tests.fsm.test_history import Member
+from tests.fsm.mvcc.test_history import Member
 
 EQUAL, GREATER, LESS, NOT_EQUAL = Relation
 

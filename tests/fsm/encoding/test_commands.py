@@ -50,7 +50,7 @@ from anchor.fsm.encoding.commands import MAX_CLOCK_MS, WriteOptions, decode_batc
 from anchor.fsm.encoding.fast_path import read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
 from tests.fsm.entries import entry_of, payload
-from tests.fsm.test_history_model import transactions
+from tests.fsm.mvcc.test_history_model import transactions
 
 OPERATIONS = st.lists(st.tuples(st.binary(max_size=300), st.none() | st.binary(max_size=300)))
 NUMBERS = st.integers(0, 2**64 - 1)

@@ -18,7 +18,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.machine import MAX_RANGE_BYTES, MAX_RANGE_KEYS
 from anchor.fsm.mvcc.recent_changes import RecentChanges
-from tests.fsm.test_history import Member
+from tests.fsm.mvcc.test_history import Member
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]
 

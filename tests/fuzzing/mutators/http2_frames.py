@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.etcd.raw import CONTINUATION, DATA, END_HEADERS, HEADERS, frame
-from tests.fuzzing.fields import BOUNDARY_VALUES, mutate_protobuf_field
+from tests.etcd.grpc.raw_client import CONTINUATION, DATA, END_HEADERS, HEADERS, frame
+from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES, mutate_protobuf_field
 
 if TYPE_CHECKING:
     import random

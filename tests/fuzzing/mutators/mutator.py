@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.fuzzing.documents import mutate_json_value
-from tests.fuzzing.fields import BOUNDARY_VALUES, mutate_protobuf_field, varint
+from tests.fuzzing.mutators.json_values import mutate_json_value
+from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES, mutate_protobuf_field, varint
 
 if TYPE_CHECKING:
     import random

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.fuzzing.documents import mutate_json_value
+from tests.fuzzing.mutators.json_values import mutate_json_value
 
 if TYPE_CHECKING:
     import random

@@ -25,14 +25,14 @@ from anchor.raft import (
     RequestVoteResponse,
     SnapshotMetadata,
 )
-from tests.fuzzing.fields import BOUNDARY_VALUES
+from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES
 from tests.raft.harness import configuration
 from tests.raft.messages import append_entries, request_vote, timeout_now
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from tests.fuzzing.choices import Choices
+    from tests.fuzzing.mutators.choices import Choices
     from tests.raft.server import Server
 
 T = TypeVar("T")

@@ -53,7 +53,7 @@ class Opener:
 
 def _start_helper() -> subprocess.Popen[str]:
     return subprocess.Popen(
-        [sys.executable, "-m", "tests.fuzzing.opening"],
+        [sys.executable, "-m", "tests.fuzzing.support.opener_process"],
         cwd=ROOT,
         env=os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path])},
         stdin=subprocess.PIPE,

@@ -33,7 +33,7 @@ from anchor.transport import (
     admin_requests,
     codec,
 )
-from tests.fuzzing.batches import FORWARDED
+from tests.fuzzing.targets.batches import FORWARDED
 from tests.raft.harness import Cluster, configuration
 
 if TYPE_CHECKING:

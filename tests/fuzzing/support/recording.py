@@ -14,7 +14,7 @@ from unittest import mock
 
 from anchor.transport import codec
 from tests.cluster.processes import Cluster, eventually, running_cluster
-from tests.fuzzing.eavesdropper import VARIABLE
+from tests.fuzzing.support.recording_node import VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

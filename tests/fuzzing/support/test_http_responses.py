@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.fuzzing.answers import parse_responses
 from tests.fuzzing.campaign import time_limit
+from tests.fuzzing.support.http_responses import parse_responses
 from tests.fuzzing.target import Finding
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.storage import StorageError
-from anchor.storage.backup_format import (
+from anchor.storage.backup.file_format import (
     END,
     END_PART,
     PART_CHECKSUM,
@@ -25,11 +25,11 @@ from anchor.storage.backup_format import (
     _Framing,
     encode_backup,
 )
-from anchor.storage.backup_reader import BackupReader
-from anchor.storage.restore import InitialMember, restore
-from tests.fuzzing.batches import machine
+from anchor.storage.backup.reader import BackupReader
+from anchor.storage.backup.restore import InitialMember, restore
 from tests.fuzzing.target import Target, kind_of, require
-from tests.storage.test_backup_format import HEADER
+from tests.fuzzing.targets.batches import machine
+from tests.storage.backup.test_file_format import HEADER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

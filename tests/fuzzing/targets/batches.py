@@ -28,7 +28,7 @@ from anchor.fsm.encoding.fast_path import read_writes
 from anchor.raft import Entry, EntryKind
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
-from tests.fuzzing import heard as recording
+from tests.fuzzing.support import recording
 from tests.fuzzing.target import Target, kind_of, require
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from anchor.transport import TransportOptions, codec
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.rpc import CallFailed, Status
-from tests.fuzzing.conversation import sample_messages
+from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target, kind_of, require
 from tests.transport.harness import (
     CLUSTER,
@@ -26,7 +26,7 @@ from tests.transport.harness import (
     incarnation_of,
     running_network,
 )
-from tests.transport.test_hostile import Caller
+from tests.transport.incoming.test_invalid_calls import Caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

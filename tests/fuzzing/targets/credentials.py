@@ -34,8 +34,8 @@ from anchor.security.users import (
     token_record_name,
 )
 from tests.fuzzing.target import Target, kind_of, require
-from tests.security.folders import create_pki, files_in
-from tests.security.test_hello import hello_of
+from tests.security.pki import create_pki, files_in
+from tests.security.test_client_hello import hello_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

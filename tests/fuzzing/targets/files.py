@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.raft import EntryKind
 from anchor.storage import CorruptionError
-from tests.fuzzing.choices import Choices
-from tests.fuzzing.opener import Opener
-from tests.fuzzing.opening import digest_of
+from tests.fuzzing.mutators.choices import Choices
+from tests.fuzzing.support.opener import Opener
+from tests.fuzzing.support.opener_process import digest_of
 from tests.fuzzing.target import Target, require
-from tests.storage import building
+from tests.storage import builders
 from tests.storage.test_damage import fill
 
 if TYPE_CHECKING:
@@ -143,20 +143,20 @@ def _build_original(root: Path) -> Original:
     """
     path = root / "d"
     for each_path in (path, root / "stranger"):
-        with building.opened(each_path) as directory:
-            directory.bootstrap("c", building.configuration())
+        with builders.opened(each_path) as directory:
+            directory.bootstrap("c", builders.configuration())
             fill(directory, 2, 60)
     shutil.copytree(path, root / "first")
-    with building.as_after_a_crash(path, root / "second") as directory:
+    with builders.as_after_a_crash(path, root / "second") as directory:
         fill(directory, 61, 90)
         directory.log.record_snapshot(directory.create_snapshot().metadata)
         directory.log.drop_prefix(70)
         directory.log.sync()
         directory.log.reclaim()
-    with building.as_after_a_crash(path, root / "crashed") as directory:
+    with builders.as_after_a_crash(path, root / "crashed") as directory:
         fill(directory, 91, 120)
         acknowledged = digest_of(directory)
-        directory.log.append([building.entry(121, 3, EntryKind.NOOP)])
+        directory.log.append([builders.entry(121, 3, EntryKind.NOOP)])
     others = [root / "first", root / "second", root / "stranger"]
     complete = _digest_of_a_copy(root / "crashed", root / "copy")
     return Original(root / "crashed", {acknowledged, complete}, others)
@@ -178,7 +178,7 @@ def _original_from_recording(recorded: Path, root: Path) -> Original:
 
 def _digest_of_a_copy(path: Path, copy: Path) -> str:
     shutil.copytree(path, copy)
-    with building.opened(copy) as directory:
+    with builders.opened(copy) as directory:
         digest = digest_of(directory)
     shutil.rmtree(copy)
     return digest

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from tests.api.serving import FRONTS, serving
 from tests.api.test_two_paths import plain, request
-from tests.fuzzing.door import FullStatusServer
-from tests.fuzzing.requests import SEEDS, TOKENS, ServerPair
 from tests.fuzzing.target import Target
+from tests.fuzzing.targets.grpc_api import FullStatusServer
+from tests.fuzzing.targets.requests import SEEDS, TOKENS, ServerPair
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -16,7 +16,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import METHODS
 from tests.api.serving import Server
 from tests.api.test_two_paths import plain
-from tests.etcd.raw import (
+from tests.etcd.compatibility.random_requests import RequestGenerator
+from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -28,10 +29,9 @@ from tests.etcd.raw import (
     WINDOW,
     frame,
 )
-from tests.etcd.requests import RequestGenerator
-from tests.fuzzing.frames import mutate_frame, parse
-from tests.fuzzing.requests import exchange
+from tests.fuzzing.mutators.http2_frames import mutate_frame, parse
 from tests.fuzzing.target import Finding, Target, require
+from tests.fuzzing.targets.requests import exchange
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -88,7 +88,7 @@ def _seeds() -> list[bytes]:
 class FullStatusServer(Server):
     """A test server whose ``/status`` has the fields of a real node's."""
 
-    program = "tests.fuzzing.informed"
+    program = "tests.fuzzing.support.full_status_server"
 
 
 class Client:

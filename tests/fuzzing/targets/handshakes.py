@@ -18,11 +18,11 @@ from anchor.transport import TransportOptions
 from anchor.transport.mtls import PeerTls
 from tests.api.serving import Server, say_no_more, serving
 from tests.api.test_two_paths import plain
-from tests.etcd.raw import PREFACE, SETTINGS, frame
-from tests.fuzzing.calls import TracebackCollector, collecting_tracebacks
+from tests.etcd.grpc.raw_client import PREFACE, SETTINGS, frame
 from tests.fuzzing.target import Target, require
-from tests.security.folders import create_pki, files_in
-from tests.security.test_hello import hello_of
+from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
+from tests.security.pki import create_pki, files_in
+from tests.security.test_client_hello import hello_of
 from tests.transport.harness import running_network
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.limits import Limits
 from anchor.cli.importers import ImportFormatError, bbolt, read_source
 from anchor.etcd import etcd_pb2 as pb
-from tests.cli.test_foreign import FILES
+from tests.cli.importers.test_formats import FILES
 from tests.fuzzing.target import Target, kind_of, require
 
 if TYPE_CHECKING:

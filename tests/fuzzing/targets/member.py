@@ -23,8 +23,8 @@ from anchor.raft import (
     Raft,
     RejectedError,
 )
-from tests.fuzzing.choices import Choices
-from tests.fuzzing.lies import CONFIGURATIONS, FaultyPeer
+from tests.fuzzing.mutators.choices import Choices
+from tests.fuzzing.mutators.raft_messages import CONFIGURATIONS, FaultyPeer
 from tests.fuzzing.target import Target, kind_of, require
 from tests.raft import invariants
 from tests.raft.disk import SimulatedDisk

@@ -19,7 +19,7 @@ from anchor.transport.rpc import CallFailed
 from anchor.transport.rpc.framing import RESPONSE_HEADERS, request_headers, trailers, with_prefix
 from anchor.transport.rpc.status import Status
 from tests.api.serving import say_no_more
-from tests.etcd.raw import (
+from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -32,13 +32,13 @@ from tests.etcd.raw import (
     WINDOW,
     frame,
 )
-from tests.fuzzing.calls import METHODS, TracebackCollector, collecting_tracebacks
-from tests.fuzzing.conversation import sample_messages
-from tests.fuzzing.door import labels_of_frames
-from tests.fuzzing.frames import mutate_frame
+from tests.fuzzing.mutators.http2_frames import mutate_frame
+from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target, kind_of, require
+from tests.fuzzing.targets.calls import METHODS, TracebackCollector, collecting_tracebacks
+from tests.fuzzing.targets.grpc_api import labels_of_frames
 from tests.transport.harness import CLUSTER, incarnation_of, running_network
-from tests.transport.test_hostile import Caller
+from tests.transport.incoming.test_invalid_calls import Caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,14 +13,15 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState
-from anchor.storage import SnapshotManifest, StorageError, checked_file, stable
-from anchor.storage.backup_format import BackupHeader
-from anchor.storage.snapshot_manifest import _checksum, decode_manifest
+from anchor.storage import SnapshotManifest, StorageError, checked_file
+from anchor.storage.backup.file_format import BackupHeader
+from anchor.storage.log import stable
+from anchor.storage.snapshots.manifest import _checksum, decode_manifest
 from tests.fsm.stores import DictStore
-from tests.fuzzing.batches import machine
 from tests.fuzzing.target import Target, kind_of
-from tests.storage.building import configuration, snapshot
-from tests.storage.test_backup_format import HEADER
+from tests.fuzzing.targets.batches import machine
+from tests.storage.backup.test_file_format import HEADER
+from tests.storage.builders import configuration, snapshot
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

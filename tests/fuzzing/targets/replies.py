@@ -34,7 +34,7 @@ from anchor.client.sessions import open_session
 from anchor.client.sockets import TimedSocket
 from anchor.client.sync_io import run_sync
 from anchor.client.transactions import outcome_of
-from tests.fuzzing.answers import parse_responses
+from tests.fuzzing.support.http_responses import parse_responses
 from tests.fuzzing.target import Finding, Target, kind_of, require
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from tests.api.serving import Client, Server, serving
 from tests.api.test_plain import FIELDS, LINES
 from tests.api.test_two_paths import SAME_ON_BOTH, plain, request
-from tests.fuzzing.answers import Response, parse_responses
+from tests.fuzzing.support.http_responses import Response, parse_responses
 from tests.fuzzing.target import Target, require
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ TOKENS += [b"Transfer-Encoding: identity, chunked\r\n", b"ffffffffffffffff\r\n",
 class SlowPathServer(Server):
     """A server without the fast path."""
 
-    program = "tests.fuzzing.long_way"
+    program = "tests.fuzzing.support.slow_path_server"
 
 
 class ServerPair:

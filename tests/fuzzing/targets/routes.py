@@ -23,11 +23,11 @@ from anchor.api.app import create_app
 from anchor.api.kv import queries
 from anchor.api.limits import Limits
 from anchor.security.access_policy import NO_CALLER, current_caller
-from tests.api.callers import TABLE, SecuredApp
-from tests.fuzzing.answers import Response
-from tests.fuzzing.calls import TracebackCollector, collecting_tracebacks
-from tests.fuzzing.informed import extend_status
+from tests.api.auth.secured_app import TABLE, SecuredApp
+from tests.fuzzing.support.full_status_server import extend_status
+from tests.fuzzing.support.http_responses import Response
 from tests.fuzzing.target import Target, require
+from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.raft import HardState
-from anchor.storage.snapshot_manifest import _checksum, describe_file
-from tests.fuzzing.choices import Choices
-from tests.fuzzing.files import DAMAGE_BYTES, SEEDS, DamagedDirectories, Original
-from tests.fuzzing.opener import Opener
+from anchor.storage.snapshots.manifest import _checksum, describe_file
+from tests.fuzzing.mutators.choices import Choices
+from tests.fuzzing.support.opener import Opener
 from tests.fuzzing.target import Target, require
-from tests.storage import building
+from tests.fuzzing.targets.files import DAMAGE_BYTES, SEEDS, DamagedDirectories, Original
+from tests.storage import builders
 from tests.storage.test_damage import fill
 
 if TYPE_CHECKING:
@@ -57,11 +57,11 @@ def open_target(_recorded: Path | None = None) -> Iterator[Target]:
 
 def _build_receiver(root: Path) -> Path:
     """Build the directory of a new member that has received another node's snapshot."""
-    with building.opened(root / "sender") as directory:
-        directory.bootstrap("c", building.configuration())
+    with builders.opened(root / "sender") as directory:
+        directory.bootstrap("c", builders.configuration())
         fill(directory, 2, 60)
         snapshot = directory.create_snapshot()
-        with building.opened(root / "d") as receiver:
+        with builders.opened(root / "d") as receiver:
             receiver.set_cluster_id("c")
             receiver.log.append([], HardState(9, None))
             receiver.log.sync()

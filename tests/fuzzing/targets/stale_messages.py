@@ -20,8 +20,8 @@ from anchor.raft import (
     RequestVote,
     RequestVoteResponse,
 )
-from tests.fuzzing.choices import Choices
-from tests.fuzzing.lies import FaultyPeer
+from tests.fuzzing.mutators.choices import Choices
+from tests.fuzzing.mutators.raft_messages import FaultyPeer
 from tests.fuzzing.target import Target
 from tests.raft.invariants import Checker
 from tests.raft.simulation import IDS, Simulation

@@ -20,12 +20,12 @@ from anchor.transport import (
     admin_requests,
     codec,
 )
-from tests.fuzzing import batches
-from tests.fuzzing import heard as recording
-from tests.fuzzing.choices import Choices
-from tests.fuzzing.conversation import sample_messages
-from tests.fuzzing.member import Scenario
+from tests.fuzzing.mutators.choices import Choices
+from tests.fuzzing.support import recording
+from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target, kind_of
+from tests.fuzzing.targets import batches
+from tests.fuzzing.targets.member import Scenario
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

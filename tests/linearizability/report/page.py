@@ -5,7 +5,7 @@ from __future__ import annotations
 from html import escape
 from typing import TYPE_CHECKING
 
-from tests.linearizability.drawing import render_svg
+from tests.linearizability.report.svg import render_svg
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -11,7 +11,7 @@ from itertools import pairwise
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.linearizability.wording import describe_request, describe_result
+from tests.linearizability.report.labels import describe_request, describe_result
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 from xml.etree import ElementTree as ET
 
 from tests.linearizability.__main__ import main
+from tests.linearizability.builders import get, lost, put
 from tests.linearizability.checker import check
-from tests.linearizability.drawing import min_width_of, positions_of, render_svg
-from tests.linearizability.made import generate_history
-from tests.linearizability.page import render_html
+from tests.linearizability.generator import generate_history
 from tests.linearizability.recording import read_history, write_history
-from tests.linearizability.requests import get, lost, put
+from tests.linearizability.report.page import render_html
+from tests.linearizability.report.svg import min_width_of, positions_of, render_svg
 
 if TYPE_CHECKING:
     from pathlib import Path

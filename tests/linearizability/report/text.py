@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
-from tests.linearizability.wording import describe_request, describe_result
+from tests.linearizability.report.labels import describe_request, describe_result
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -12,7 +12,7 @@ AUTHORIZATION = (
         "(end is not None and end <= last)",
         "end is not None",
         Tested(
-            "tests/security/test_rights.py::test_a_prefix_range_contains_exactly_the_keys_with_that_prefix",
+            "tests/security/test_permissions.py::test_a_prefix_range_contains_exactly_the_keys_with_that_prefix",
         ),
     ),
     Mutant(
@@ -21,7 +21,7 @@ AUTHORIZATION = (
         "security/access_policy.py",
         "token = accounts.tokens.get(caller.token_hash)",
         "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.token_hash[:1]), None)",
-        Tested("tests/security/test_gate.py::test_only_the_exact_token_authenticates"),
+        Tested("tests/security/test_access_policy.py::test_only_the_exact_token_authenticates"),
     ),
     Mutant(
         "origin-prefix-match",
@@ -29,7 +29,9 @@ AUTHORIZATION = (
         "api/http/origin_policy.py",
         'if environ.get("HTTP_ORIGIN") in self._origins:',
         'if environ.get("HTTP_ORIGIN", "-").startswith(tuple(self._origins)):',
-        Tested("tests/api/test_browsers.py::test_cross_site_requests_are_rejected_without_effect"),
+        Tested(
+            "tests/api/http/test_origin_policy.py::test_cross_site_requests_are_rejected_without_effect"
+        ),
     ),
     Mutant(
         "fast-path-ignores-origin",
@@ -37,7 +39,9 @@ AUTHORIZATION = (
         "api/http/fast_parser.py",
         'b"origin": _UNSUPPORTED,',
         "",
-        Tested("tests/api/test_browsers.py::test_no_request_path_bypasses_the_origin_check"),
+        Tested(
+            "tests/api/http/test_origin_policy.py::test_no_request_path_bypasses_the_origin_check"
+        ),
     ),
     Mutant(
         "unlisted-route-allowed",
@@ -71,7 +75,7 @@ AUTHORIZATION = (
         '    "/etcdserverpb.KV/New": Method(pb.WatchRequest, "new", is_streaming=True),\n'
         '    "/etcdserverpb.KV/Put"',
         Tested(
-            "tests/etcd/test_users.py::test_method_without_an_access_rule_is_denied_even_to_the_admin"
+            "tests/etcd/services/test_auth.py::test_method_without_an_access_rule_is_denied_even_to_the_admin"
         ),
     ),
     Mutant(
@@ -81,7 +85,7 @@ AUTHORIZATION = (
         "requirement = CALL_REQUIREMENTS.get(call)",
         "requirement = CALL_REQUIREMENTS.get(call, Requirement.AUTHENTICATED)",
         Tested(
-            "tests/etcd/test_users.py::test_method_without_an_access_rule_is_denied_even_to_the_admin",
+            "tests/etcd/services/test_auth.py::test_method_without_an_access_rule_is_denied_even_to_the_admin",
             "DID NOT RAISE",
         ),
     ),
@@ -114,7 +118,7 @@ AUTHORIZATION = (
         "    def write_all(",
         "    def new(self) -> None: ...\n\n    def write_all(",
         Tested(
-            "tests/api/test_judged.py::test_every_store_method_is_classified",
+            "tests/api/auth/test_authorized_store.py::test_every_store_method_is_classified",
         ),
     ),
     Mutant(
@@ -124,7 +128,7 @@ AUTHORIZATION = (
         "check_reads(single_key_range(key))\n        return self._store.deleted_before",
         "permissions()\n        return self._store.deleted_before",
         Tested(
-            "tests/api/test_judged.py"
+            "tests/api/auth/test_authorized_store.py"
             "::test_every_key_operation_is_denied_without_permission[deleted_before]",
             "DID NOT RAISE",
         ),
@@ -189,7 +193,7 @@ AUTHORIZATION = (
         "self._authorizer.clear_caller()",
         "pass",
         Tested(
-            "tests/cluster/test_strangers.py"
+            "tests/cluster/security/test_unauthorized_clients.py"
             "::test_unauthenticated_client_learns_nothing_about_the_cluster[no request-False]",
         ),
     ),
@@ -200,7 +204,7 @@ AUTHORIZATION = (
         "return self._gateway.refuse(error, token) if is_gateway else self._key_values.refuse(error)",
         "return self._key_values.refuse(error)",
         Tested(
-            "tests/api/test_callers.py"
+            "tests/api/auth/test_connections.py"
             "::test_etcd_clients_are_denied_with_etcd_errors_on_both_paths[False]",
         ),
     ),
@@ -211,7 +215,7 @@ AUTHORIZATION = (
         "if judged_by < machine.access_version:",
         "if judged_by < 0:",
         Tested(
-            "tests/replica/test_judging.py::test_write_authorized_by_a_lagging_member_is_rejected",
+            "tests/replica/test_auth_revision.py::test_write_authorized_by_a_lagging_member_is_rejected",
         ),
     ),
     Mutant(

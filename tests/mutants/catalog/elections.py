@@ -53,7 +53,7 @@ ELECTIONS = (
         "            self._start_pre_vote()\n",
         "            self._start_election()\n",
         Tested(
-            "tests/simulation/test_scenarios_elections.py"
+            "tests/simulation/scenarios/test_elections.py"
             "::test_returning_member_does_not_depose_the_leader",
             "what the story waits for did not come about",
         ),
@@ -65,7 +65,7 @@ ELECTIONS = (
         "            self._core.step_down()\n            return\n",
         "            return\n",
         Tested(
-            "tests/simulation/test_scenarios_elections.py"
+            "tests/simulation/scenarios/test_elections.py"
             "::test_leader_that_receives_nothing_steps_down",
             "what the story waits for did not come about",
         ),
@@ -77,7 +77,7 @@ ELECTIONS = (
         "        withholds = self._withholding_ticks > 0 or core.role is Role.LEADER\n",
         "        withholds = self._withholding_ticks > 0 or core.is_learner\n",
         Tested(
-            "tests/simulation/test_scenarios_members.py"
+            "tests/simulation/scenarios/test_membership.py"
             "::test_promoted_learner_votes_before_it_learns_of_its_promotion",
             "what the story waits for did not come about",
         ),
@@ -89,7 +89,7 @@ ELECTIONS = (
         " or not core.is_reachable:",
         ":",
         Tested(
-            "tests/raft/test_founding_and_leaving.py"
+            "tests/raft/test_bootstrap_and_removal.py"
             "::test_an_unreachable_member_votes_but_does_not_campaign"
         ),
     ),

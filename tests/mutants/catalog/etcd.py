@@ -62,7 +62,7 @@ ETCD = (
         "etcd/service.py",
         '"https" if encrypts else "http"',
         '"http"',
-        Tested("tests/etcd/test_gateway_clients.py::test_patroni_with_tls_and_auth"),
+        Tested("tests/etcd/gateway/test_clients.py::test_patroni_with_tls_and_auth"),
     ),
     Mutant(
         "callback-read-unconfirmed",

@@ -53,7 +53,7 @@ LOCKS = (
         "self._lost_session = session",
         "self._lost_session = self._session",
         Tested(
-            "tests/client/test_holding.py::test_failed_renewal_of_a_released_lock_does_not_affect_the_next_acquisition"
+            "tests/client/core/test_lock_protocol.py::test_failed_renewal_of_a_released_lock_does_not_affect_the_next_acquisition"
         ),
     ),
 )

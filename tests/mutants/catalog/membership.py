@@ -54,7 +54,7 @@ MEMBERSHIP = (
         "if not self.has_committed_in_term:\n            # Two leaders",
         "if self._first_index < 0:\n            # Two leaders",
         Tested(
-            "tests/simulation/test_scenarios_members.py"
+            "tests/simulation/scenarios/test_membership.py"
             "::test_new_leader_changes_no_members_before_committing_in_its_term",
             "DID NOT RAISE",
         ),
@@ -82,7 +82,7 @@ MEMBERSHIP = (
         "return self._by_index[0][1]",
         "return self._by_index[-1][1]",
         Tested(
-            "tests/raft/test_traps.py::test_pitfall_10_a_snapshot_has_the_committed_configuration"
+            "tests/raft/test_pitfalls.py::test_pitfall_10_a_snapshot_has_the_committed_configuration"
         ),
     ),
     Mutant(
@@ -100,7 +100,7 @@ MEMBERSHIP = (
         "if entry.index > base_index:",
         "if not base_index:",
         Tested(
-            "tests/raft/test_traps.py::test_trap_10"
+            "tests/raft/test_pitfalls.py::test_trap_10"
             "_a_configuration_after_the_snapshot_wins_over_the_snapshots",
             "not the newest configuration",
         ),
@@ -120,7 +120,7 @@ MEMBERSHIP = (
         "if core.has_vote_in(core.configuration):\n            return True\n",
         "if core.term:\n            return True\n",
         Tested(
-            "tests/simulation/test_scenarios_members.py"
+            "tests/simulation/scenarios/test_membership.py"
             "::test_leader_that_removes_itself_leads_until_the_change_commits"
         ),
     ),
@@ -131,7 +131,7 @@ MEMBERSHIP = (
         "return self.is_member_of(configuration) and configuration.has_vote(self.id)",
         "return configuration.has_vote(self.id)",
         Tested(
-            "tests/simulation/test_found.py"
+            "tests/simulation/scenarios/test_regressions.py"
             "::test_replacement_does_not_vote_as_its_previous_incarnation",
             "a leader lacks a committed entry",
         ),
@@ -143,7 +143,7 @@ MEMBERSHIP = (
         "if claim is None:\n        return Step.BOOTSTRAP",
         "if claim is None or has_listened:\n        return Step.BOOTSTRAP",
         Tested(
-            "tests/simulation/test_scenarios_members.py"
+            "tests/simulation/scenarios/test_membership.py"
             "::test_bootstrap_node_with_an_empty_disk_does_not_bootstrap_again",
             "a stale read",
         ),
@@ -155,7 +155,7 @@ MEMBERSHIP = (
         "return self._clock() - claim.received_at < self._claim_ttl_seconds",
         "return self._clock() < claim.received_at",
         Tested(
-            "tests/node/membership/test_alone.py::test_single_node_cluster_stops_serving_while_another_cluster_claims_it"
+            "tests/node/bootstrap/test_single_node.py::test_single_node_cluster_stops_serving_while_another_cluster_claims_it"
         ),
     ),
     Mutant(
@@ -165,7 +165,7 @@ MEMBERSHIP = (
         "return known is not None and known.incarnation in {0, incarnation}",
         "return known is not None and incarnation >= 0",
         Tested(
-            "tests/transport/test_admission.py::test_header_with_one_wrong_field_is_rejected",
+            "tests/transport/test_peer_auth.py::test_header_with_one_wrong_field_is_rejected",
             "DID NOT RAISE",
         ),
     ),
@@ -176,7 +176,7 @@ MEMBERSHIP = (
         "return max(raft.commit_index, 0 if progress is None else progress.match_index)",
         "return 0",
         Tested(
-            "tests/node/membership/test_lost_disk.py"
+            "tests/node/membership/test_auto_replace.py"
             "::test_replacement_waits_until_the_others_have_all_committed_entries"
         ),
     ),
@@ -188,7 +188,7 @@ MEMBERSHIP = (
         "Configuration(members, frozenset(members), protocol_version=protocol)",
         "Configuration({parts.itself.id: parts.itself}, frozenset({parts.itself.id}))",
         Tested(
-            "tests/node/membership/test_founding.py::test_one_name_for_all_nodes_bootstraps_with_all_as_voters"
+            "tests/node/bootstrap/test_expect.py::test_one_name_for_all_nodes_bootstraps_with_all_as_voters"
         ),
     ),
     Mutant(
@@ -198,7 +198,7 @@ MEMBERSHIP = (
         "self._directory.identity.restored or configuration.is_joint",
         "configuration.is_joint",
         Tested(
-            "tests/node/membership/test_bootstrap.py"
+            "tests/node/bootstrap/test_initial_voters.py"
             "::test_a_restored_node_rejects_writes_until_all_expected_members_vote"
         ),
     ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Tested
 
-_TESTS = "tests/api/test_owners.py::"
+_TESTS = "tests/api/auth/test_ownership.py::"
 
 OWNERSHIP = (
     Mutant(
@@ -61,7 +61,7 @@ OWNERSHIP = (
         "fsm/encoding/session_records.py",
         "return Session(ttl_ms, used_ms, used_index, owner, sequence)",
         'return Session(ttl_ms, used_ms, used_index, b"", sequence)',
-        Tested("tests/fsm/test_sessions.py::test_a_session_keeps_its_owner"),
+        Tested("tests/fsm/apply/test_sessions.py::test_a_session_keeps_its_owner"),
     ),
     Mutant(
         "idempotency-keys-shared",

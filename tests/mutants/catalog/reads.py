@@ -29,7 +29,7 @@ READS = (
         "if not self.has_committed_in_term:\n            self._rounds.hold(context)",
         "if self._first_index < 0:\n            self._rounds.hold(context)",
         Tested(
-            "tests/simulation/test_scenarios_reads.py"
+            "tests/simulation/scenarios/test_reads.py"
             "::test_new_leader_serves_no_read_before_committing_in_its_term",
             "a stale read",
         ),
@@ -40,9 +40,7 @@ READS = (
         "raft/reads.py",
         "        self.begin(now_ticks)\n",
         "",
-        Tested(
-            "tests/raft/test_paper_clients.py::test_responses_to_earlier_rounds_confirm_nothing"
-        ),
+        Tested("tests/raft/test_paper_reads.py::test_responses_to_earlier_rounds_confirm_nothing"),
     ),
     Mutant(
         "read-before-applied",
@@ -100,7 +98,7 @@ READS = (
         "self._options.election_timeout_ticks if core.term else 0",
         "0",
         Tested(
-            "tests/raft/test_traps_reads.py"
+            "tests/raft/test_pitfalls_reads.py"
             "::test_pitfall_12_a_restarted_voter_withholds_its_vote_for_one_timeout"
         ),
     ),

@@ -45,7 +45,7 @@ REPLICATION = (
         "(number, min(last_index, first_dropped - 1)) for number, last_index in self._writes",
         "(number, last_index) for number, last_index in self._writes",
         Tested(
-            "tests/raft/test_traps.py"
+            "tests/raft/test_pitfalls.py"
             "::test_pitfall_4_a_pending_write_does_not_count_if_a_later_one_truncates_it"
         ),
     ),
@@ -74,7 +74,7 @@ REPLICATION = (
         "if progress is None:\n            return\n"
         "        self.needs_replication = True\n        if message.match_index > self._log.last_index or",
         Tested(
-            "tests/raft/test_traps.py"
+            "tests/raft/test_pitfalls.py"
             "::test_pitfall_15_acknowledgements_of_an_earlier_epoch_are_not_counted",
             "committed without a quorum",
         ),

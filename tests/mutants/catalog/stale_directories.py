@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.mutants import plans
 from tests.mutants.mutant import Mutant, Simulated, Tested
 
-TESTS = "tests/raft/test_memory.py::test_"
-NODE_TESTS = "tests/node/membership/test_old_copy.py::test_"
+TESTS = "tests/raft/test_peer_acks.py::test_"
+NODE_TESTS = "tests/node/bootstrap/test_stale_directory.py::test_"
 
 STALE_DIRECTORIES = (
     Mutant(
@@ -94,14 +94,14 @@ STALE_DIRECTORIES = (
         "self._raft.peer_acks.record(incarnation, committed_index=request.applied_index)",
         "pass",
         Tested(
-            "tests/node/monitoring/test_digests.py"
+            "tests/node/membership/test_corruption_check.py"
             "::test_follower_records_which_disks_hold_the_compared_entry"
         ),
     ),
     Mutant(
         "stale-directory-restarts",
         "a data directory found to be stale is accepted at the next start",
-        "storage/stable.py",
+        "storage/log/stable.py",
         'fields["lost_state"] = identity.lost_state',
         "pass",
         Tested(NODE_TESTS + "an_older_copy_is_refused_now_and_at_each_later_start", "DID NOT"),

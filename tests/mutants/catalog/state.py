@@ -72,7 +72,7 @@ STATE = (
         "fsm/apply/batch.py",
         "self._clock_ms = max(previous_ms, clock_ms)",
         "self._clock_ms = clock_ms",
-        Tested("tests/fsm/test_sessions.py::test_the_clock_never_goes_back"),
+        Tested("tests/fsm/apply/test_sessions.py::test_the_clock_never_goes_back"),
     ),
     Mutant(
         "no-grace-for-keys",
@@ -81,7 +81,7 @@ STATE = (
         "expires_at_ms = context.grace.expiry_ms(expiry.since_ms, expiry.ttl_ms)",
         "expires_at_ms = expiry.since_ms + expiry.ttl_ms",
         Tested(
-            "tests/fsm/test_ending.py::test_an_election_restarts_ttls_while_grace_is_unlimited",
+            "tests/fsm/apply/test_expiry.py::test_an_election_restarts_ttls_while_grace_is_unlimited",
         ),
     ),
     Mutant(
@@ -98,7 +98,9 @@ STATE = (
         "node/membership/corruption_check.py",
         "return digest if count > voters // 2 else None",
         "return digest",
-        Tested("tests/node/monitoring/test_digests.py::test_majority_is_counted_among_all_voters"),
+        Tested(
+            "tests/node/membership/test_corruption_check.py::test_majority_is_counted_among_all_voters"
+        ),
     ),
     Mutant(
         "two-leases-of-one-number",
@@ -106,7 +108,7 @@ STATE = (
         "fsm/apply/sessions.py",
         "while self.id_of(number) is not None:",
         "while not number:",
-        Tested("tests/fsm/test_lease_numbers.py::test_session_numbers_are_unique"),
+        Tested("tests/fsm/apply/test_lease_numbers.py::test_session_numbers_are_unique"),
     ),
     Mutant(
         "undone-leases-keep-their-numbers",
@@ -115,7 +117,7 @@ STATE = (
         "for full_id in changed - self._by_id.keys():",
         "for full_id in ():",
         Tested(
-            "tests/fsm/test_lease_numbers.py"
+            "tests/fsm/apply/test_lease_numbers.py"
             "::test_discarded_prepared_entries_do_not_affect_session_numbers"
         ),
     ),

@@ -8,10 +8,10 @@ STORAGE = (
     Mutant(
         "sync-without-fsync",
         "data is reported as durable while it is only in the page cache (Figure 2)",
-        "storage/raft_database.py",
+        "storage/log/raft_database.py",
         "self._rocks.flush_wal(True)",
         "self._rocks.flush_wal(False)",
-        Tested("tests/storage/test_sync.py::test_sync_calls_fsync_and_reports_its_failure"),
+        Tested("tests/storage/log/test_sync.py::test_sync_calls_fsync_and_reports_its_failure"),
     ),
     Mutant(
         "sync-of-one-log-of-two",
@@ -20,17 +20,19 @@ STORAGE = (
         "self._first <= number + 1 and",
         "self._first and",
         Tested(
-            "tests/storage/test_background_sync.py"
+            "tests/storage/log/test_background_sync.py"
             "::test_entries_reported_durable_are_in_the_synced_file"
         ),
     ),
     Mutant(
         "mark-covers-too-much",
         "the sync mark covers data written during the sync",
-        "storage/rocks_log.py",
+        "storage/log/rocks_log.py",
         "self._mark.record(counts)",
         "self._mark.record(self._database.counts)",
-        Tested("tests/storage/test_sync.py::test_sync_mark_excludes_writes_made_during_the_sync"),
+        Tested(
+            "tests/storage/log/test_sync.py::test_sync_mark_excludes_writes_made_during_the_sync"
+        ),
     ),
     Mutant(
         "damaged-log-is-cut",
@@ -67,20 +69,20 @@ STORAGE = (
     Mutant(
         "damaged-snapshot-is-installed",
         "a member installs a snapshot that differs from what was sent",
-        "storage/snapshots.py",
+        "storage/snapshots/store.py",
         "if found != file:",
         "if found.name != file.name:",
         Tested(
-            "tests/storage/test_snapshots.py::test_damaged_snapshot_is_not_installed_and_its_file_is_named",
+            "tests/storage/snapshots/test_store.py::test_damaged_snapshot_is_not_installed_and_its_file_is_named",
             "CorruptionError",  # none, or one that says so too late
         ),
     ),
     Mutant(
         "truncated-entries-come-back",
         "truncated entries reappear in the log after a restart (§5.3)",
-        "storage/rocks_log.py",
+        "storage/log/rocks_log.py",
         "for index in range(start, last + 1):\n                changes.delete_entry(index)",
         "for index in range(start, start + 1):\n                changes.delete_entry(index)",
-        Tested("tests/storage/test_restart.py::test_overruled_entries_do_not_come_back"),
+        Tested("tests/storage/log/test_restart.py::test_overruled_entries_do_not_come_back"),
     ),
 )

@@ -20,7 +20,7 @@ TLS = (
         "not covers_node(nodes, sender)",
         "not nodes",
         Tested(
-            "tests/transport/test_admission.py::test_certificate_must_cover_the_sender",
+            "tests/transport/test_peer_auth.py::test_certificate_must_cover_the_sender",
             "DID NOT RAISE",
         ),
     ),

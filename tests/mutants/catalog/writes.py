@@ -100,7 +100,7 @@ WRITES = (
         "if session is None:\n            return execute(write, context)\n"
         "        if not session:\n            return rejection",
         Tested(
-            "tests/simulation/test_scenarios_once.py::test_write_in_an_expired_session_is_rejected"
+            "tests/simulation/scenarios/test_exactly_once.py::test_write_in_an_expired_session_is_rejected"
         ),
     ),
 )

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from anchor.node.backups.assignment import TAKEOVER_SECONDS, BackupAssignment
 from anchor.node.backups.directory import BackupFile, BackupListing
-from tests.storage.building import configuration
+from tests.storage.builders import configuration
 
 if TYPE_CHECKING:
     from anchor.node.node import Node

@@ -14,7 +14,7 @@ from anchor.node.backups import launcher, scheduler, subprocess_io
 from anchor.node.backups.options import BackupOptions
 from anchor.node.backups.scheduler import BackupScheduler
 from tests.node.snapshots.test_snapshots import Member
-from tests.storage.building import opened
+from tests.storage.builders import opened
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -13,14 +13,14 @@ import pytest
 
 from anchor.node.backups import worker
 from anchor.node.backups.worker import ProgressReporter, Task, run_task
-from anchor.storage.backup_reader import BackupReader
-from tests.storage.building import opened
-from tests.storage.test_snapshots import grow
+from anchor.storage.backup.reader import BackupReader
+from tests.storage.builders import opened
+from tests.storage.snapshots.test_store import grow
 
 if TYPE_CHECKING:
     from typing import BinaryIO
 
-    from anchor.storage.backup_format import BackupHeader
+    from anchor.storage.backup.file_format import BackupHeader
 
 NAME, MARKER = "new.backup", ".new.backup.then"
 

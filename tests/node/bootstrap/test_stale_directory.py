@@ -23,7 +23,7 @@ from anchor.raft import AckedState, Configuration, Entry, EntryKind, HardState, 
 from anchor.settings import Settings
 from anchor.storage import DataDirectory, StorageError
 from anchor.transport import Identification, Unreachable
-from tests.storage.building import entries
+from tests.storage.builders import entries
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -21,7 +21,7 @@ from anchor.node.diskspace.reclaim import CHECK_SECONDS, MAX_WAIT_SECONDS, Space
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.raft import Entry, EntryKind
 from tests.node.snapshots.test_snapshots import Member
-from tests.storage.building import opened
+from tests.storage.builders import opened
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,7 +13,7 @@ from anchor.node.snapshots.backups import MAX_BACKUPS, Downloads
 from anchor.replica.errors import Overloaded, Stopping
 from anchor.storage import StorageError
 from anchor.system import yielding
-from tests.storage.building import opened
+from tests.storage.builders import opened
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,9 +12,9 @@ import pytest
 from anchor.node.snapshots.backups import MAX_BACKUPS, Downloads
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.storage import StorageError
-from anchor.storage.backup_reader import BackupReader
-from tests.storage.building import opened
-from tests.storage.test_snapshots import grow
+from anchor.storage.backup.reader import BackupReader
+from tests.storage.builders import opened
+from tests.storage.snapshots.test_store import grow
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

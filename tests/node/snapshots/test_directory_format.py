@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.node.snapshots.receiving import IncomingSnapshot
-from tests.storage.building import as_after_a_crash, opened
+from tests.storage.builders import as_after_a_crash, opened
 from tests.storage.test_formats import bootstrap, each_protocol, stored_format
 
 if TYPE_CHECKING:

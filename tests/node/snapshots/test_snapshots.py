@@ -16,9 +16,9 @@ from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.snapshots import SnapshotManager
 from anchor.replica.errors import Stopping
 from anchor.storage import DiskFullError, StorageError
-from tests.storage.building import configuration, opened
-from tests.storage.test_snapshots import copy_snapshot as copied
-from tests.storage.test_snapshots import grow
+from tests.storage.builders import configuration, opened
+from tests.storage.snapshots.test_store import copy_snapshot as copied
+from tests.storage.snapshots.test_store import grow
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -42,8 +42,8 @@ from anchor.transport import (
     SnapshotSource,
     Unreachable,
 )
-from tests.storage.building import configuration, opened
-from tests.storage.test_snapshots import CrashRecorder, grow, join
+from tests.storage.builders import configuration, opened
+from tests.storage.snapshots.test_store import CrashRecorder, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

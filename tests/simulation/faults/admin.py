@@ -11,14 +11,14 @@ from anchor.fsm import Compact, encode_command
 from anchor.node.membership.promotion import is_caught_up
 from anchor.raft import Configuration, Member, RejectedError
 from anchor.settings import NEWEST_PROTOCOL
-from tests.simulation.faults import Fault
+from tests.simulation.faults.basic import Fault
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Iterable
 
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.node import Node
 
 RETRY_INTERVAL_MS = 50.0
 

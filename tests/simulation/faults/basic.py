@@ -14,15 +14,15 @@ from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, ClassVar, TypeAlias
 
 from anchor.raft import FreeSpace
-from tests.simulation.moments import Trigger
+from tests.simulation.faults.triggers import Trigger
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Set as AbstractSet
 
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.network import NetworkConditions
-    from tests.simulation.node import Node
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.network import NetworkConditions
+    from tests.simulation.world.node import Node
 
 Links: TypeAlias = "list[tuple[str, str]]"
 

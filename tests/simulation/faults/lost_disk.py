@@ -7,14 +7,14 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
 
 from anchor.raft import Configuration, RejectedError
-from tests.simulation.faults import Fault
-from tests.simulation.operators import RETRY_INTERVAL_MS, with_learners
+from tests.simulation.faults.admin import RETRY_INTERVAL_MS, with_learners
+from tests.simulation.faults.basic import Fault
 
 if TYPE_CHECKING:
     import random
 
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.node import Node
 
 SETTLE_MS = 500.0  # time for the node's last acknowledgements to take effect
 

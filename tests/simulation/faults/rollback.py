@@ -6,15 +6,15 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
 from tests.raft.invariants import require
-from tests.simulation.faults import Fault
-from tests.simulation.lost_disks import SETTLE_MS, is_expendable, replace_disk
+from tests.simulation.faults.basic import Fault
+from tests.simulation.faults.lost_disk import SETTLE_MS, is_expendable, replace_disk
 
 if TYPE_CHECKING:
     import random
 
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
-    from tests.simulation.state import Disk
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.disk import Disk
+    from tests.simulation.world.node import Node
 
 
 @dataclass(frozen=True, slots=True)

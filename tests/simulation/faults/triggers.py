@@ -10,7 +10,7 @@ from anchor.raft import ProgressState, Role
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.simulation.node import Node
+    from tests.simulation.world.node import Node
 
 
 class Trigger(Enum):

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.simulation.diagram import render_text
-from tests.simulation.drawing import render_svg
-from tests.simulation.scene import timeline_of
-from tests.simulation.shrinking import Reduction, Shrinker, failure_of
+from tests.simulation.report.shrinking import Reduction, Shrinker, failure_of
+from tests.simulation.report.svg import render_svg
+from tests.simulation.report.text import render_text
+from tests.simulation.report.timeline import timeline_of
 from tests.simulation.simulation import Simulation
 
 if TYPE_CHECKING:

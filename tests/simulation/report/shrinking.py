@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from tests.simulation.network import RELIABLE
 from tests.simulation.simulation import Simulation, SimulationFailed
+from tests.simulation.world.network import RELIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -20,17 +20,25 @@ from anchor.raft import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from tests.linearizability.wording import describe_request, describe_result
-from tests.simulation.layout import CHARACTER_WIDTH, ROW, TOP, Labels, Rows, end_of, instants_of
-from tests.simulation.scene import NodeState
-from tests.simulation.trace import EventKind
-from tests.simulation.wording import shorten
+from tests.linearizability.report.labels import describe_request, describe_result
+from tests.simulation.report.labels import shorten
+from tests.simulation.report.svg_layout import (
+    CHARACTER_WIDTH,
+    ROW,
+    TOP,
+    Labels,
+    Rows,
+    end_of,
+    instants_of,
+)
+from tests.simulation.report.timeline import NodeState
+from tests.simulation.world.trace import EventKind
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.raft import Message
-    from tests.simulation.scene import Annotation, Arrow, Timeline
+    from tests.simulation.report.timeline import Annotation, Arrow, Timeline
 
 # All in pixels.
 MARGIN = 80  # for the time labels

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from tests.linearizability import Operation
-    from tests.simulation.scene import Timeline
+    from tests.simulation.report.timeline import Timeline
 
 TOP = 76  # space for the node names
 ROW = 15

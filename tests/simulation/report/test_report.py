@@ -9,22 +9,22 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from tests.raft.invariants import require
-from tests.simulation import explaining
 from tests.simulation.__main__ import parse_arguments, reduction_of
-from tests.simulation.diagram import render_text
-from tests.simulation.drawing import render_svg
-from tests.simulation.faults import LEADER, Crash, Fault, Pause
+from tests.simulation.faults.basic import LEADER, Crash, Fault, Pause
 from tests.simulation.plan import Plan
-from tests.simulation.scene import timeline_of
-from tests.simulation.shrinking import Reduction, Shrinker, failure_of
+from tests.simulation.report import explain
+from tests.simulation.report.shrinking import Reduction, Shrinker, failure_of
+from tests.simulation.report.svg import render_svg
+from tests.simulation.report.text import render_text
+from tests.simulation.report.timeline import timeline_of
+from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.simulation import Simulation
-from tests.simulation.story import scripted
 
 if TYPE_CHECKING:
     import random
     from pathlib import Path
 
-    from tests.simulation.cluster import Cluster
+    from tests.simulation.world.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,10 +86,10 @@ def test_reduction_round_trips_through_command_line_options(reduction: Reduction
 def test_report_has_violation_faults_replay_command_and_diagram(
     plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(explaining, "DIAGRAM_DIRECTORY", tmp_path)
+    monkeypatch.setattr(explain, "DIAGRAM_DIRECTORY", tmp_path)
     failure = failure_of(Simulation(plan))
     assert failure is not None
-    report = explaining.explain(plan, failure)
+    report = explain.explain(plan, failure)
     assert "Violation: explosion" in report
     assert "at 500 ms: powder of any node" in report
     assert "python -m tests.simulation --seeds 3:4 --only 1,4" in report

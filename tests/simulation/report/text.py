@@ -17,14 +17,14 @@ from itertools import groupby
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.linearizability.wording import describe_request, describe_result
-from tests.simulation.scene import NodeState
-from tests.simulation.wording import shorten
+from tests.linearizability.report.labels import describe_request, describe_result
+from tests.simulation.report.labels import shorten
+from tests.simulation.report.timeline import NodeState
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from tests.simulation.scene import Arrow, Timeline
+    from tests.simulation.report.timeline import Arrow, Timeline
 
 COLUMN_WIDTH = 7
 LATE_MS = 100.0  # a slower message gets a second line at its arrival time

@@ -12,8 +12,8 @@ from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.raft import Message, Role
-from tests.simulation.trace import Event, EventKind, ProcessEvent
-from tests.simulation.wording import is_informative, label_for
+from tests.simulation.report.labels import is_informative, label_for
+from tests.simulation.world.trace import Event, EventKind, ProcessEvent
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

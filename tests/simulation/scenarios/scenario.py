@@ -30,24 +30,24 @@ from typing import TYPE_CHECKING, Any
 from anchor.raft import RequestVote, Role
 from tests.linearizability import Kind
 from tests.raft.invariants import require
-from tests.simulation.clients import Client
-from tests.simulation.cluster import make_rng
-from tests.simulation.drawing import render_svg
-from tests.simulation.explaining import render_diagrams
 from tests.simulation.plan import Plan
-from tests.simulation.requests import Deduplication, KeyRequest
-from tests.simulation.scene import timeline_of
+from tests.simulation.report.explain import render_diagrams
+from tests.simulation.report.svg import render_svg
+from tests.simulation.report.timeline import timeline_of
 from tests.simulation.simulation import Simulation, SimulationFailed
-from tests.simulation.trace import EventKind
-from tests.simulation.watching import Watcher
+from tests.simulation.workloads.kv_client import Client
+from tests.simulation.workloads.requests import Deduplication, KeyRequest
+from tests.simulation.workloads.watches import Watcher
+from tests.simulation.world.cluster import make_rng
+from tests.simulation.world.trace import EventKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.raft import Configuration
     from tests.linearizability import Operation
-    from tests.simulation.node import Node
-    from tests.simulation.watching import WatchStream
+    from tests.simulation.workloads.watches import WatchStream
+    from tests.simulation.world.node import Node
 
 CAMPAIGN_INTERVAL_MS = 100.0
 MAX_STEPS = 150  # in a diagram

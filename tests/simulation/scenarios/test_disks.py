@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.node.membership.auto_replace import other_voters, required_index, voters_behind
-from tests.simulation.lost_disks import propose_replacement, replace_disk
+from tests.simulation.faults.lost_disk import propose_replacement, replace_disk
 from tests.simulation.plan import Plan
-from tests.simulation.story import Scenario, scripted
+from tests.simulation.scenarios.scenario import Scenario, scripted
 
 if TYPE_CHECKING:
-    from tests.simulation.node import Node
+    from tests.simulation.world.node import Node
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 

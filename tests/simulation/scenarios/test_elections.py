@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from anchor.raft import TransferInProgress
-from tests.simulation.story import scripted
+from tests.simulation.scenarios.scenario import scripted
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 

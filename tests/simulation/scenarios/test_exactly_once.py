@@ -9,12 +9,12 @@ import pytest
 from anchor.fsm.encoding.commands import decode_batch
 from anchor.raft import EntryKind
 from tests.linearizability import Outcome
-from tests.simulation.requests import Deduplication
-from tests.simulation.story import scripted
+from tests.simulation.scenarios.scenario import scripted
+from tests.simulation.workloads.requests import Deduplication
 
 if TYPE_CHECKING:
-    from tests.simulation.node import Node
-    from tests.simulation.story import Scenario, ScriptedClient
+    from tests.simulation.scenarios.scenario import Scenario, ScriptedClient
+    from tests.simulation.world.node import Node
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.linearizability import Outcome
-from tests.simulation.node import LATENCY_KNOWN_MS
-from tests.simulation.story import Scenario, ScriptedClient, scripted
+from tests.simulation.scenarios.scenario import Scenario, ScriptedClient, scripted
+from tests.simulation.world.node import LATENCY_KNOWN_MS
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 ONE_WAY_MS = 100.0

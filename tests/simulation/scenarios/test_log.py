@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.linearizability import Outcome
-from tests.simulation.state import WRITES_PER_FLUSH
-from tests.simulation.story import scripted
+from tests.simulation.scenarios.scenario import scripted
+from tests.simulation.world.disk import WRITES_PER_FLUSH
 
 if TYPE_CHECKING:
-    from tests.simulation.node import Node
-    from tests.simulation.story import Scenario
+    from tests.simulation.scenarios.scenario import Scenario
+    from tests.simulation.world.node import Node
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 

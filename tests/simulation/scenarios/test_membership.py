@@ -9,12 +9,12 @@ import pytest
 
 from anchor.node.bootstrap.single_node import LISTEN_SECONDS
 from anchor.raft import Configuration, Member, NotReady
-from tests.simulation.lost_disks import propose_replacement
-from tests.simulation.operators import ChangeMembers, Join, with_learners
-from tests.simulation.story import scripted
+from tests.simulation.faults.admin import ChangeMembers, Join, with_learners
+from tests.simulation.faults.lost_disk import propose_replacement
+from tests.simulation.scenarios.scenario import scripted
 
 if TYPE_CHECKING:
-    from tests.simulation.story import Scenario
+    from tests.simulation.scenarios.scenario import Scenario
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.simulation.story import scripted
+from tests.simulation.scenarios.scenario import scripted
 
 if TYPE_CHECKING:
-    from tests.simulation.node import Node
+    from tests.simulation.world.node import Node
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 

@@ -1,19 +1,19 @@
 """Regression tests for product bugs that the simulation found, each with its minimal plan.
 
-The plans are spelled out because the plan for a seed changes whenever ``plan.py`` does.
+The plans are spelled out because the plan for a seed changes whenever ``tests/simulation/plan.py`` does.
 """
 
 from __future__ import annotations
 
 import pytest
 
-from tests.simulation.faults import Partition
-from tests.simulation.lost_disks import LostDisk, propose_replacement
-from tests.simulation.operators import LeadershipTransfer
+from tests.simulation.faults.admin import LeadershipTransfer
+from tests.simulation.faults.basic import Partition
+from tests.simulation.faults.lost_disk import LostDisk, propose_replacement
 from tests.simulation.plan import Plan
-from tests.simulation.requests import Deduplication
+from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.simulation import Simulation
-from tests.simulation.story import scripted
+from tests.simulation.workloads.requests import Deduplication
 
 
 def test_two_disks_are_replaced_in_sequence() -> None:

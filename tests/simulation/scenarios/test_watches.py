@@ -9,8 +9,8 @@ from __future__ import annotations
 import pytest
 
 from anchor.fsm import Compact, encode_command
-from tests.simulation.operators import IgnoredOutcome
-from tests.simulation.story import scripted
+from tests.simulation.faults.admin import IgnoredOutcome
+from tests.simulation.scenarios.scenario import scripted
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 LARGE = [str(number) * 800 for number in range(3)]  # too large for the leader's log cache

@@ -17,15 +17,15 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.replica.errors import CommitUnknown, Overloaded
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
-from tests.simulation.clients import Client
-from tests.simulation.foreign import call_service
-from tests.simulation.requests import (
+from tests.simulation.workloads.kv_client import Client
+from tests.simulation.workloads.requests import (
     Deduplication,
     KeyRequest,
     Part,
     PendingRequest,
     TransactionRequest,
 )
+from tests.simulation.world.etcd_store import call_service
 
 if TYPE_CHECKING:
     import random
@@ -34,10 +34,10 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyValue
     from anchor.replica.writes import Pending
     from tests.fsm.model import Model
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
     from tests.simulation.plan import Plan
-    from tests.simulation.requests import Caller
+    from tests.simulation.workloads.requests import Caller
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.node import Node
 
 FIRST_KEY, END = b"k", b"l"  # the range that contains all client keys
 RANGE_RATIO = 0.3  # fraction of reads that cover all keys

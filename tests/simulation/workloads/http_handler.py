@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from anchor.api.store import Store
     from anchor.client.connections import Request
     from anchor.fsm import Expiry, KeyValue, ListQuery
-    from tests.simulation.node import Node
+    from tests.simulation.world.node import Node
 
 REQUEST_TIMEOUT_MS = 2500.0
 POLL_MS = 30.0

@@ -16,18 +16,18 @@ from anchor.client.connections import (
     NotSent,
     Response,
 )
-from tests.simulation.network import LOCAL_LATENCY_MS
-from tests.simulation.process import Signal
-from tests.simulation.serving import RequestHandler
+from tests.simulation.workloads.http_handler import RequestHandler
+from tests.simulation.workloads.process import Signal
+from tests.simulation.world.network import LOCAL_LATENCY_MS
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Awaitable, Callable
 
     from anchor.client.connections import Request
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
-    from tests.simulation.process import Process
+    from tests.simulation.workloads.process import Process
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.node import Node
 
 LOSS_PROBABILITY = 0.02  # for each request and each response
 DELAY_PROBABILITY = 0.03

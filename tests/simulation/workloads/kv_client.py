@@ -14,8 +14,7 @@ from anchor.fsm import OpenSession, Result, SessionResult, Status, encode_comman
 from anchor.replica.errors import CommitUnknown, NodeError
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
-from tests.simulation.network import LOCAL_LATENCY_MS
-from tests.simulation.requests import (
+from tests.simulation.workloads.requests import (
     Caller,
     Deduplication,
     KeyRequest,
@@ -25,14 +24,15 @@ from tests.simulation.requests import (
     TransactionRequest,
     build_transaction,
 )
+from tests.simulation.world.network import LOCAL_LATENCY_MS
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
     from tests.simulation.plan import Plan
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.node import Node
 
 REQUEST_TIMEOUT_MS = 2500.0  # server side
 CLIENT_TIMEOUTS_MS = (400.0, 1500.0, 4000.0)  # some clients retry before the node times out

@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING, Any
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from tests.raft.invariants import require
-from tests.simulation.ending import SECOND_MS, TtlHolder
-from tests.simulation.foreign import call_service
+from tests.simulation.workloads.ttl import SECOND_MS, TtlHolder
+from tests.simulation.world.etcd_store import call_service
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
     from anchor.etcd.service import EtcdService
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
     from tests.simulation.plan import Plan
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.node import Node
 
 
 class LeaseHolder(TtlHolder):

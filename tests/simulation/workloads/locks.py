@@ -18,17 +18,17 @@ from anchor.client.core.retry import RetryingCaller
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import ClientError, Locked
 from tests.raft.invariants import require
-from tests.simulation.exchanges import SimulatedConnections
 from tests.simulation.plan import DRIFT
-from tests.simulation.process import Process, Signal
+from tests.simulation.workloads.http_transport import SimulatedConnections
+from tests.simulation.workloads.process import Process, Signal
 
 if TYPE_CHECKING:
     import random
 
     from anchor.client.connections import ConnectionPool
-    from tests.simulation.chronicle import Reference
-    from tests.simulation.cluster import Cluster
     from tests.simulation.plan import Plan
+    from tests.simulation.reference import Reference
+    from tests.simulation.world.cluster import Cluster
 
 LOCK_NAME = b"l"
 CALL_TIMEOUT_SECONDS = 3.0

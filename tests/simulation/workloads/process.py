@@ -12,13 +12,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 from anchor.client import clock as client_clock
-from tests.simulation.machine import Machine
+from tests.simulation.world.machine import Machine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator, Iterator
 
-    from tests.simulation.agenda import Scheduler
-    from tests.simulation.trace import ProcessEvent, Trace
+    from tests.simulation.world.scheduler import Scheduler
+    from tests.simulation.world.trace import ProcessEvent, Trace
 
 T = TypeVar("T")
 

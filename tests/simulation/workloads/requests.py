@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
     from anchor.api.store import Store as ApiStore
     from anchor.replica.writes import Pending
-    from tests.simulation.node import Node
+    from tests.simulation.world.node import Node
 
 
 class Deduplication(Enum):

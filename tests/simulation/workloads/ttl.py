@@ -24,7 +24,7 @@ from anchor.fsm import (
 )
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
-from tests.simulation.network import LOCAL_LATENCY_MS
+from tests.simulation.world.network import LOCAL_LATENCY_MS
 
 if TYPE_CHECKING:
     import random
@@ -32,9 +32,9 @@ if TYPE_CHECKING:
 
     from anchor.fsm import Command, KeyValue
     from tests.fsm.model import Model
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
     from tests.simulation.plan import Plan
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.node import Node
 
 SECOND_MS = 1000
 GRACE_MS = 3000

@@ -16,15 +16,15 @@ from anchor.fsm import KEY_PREFIX
 from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
-from tests.simulation.network import LOCAL_LATENCY_MS
+from tests.simulation.world.network import LOCAL_LATENCY_MS
 
 if TYPE_CHECKING:
     import random
 
     from anchor.fsm import KeyValue
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.node import Node
     from tests.simulation.plan import Plan
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.node import Node
 
 STAY_MS = 1500.0  # average time on one node
 RECONNECT_MS = 200.0  # maximum delay before reconnecting after a node ends the stream

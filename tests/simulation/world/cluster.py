@@ -18,20 +18,20 @@ from tests.raft.invariants import (
     MonotonicState,
     require,
 )
-from tests.simulation.agenda import Scheduler
 from tests.simulation.checkers import PromotionSafety
-from tests.simulation.chronicle import Reference
-from tests.simulation.moments import predicate_for
-from tests.simulation.network import Network
-from tests.simulation.node import Node
-from tests.simulation.trace import Trace
+from tests.simulation.faults.triggers import predicate_for
+from tests.simulation.reference import Reference
+from tests.simulation.world.network import Network
+from tests.simulation.world.node import Node
+from tests.simulation.world.scheduler import Scheduler
+from tests.simulation.world.trace import Trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from anchor.raft import Message, Options, Ready
     from tests.raft.invariants import Checker
-from tests.simulation.moments import Trigger
+from tests.simulation.faults.triggers import Trigger
 
 
 class Cluster:

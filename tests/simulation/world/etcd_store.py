@@ -17,7 +17,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.replica.errors import NodeError, Removed
 from anchor.settings import HISTORY_PROTOCOL
-from tests.simulation.node import TICK_MS
+from tests.simulation.world.node import TICK_MS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.snapshot import View
     from anchor.replica.writes import Pending
-    from tests.simulation.node import Node
+    from tests.simulation.world.node import Node
 
 REQUEST_TIMEOUT_MS = 2500.0
 

@@ -6,14 +6,14 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tests.simulation.agenda import Overridable
-from tests.simulation.trace import ProcessEvent
+from tests.simulation.world.scheduler import Overridable
+from tests.simulation.world.trace import ProcessEvent
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.simulation.agenda import Scheduler
-    from tests.simulation.trace import Trace
+    from tests.simulation.world.scheduler import Scheduler
+    from tests.simulation.world.trace import Trace
 
 
 class Machine:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.transport import ForwardRequest, ForwardResponse, TransportError
-from tests.simulation.agenda import Overridable
+from tests.simulation.world.scheduler import Overridable
 
 if TYPE_CHECKING:
     import random
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
     from anchor.raft import Message
     from anchor.transport.codec.header import Envelope
-    from tests.simulation.agenda import Scheduler
-    from tests.simulation.node import Node
-    from tests.simulation.trace import Trace
+    from tests.simulation.world.node import Node
+    from tests.simulation.world.scheduler import Scheduler
+    from tests.simulation.world.trace import Trace
 
 STREAM_TIMEOUT_MS = 1000.0  # a stream that delivers nothing for this long is considered broken
 MAX_STREAM_DELAY_MS = 400.0  # stays below the stream timeout

@@ -35,11 +35,11 @@ from anchor.replica.errors import NodeError, Removed
 from anchor.replica.replica import KEEP_ALL_HISTORY, Replica
 from anchor.settings import HISTORY_PROTOCOL
 from tests.raft.invariants import require
-from tests.simulation.agenda import Overridable
-from tests.simulation.identity import CLUSTER_ID, Identity
-from tests.simulation.machine import Machine
-from tests.simulation.recalling import RollbackDetector
-from tests.simulation.state import Disk
+from tests.simulation.world.disk import Disk
+from tests.simulation.world.identity import CLUSTER_ID, Identity
+from tests.simulation.world.machine import Machine
+from tests.simulation.world.rollback_detector import RollbackDetector
+from tests.simulation.world.scheduler import Overridable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -48,8 +48,8 @@ if TYPE_CHECKING:
     from anchor.raft import Entry, Message, Ready
     from anchor.replica.writes import Batch, Pending
     from anchor.transport import ForwardRequest, ForwardResponse, Transport
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.network import Stream
+    from tests.simulation.world.cluster import Cluster
+    from tests.simulation.world.network import Stream
 
 TICK_MS = 50.0
 STARTED_AT_SECONDS = 1_800_000_000.0  # wall-clock time at the start of a run

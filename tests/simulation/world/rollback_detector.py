@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from anchor.raft import AckedState
     from anchor.transport import Transport
-    from tests.simulation.node import Node
+    from tests.simulation.world.node import Node
 
 RESPONSE_DELAY_MS = 5.0
 

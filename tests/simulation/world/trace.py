@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from anchor.raft import Message, Role
     from tests.linearizability import Operation
-    from tests.simulation.agenda import Scheduler
+    from tests.simulation.world.scheduler import Scheduler
 
 MAX_EVENTS = 20_000
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from tests.soak.resource import Acquisition, ResourceWrite
+    from tests.soak.workloads.fenced_resource import Acquisition, ResourceWrite
 
 
 def check_locks(

@@ -13,9 +13,9 @@ import pytest
 
 from tests.cluster.processes import eventually
 from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.audience import WatcherGroup
-from tests.soak.following import RevisionEvents, Scope, WatchLog, check_events
-from tests.soak.watchers import Behavior, Watcher
+from tests.soak.checks.watch_log import RevisionEvents, Scope, WatchLog, check_events
+from tests.soak.checks.watcher_group import WatcherGroup
+from tests.soak.workloads.watchers import Behavior, Watcher
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.accounts import FinalEntry, check_write_counts
+from tests.soak.checks.write_counts import FinalEntry, check_write_counts
 
 
 def put(revision: int | None) -> Operation:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tests.linearizability.revisions import State, check_revisions
-from tests.soak.asking import HttpConnection
-from tests.soak.following import Scope, WatchLog, as_reads, changed_keys, check_events
+from tests.soak.checks.watch_log import Scope, WatchLog, as_reads, changed_keys, check_events
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.soak.watchers import RESTLESS, SLOW, STEADY, Watcher
+from tests.soak.workloads.connection import HttpConnection
+from tests.soak.workloads.watchers import RESTLESS, SLOW, STEADY, Watcher
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -11,8 +11,6 @@ import time
 from typing import TYPE_CHECKING
 
 from tests.linearizability import Kind
-from tests.soak.asking import Certainty, Reply
-from tests.soak.clients import Client, Style
 from tests.soak.etcd.ranges import (
     CHILD_SUFFIXES,
     EtcdOnlyRequest,
@@ -20,9 +18,11 @@ from tests.soak.etcd.ranges import (
     RangeDelete,
     RangeRead,
 )
-from tests.soak.etcd.wording import reply_of, request_of
-from tests.soak.requests import Request
-from tests.soak.transactions import Transaction, transaction_of
+from tests.soak.etcd.translation import reply_of, request_of
+from tests.soak.workloads.clients import Client, Style
+from tests.soak.workloads.connection import Certainty, Reply
+from tests.soak.workloads.requests import Request
+from tests.soak.workloads.transactions import Transaction, transaction_of
 
 if TYPE_CHECKING:
     import random
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import NodeProcess
     from tests.linearizability import Operation
-    from tests.soak.clients import Write
-    from tests.soak.etcd.lines import EtcdApi
-    from tests.soak.keys import Keys
+    from tests.soak.etcd.connections import EtcdApi
+    from tests.soak.workloads.clients import Write
+    from tests.soak.workloads.keys import Keys
 
 RANGE_RATIO = 0.3  # of reads: a key and its children
 STALE_RATIO = 0.3  # of reads: serializable

@@ -12,7 +12,7 @@ import grpc
 from google.protobuf import json_format
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.soak.asking import Certainty
+from tests.soak.workloads.connection import Certainty
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

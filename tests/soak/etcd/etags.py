@@ -13,7 +13,7 @@ from tests.linearizability import Kind, Operation, Outcome
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from tests.soak.following import WatchLog
+    from tests.soak.checks.watch_log import WatchLog
 
 
 def etags_of(history: Iterable[Operation], logs: Iterable[WatchLog]) -> dict[int, int]:

@@ -10,8 +10,8 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.soak.asking import Certainty
-from tests.soak.services import TIMEOUT_SECONDS, Registration, Service
+from tests.soak.workloads.connection import Certainty
+from tests.soak.workloads.services import TIMEOUT_SECONDS, Registration, Service
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from tests.cluster.processes import NodeProcess
-    from tests.soak.etcd.lines import EtcdApi, EtcdConnection
+    from tests.soak.etcd.connections import EtcdApi, EtcdConnection
 
 
 class LeaseService(Service):

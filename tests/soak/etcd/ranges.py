@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.requests import ABSENT, KeyState, Request
+from tests.soak.workloads.requests import ABSENT, KeyState, Request
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from google.protobuf.message import Message
 
-    from tests.soak.asking import Reply
+    from tests.soak.workloads.connection import Reply
 
 CHILD_SUFFIXES = ("/a", "/b")
 

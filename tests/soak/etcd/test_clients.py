@@ -14,11 +14,11 @@ from tests.api.fakes import FakeStore
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
-from tests.soak.asking import Certainty
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.lines import CALLS, EtcdResult, certainty_of
-from tests.soak.etcd.numbering import with_etags
-from tests.soak.keys import Keys
+from tests.soak.etcd.connections import CALLS, EtcdResult, certainty_of
+from tests.soak.etcd.etags import with_etags
+from tests.soak.workloads.connection import Certainty
+from tests.soak.workloads.keys import Keys
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from tests.cluster.processes import NodeProcess
-    from tests.soak.etcd.lines import EtcdApi
+    from tests.soak.etcd.connections import EtcdApi
 
 METHODS = {
     pb.RangeRequest: "range",

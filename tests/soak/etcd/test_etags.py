@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tests.linearizability import Kind, Operation, Outcome
-from tests.linearizability.requests import delete, get, put, rejected
-from tests.soak.etcd.numbering import etags_of, with_etags
-from tests.soak.following import Scope, WatchLog
+from tests.linearizability.builders import delete, get, put, rejected
+from tests.soak.checks.watch_log import Scope, WatchLog
+from tests.soak.etcd.etags import etags_of, with_etags
 
 ETAGS = {7: 70, 8: 80}
 

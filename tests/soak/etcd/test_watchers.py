@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
+from tests.soak.checks.watch_log import Scope, WatchLog
 from tests.soak.etcd.watchers import StreamDecoder, create_request
-from tests.soak.following import Scope, WatchLog
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.linearizability import Kind
-from tests.soak.asking import Certainty, Reply
 from tests.soak.etcd.ranges import EtcdOnlyRequest, PutWithPrevious, RangeDelete, RangeRead
-from tests.soak.transactions import Transaction
+from tests.soak.workloads.connection import Certainty, Reply
+from tests.soak.workloads.transactions import Transaction
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from google.protobuf.message import Message
 
-    from tests.soak.etcd.lines import EtcdResult
-    from tests.soak.requests import Request
+    from tests.soak.etcd.connections import EtcdResult
+    from tests.soak.workloads.requests import Request
 
 _TARGETS = {
     "version": (pb.Compare.VERSION, "version"),

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any
 import grpc
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.soak.etcd.lines import CHANNEL_OPTIONS, from_json, status_name_of, to_json
-from tests.soak.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
+from tests.soak.etcd.connections import CHANNEL_OPTIONS, from_json, status_name_of, to_json
+from tests.soak.workloads.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from tests.cluster.processes import NodeProcess
-    from tests.soak.following import WatchLog
+    from tests.soak.checks.watch_log import WatchLog
 
 PROGRESS_RATIO = 0.1  # of responses: followed by a progress request
 FRAGMENT_RATIO = 0.5  # of streams: large responses may be fragmented

@@ -9,13 +9,11 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from tests.cluster.network import unavailable_reason as no_rules
-from tests.cluster.power import unavailable_reason as no_disks
-from tests.soak import holder_faults as holder
-from tests.soak import host_faults as host
-from tests.soak import network_faults as network
-from tests.soak.holder import TTL_SECONDS
-from tests.soak.victims import FaultContext, all_nodes, any_node, leader, node_with_frontends
+from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
+from tests.cluster.harness.network import unavailable_reason as no_rules
+from tests.soak.faults import holder, host, network
+from tests.soak.faults.victims import FaultContext, all_nodes, any_node, leader, node_with_frontends
+from tests.soak.workloads.lock_holder import TTL_SECONDS
 
 if TYPE_CHECKING:
     import random

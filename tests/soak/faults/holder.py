@@ -12,9 +12,9 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Iterator
 
-    from tests.soak.holders import Holder
+    from tests.soak.faults.victims import FaultContext
     from tests.soak.hosts import Hosts
-    from tests.soak.victims import FaultContext
+    from tests.soak.workloads.lock_holders import Holder
 
 WAIT_SECONDS = 10.0
 

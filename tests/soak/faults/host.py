@@ -11,16 +11,16 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tests.cluster.clocks import MAX_SKEW_SECONDS
-from tests.cluster.power import fill
+from tests.cluster.harness.clocks import MAX_SKEW_SECONDS
+from tests.cluster.harness.loop_disk import fill
 from tests.cluster.processes import eventually
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from tests.soak.faults.victims import Target
     from tests.soak.hosts import Host, Hosts
-    from tests.soak.victims import Target
 
 SLOW_MS = (20, 1500)  # from a busy disk to more than two election timeouts
 RETRY_SECONDS = 0.1

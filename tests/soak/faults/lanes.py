@@ -8,13 +8,13 @@ import time
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import eventually
+from tests.soak.faults.victims import FaultContext
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.soak.victims import FaultContext
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from tests.soak.faults import Fault
+    from tests.soak.faults.catalog import Fault
     from tests.soak.hosts import Hosts
 
 OVERLAP_PROBABILITY = 0.3  # probability that the next fault does not wait for recovery

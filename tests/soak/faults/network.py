@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
+    from tests.soak.faults.victims import Target
     from tests.soak.hosts import Host
-    from tests.soak.victims import Target
 
 FLAP_SECONDS = (0.02, 0.4)
 

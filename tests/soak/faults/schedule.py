@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from tests.soak.faults import Fault
+    from tests.soak.faults.catalog import Fault
 
 # Relative frequencies of the kinds of faults when no counts are requested.
 DEFAULT_WEIGHTS = {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
-from tests.soak.agenda import FaultSchedule, split_counts
-from tests.soak.faults import HOSTS, LANES, NETWORK
+from tests.soak.faults.catalog import HOSTS, LANES, NETWORK
+from tests.soak.faults.schedule import FaultSchedule, split_counts
 
 
 def test_each_kind_is_drawn_as_often_as_requested() -> None:

@@ -14,7 +14,7 @@ from tests.soak.heavy.watchers import Watchers
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from tests.soak.heavy.scene import StepContext
+    from tests.soak.heavy.context import StepContext
     from tests.soak.hosts import Host
 
 LEASE_TTL_SECONDS = 10

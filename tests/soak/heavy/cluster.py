@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import command, eventually
-from tests.cluster.secure import make_secure
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
 
 NICENESS = -10

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.soak.clients import Client, Style
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.lines import EtcdApi
-from tests.soak.etcd.numbering import etags_of, with_etags
-from tests.soak.keys import Keys
+from tests.soak.etcd.connections import EtcdApi
+from tests.soak.etcd.etags import etags_of, with_etags
 from tests.soak.rounds import CONSISTENCIES
+from tests.soak.workloads.clients import Client, Style
+from tests.soak.workloads.keys import Keys
 
 if TYPE_CHECKING:
     from tests.linearizability import Operation

@@ -11,7 +11,7 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from tests.cluster.power import unavailable_reason
+from tests.cluster.harness.loop_disk import unavailable_reason
 from tests.golang import build_program
 from tests.soak.evidence import keep_disks
 from tests.soak.heavy.client import SOURCE

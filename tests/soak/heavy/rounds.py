@@ -16,9 +16,9 @@ from tests.soak.heavy.bootstrap import bootstrap
 from tests.soak.heavy.bystanders import bystanders
 from tests.soak.heavy.checks import Impact, check_elections, check_log, check_memory, check_stall
 from tests.soak.heavy.client import HeavyClient
+from tests.soak.heavy.context import StepContext
 from tests.soak.heavy.history import Recorders
 from tests.soak.heavy.monitor import Peaks
-from tests.soak.heavy.scene import StepContext
 from tests.soak.heavy.steps import FILL, STEPS, Step
 from tests.stopwatch import Stopwatch
 

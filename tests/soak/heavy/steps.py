@@ -10,7 +10,7 @@ from tests.soak.heavy.faults import Fault, Victims, hung_disk, power_cuts, slow_
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.soak.heavy.scene import StepContext
+    from tests.soak.heavy.context import StepContext
 
 
 class Step(NamedTuple):

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.power import unavailable_reason
+from tests.cluster.harness.loop_disk import unavailable_reason
 from tests.golang import build_program
 from tests.soak.heavy.client import SOURCE
 from tests.soak.heavy.cluster import HeavyHosts, Variant

@@ -11,7 +11,7 @@ from tests.soak.heavy.checks import check_requests, check_watcher
 
 if TYPE_CHECKING:
     from tests.soak.heavy.client import Job
-    from tests.soak.heavy.scene import StepContext
+    from tests.soak.heavy.context import StepContext
     from tests.soak.hosts import Host
 
 MAX_WAIT_SECONDS = 30.0  # an event that has not arrived by then counts as missed

@@ -20,7 +20,7 @@ from tests.soak.heavy.watchers import Watchers
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from tests.soak.heavy.scene import StepContext
+    from tests.soak.heavy.context import StepContext
     from tests.soak.hosts import Host
 
 MEGABYTE = 1_000_000

@@ -15,8 +15,14 @@ from anchor.client import ClientError, CommitUnknown, Compacted, Refused
 from anchor.client.aio import Client
 from anchor.client.connections import Request
 from anchor.client.core.retry import TimeBudget
-from tests.soak.asking import NOT_APPLIED_CODES, Certainty, Reply, certainty_of, parse_number
-from tests.soak.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
+from tests.soak.workloads.connection import (
+    NOT_APPLIED_CODES,
+    Certainty,
+    Reply,
+    certainty_of,
+    parse_number,
+)
+from tests.soak.workloads.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -24,7 +30,7 @@ if TYPE_CHECKING:
     from anchor.client import Change, Entry
     from anchor.client.connections import Response
     from tests.cluster.processes import NodeProcess
-    from tests.soak.asking import Sendable
+    from tests.soak.workloads.connection import Sendable
 
 
 class AsyncioConnection:

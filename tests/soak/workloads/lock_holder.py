@@ -14,7 +14,7 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.client import Client, ClientError
-from tests.soak.resource import Acquisition
+from tests.soak.workloads.fenced_resource import Acquisition
 
 if TYPE_CHECKING:
     from anchor.client.lock import Lock

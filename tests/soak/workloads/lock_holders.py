@@ -1,6 +1,6 @@
 """Manages the lock client processes. Each has its own address, so it can be isolated.
 
-:mod:`tests.soak.holder` is their program, and :mod:`tests.soak.fencing` checks the results.
+:mod:`tests.soak.workloads.lock_holder` is their program, and :mod:`tests.soak.checks.fencing` checks the results.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import eventually
-from tests.soak.fencing import check_locks, check_progress
-from tests.soak.resource import Resource
+from tests.soak.checks.fencing import check_locks, check_progress
+from tests.soak.workloads.fenced_resource import Resource
 
 if TYPE_CHECKING:
     import signal
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.cluster.processes import NodeProcess
-    from tests.soak.resource import ResourceWrite
+    from tests.soak.workloads.fenced_resource import ResourceWrite
 
 HOLDERS = 4
 LOCKS = ("lock1", "lock2")
-PROGRAM = ("-m", "tests.soak.holder")
+PROGRAM = ("-m", "tests.soak.workloads.lock_holder")
 TIMEOUT_SECONDS = 120.0  # after healing, every waiter must acquire its lock within this time
 
 

@@ -9,7 +9,7 @@ from tests.linearizability import Kind, Operation, Outcome
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from tests.soak.asking import Reply
+    from tests.soak.workloads.connection import Reply
 
 METHODS = {Kind.GET: "GET", Kind.PUT: "PUT", Kind.DELETE: "DELETE"}
 

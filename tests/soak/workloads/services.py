@@ -12,7 +12,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.soak.asking import Certainty, HttpConnection
+from tests.soak.workloads.connection import Certainty, HttpConnection
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Sequence

@@ -10,13 +10,13 @@ from tests.api.serving import serving
 from tests.linearizability import Kind, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
-from tests.soak.clients import Client, Style
-from tests.soak.following import Scope, WatchLog
-from tests.soak.keys import Keys
-from tests.soak.programs import AsyncioConnection, AsyncioWatcher
-from tests.soak.requests import Request
-from tests.soak.transactions import Transaction
-from tests.soak.watchers import RESTLESS
+from tests.soak.checks.watch_log import Scope, WatchLog
+from tests.soak.workloads.asyncio_client import AsyncioConnection, AsyncioWatcher
+from tests.soak.workloads.clients import Client, Style
+from tests.soak.workloads.keys import Keys
+from tests.soak.workloads.requests import Request
+from tests.soak.workloads.transactions import Transaction
+from tests.soak.workloads.watchers import RESTLESS
 
 if TYPE_CHECKING:
     from tests.api.serving import Server

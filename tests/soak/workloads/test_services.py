@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from tests.soak.services import (
+from tests.soak.workloads.services import (
     MAX_EXPIRY_DELAY_SECONDS,
     Registration,
     check_early_expiry,

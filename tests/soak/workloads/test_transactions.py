@@ -12,9 +12,9 @@ from anchor.api.app import create_app
 from tests.api.fakes import FakeStore
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.revisions import check_revisions
-from tests.soak.asking import Certainty, Reply, parse_number
-from tests.soak.requests import KeyState, Request
-from tests.soak.transactions import Transaction, transaction_of
+from tests.soak.workloads.connection import Certainty, Reply, parse_number
+from tests.soak.workloads.requests import KeyState, Request
+from tests.soak.workloads.transactions import Transaction, transaction_of
 
 KEYS = ["a", "b", "c"]
 

@@ -6,13 +6,13 @@ import json
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.requests import ABSENT, KeyState, Request
+from tests.soak.workloads.requests import ABSENT, KeyState, Request
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Iterable, Mapping, Sequence
 
-    from tests.soak.asking import Reply
+    from tests.soak.workloads.connection import Reply
 
 Comparison = dict[str, object]
 ZERO_IF_ABSENT = ("version", "create_revision", "mod_revision", "mod_index")

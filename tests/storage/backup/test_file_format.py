@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.storage import backup_format
-from anchor.storage.backup_format import BackupError, BackupHeader, encode_backup
-from anchor.storage.backup_reader import BackupReader
-from tests.storage.building import configuration
+from anchor.storage.backup import file_format
+from anchor.storage.backup.file_format import BackupError, BackupHeader, encode_backup
+from anchor.storage.backup.reader import BackupReader
+from tests.storage.builders import configuration
 
 HEADER = BackupHeader(
     cluster_id="c",
@@ -87,13 +87,13 @@ def test_data_after_the_end_is_rejected() -> None:
 
 def parts(content: bytes) -> list[bytes]:
     """Take a backup apart: preamble and header, then each part."""
-    split, at = [], backup_format.PREAMBLE.size
+    split, at = [], file_format.PREAMBLE.size
     while at < len(content):
-        _, length = backup_format.PART_HEAD.unpack_from(content, at)
-        end = at + backup_format.PART_HEAD.size + length + backup_format.PART_CHECKSUM.size
+        _, length = file_format.PART_HEAD.unpack_from(content, at)
+        end = at + file_format.PART_HEAD.size + length + file_format.PART_CHECKSUM.size
         split.append(content[at:end])
         at = end
-    split[0] = content[: backup_format.PREAMBLE.size] + split[0]
+    split[0] = content[: file_format.PREAMBLE.size] + split[0]
     return split
 
 
@@ -120,13 +120,13 @@ def test_newer_format_is_not_reported_as_damage() -> None:
 
 def crafted(*contents: tuple[bytes, bytes]) -> bytes:
     """Make a file of parts whose checksums are right."""
-    framing = backup_format._Framing()
+    framing = file_format._Framing()
     return framing.preamble() + b"".join(framing.part(kind, content) for kind, content in contents)
 
 
 def record(key: bytes, value: bytes) -> bytes:
     """Encode one record."""
-    return backup_format.RECORD_HEAD.pack(len(key), len(value)) + key + value
+    return file_format.RECORD_HEAD.pack(len(key), len(value)) + key + value
 
 
 @pytest.mark.parametrize(
@@ -169,4 +169,4 @@ def test_corrupt_length_is_not_allocated() -> None:
 
     with pytest.raises(BackupError, match="is damaged"):
         BackupReader(recording_read, "f").verify()
-    assert max(sizes) <= backup_format.MAX_PART_BYTES
+    assert max(sizes) <= file_format.MAX_PART_BYTES

@@ -20,11 +20,11 @@ from anchor.storage import (
     LockedError,
     RocksLog,
     StorageError,
-    restore,
 )
-from anchor.storage.recovery import examine, recover, validate_members
+from anchor.storage.backup import restore
+from anchor.storage.backup.recovery import examine, recover, validate_members
 from tests.fsm.entries import command, entry_of, put
-from tests.storage.building import copy_at_rest, opened
+from tests.storage.builders import copy_at_rest, opened
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -13,15 +13,15 @@ from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory, ForeignDirectoryError, StorageError
-from anchor.storage import restore as restoring
-from anchor.storage.backup import Backup
-from anchor.storage.backup_format import BackupError, encode_backup
-from anchor.storage.backup_reader import BackupReader
+from anchor.storage.backup import restore as restoring
+from anchor.storage.backup.file_format import BackupError, encode_backup
+from anchor.storage.backup.reader import BackupReader
+from anchor.storage.backup.restore import InitialMember, restore
+from anchor.storage.backup.writer import Backup
 from anchor.storage.hard_links import TableLinker
-from anchor.storage.restore import InitialMember, restore
 from tests.fsm.entries import entry_of
-from tests.storage.building import copy_at_rest, opened
-from tests.storage.test_snapshots import grow
+from tests.storage.builders import copy_at_rest, opened
+from tests.storage.snapshots.test_store import grow
 
 if TYPE_CHECKING:
     from pathlib import Path

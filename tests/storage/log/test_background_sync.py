@@ -12,9 +12,9 @@ import pytest
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.storage import DataDirectory
 from anchor.storage.errors import StorageError, SyncError
-from anchor.storage.kernel_sync import KernelSync
-from tests.cluster.power import Disk, unavailable_reason
-from tests.storage.building import NODE_ID, entry, opened
+from anchor.storage.log.kernel_sync import KernelSync
+from tests.cluster.harness.loop_disk import Disk, unavailable_reason
+from tests.storage.builders import NODE_ID, entry, opened
 
 if TYPE_CHECKING:
     from anchor.storage import RocksLog

@@ -9,7 +9,7 @@ import pytest
 
 from anchor.raft import Compacted, Entry, EntryKind, HardState, LogStorage, Unavailable
 from anchor.storage import MemoryLog, RocksLog
-from tests.storage.building import entries, entry, opened, snapshot
+from tests.storage.builders import entries, entry, opened, snapshot
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from anchor.raft import HardState
 from anchor.storage import MemoryLog
-from tests.storage.building import entries, snapshot
+from tests.storage.builders import entries, snapshot
 
 
 def test_crash_loses_unsynced_entries_hard_state_and_snapshot() -> None:

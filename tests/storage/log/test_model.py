@@ -20,9 +20,9 @@ from hypothesis.stateful import (
 from anchor.raft import Entry, EntryKind, HardState, SnapshotMetadata
 from anchor.storage import DataDirectory, RocksLog
 from anchor.storage.inspection import inspect_raft_database
-from anchor.storage.raft_database import RaftDatabase
-from anchor.storage.sync_mark import SyncMark
-from tests.storage.building import NODE_ID, copy_at_rest, entry, snapshot
+from anchor.storage.log.raft_database import RaftDatabase
+from anchor.storage.log.sync_mark import SyncMark
+from tests.storage.builders import NODE_ID, copy_at_rest, entry, snapshot
 
 ALL = 1 << 30
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.raft import HardState
-from tests.storage.building import entry, opened
+from tests.storage.builders import entry, opened
 
 if TYPE_CHECKING:
     from pathlib import Path

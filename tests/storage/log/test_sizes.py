@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.storage.log_sizes import LogSizes
+from anchor.storage.log.sizes import LogSizes
 
 MARK_BYTES = 64 << 10
 

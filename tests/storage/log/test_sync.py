@@ -8,10 +8,10 @@ import sys
 from typing import TYPE_CHECKING
 
 from anchor.raft import HardState
-from anchor.storage.raft_database import RaftDatabase
-from anchor.storage.sync_mark import SyncMark
+from anchor.storage.log.raft_database import RaftDatabase
+from anchor.storage.log.sync_mark import SyncMark
 from tests.cluster.shims import compile_shim
-from tests.storage.building import entry, opened
+from tests.storage.builders import entry, opened
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -25,7 +25,7 @@ def test_sync_calls_fsync_and_reports_its_failure(tmp_path: Path) -> None:
         "LD_PRELOAD": str(compile_shim("fsync_faults", tmp_path)),
         "FSYNC_FAULT": str(tmp_path / "fault"),
     }
-    command = [sys.executable, "-m", "tests.storage.syncing", str(tmp_path / "d")]
+    command = [sys.executable, "-m", "tests.storage.failing_sync", str(tmp_path / "d")]
     result = subprocess.run(
         command, env=os.environ | faults, capture_output=True, text=True, check=True
     )

@@ -18,9 +18,9 @@ from anchor.storage import (
     SnapshotStaging,
     StorageError,
 )
-from anchor.storage.snapshot_manifest import describe_file
-from tests.storage.building import opened
-from tests.storage.test_snapshots import grow, join
+from anchor.storage.snapshots.manifest import describe_file
+from tests.storage.builders import opened
+from tests.storage.snapshots.test_store import grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -117,7 +117,7 @@ def test_full_disk_is_distinguished_from_an_io_error(
     def fail(*_: object) -> int:
         raise OSError(code, os.strerror(code))
 
-    monkeypatch.setattr("anchor.storage.snapshot_staging.os.write", fail)
+    monkeypatch.setattr("anchor.storage.snapshots.staging.os.write", fail)
     with pytest.raises(StorageError) as caught:
         fill(source, staging)
     assert isinstance(caught.value, DiskFullError) == (code != errno.EIO)

@@ -23,11 +23,11 @@ from anchor.storage import (
     RocksState,
     Snapshot,
     UnsupportedFormatError,
-    snapshot_manifest,
 )
-from anchor.storage import snapshots as snapshots_module
+from anchor.storage.snapshots import manifest
+from anchor.storage.snapshots import store as snapshots_module
 from tests.fsm.entries import command, put
-from tests.storage.building import configuration, copy_at_rest, opened
+from tests.storage.builders import configuration, copy_at_rest, opened
 
 
 def grow(directory: DataDirectory, last_index: int) -> StateMachine:
@@ -141,9 +141,9 @@ def test_pinned_bytes_counts_replaced_tables_of_unheld_snapshots_once(tmp_path: 
 def test_each_table_is_hashed_only_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rot that a later snapshot shares with an earlier one is not vouched for."""
     measured: list[str] = []
-    describe = snapshot_manifest.describe_file
+    describe = manifest.describe_file
 
-    def recording_describe(path: Path) -> snapshot_manifest.SnapshotFile:
+    def recording_describe(path: Path) -> manifest.SnapshotFile:
         measured.append(path.name)
         return describe(path)
 
@@ -168,7 +168,7 @@ def test_interrupted_deletion_leaves_no_snapshot_that_looks_complete(
         grow(directory, 5)
         snapshot = directory.create_snapshot()
         with monkeypatch.context() as patch:
-            patch.setattr("anchor.storage.snapshots.shutil.rmtree", lambda *_, **__: None)
+            patch.setattr("anchor.storage.snapshots.store.shutil.rmtree", lambda *_, **__: None)
             directory.snapshots.discard(snapshot.metadata)
         assert directory.snapshots.all() == []
         assert list((directory.path / "snapshots").iterdir()) != []
@@ -322,7 +322,7 @@ def rewrite_manifest(path: Path, **changes: object) -> None:
     fields = json.loads(path.read_bytes())
     del fields["checksum"]
     fields.update(changes)
-    fields["checksum"] = snapshot_manifest._checksum(fields)
+    fields["checksum"] = manifest._checksum(fields)
     path.write_text(json.dumps(fields))
 
 
@@ -342,7 +342,7 @@ def test_manifest_with_a_path_as_a_file_name_is_rejected(
 def test_malformed_manifest_is_reported_as_corruption(encoded: bytes) -> None:
     """However little it looks like one."""
     with pytest.raises(CorruptionError, match="is no snapshot's manifest"):
-        snapshot_manifest.decode_manifest(Path("m"), encoded)
+        manifest.decode_manifest(Path("m"), encoded)
 
 
 @pytest.mark.parametrize("name", ["cluster_id", "files", "configuration", "last_included_term"])
@@ -352,9 +352,9 @@ def test_manifest_without_a_required_field_is_reported_as_corruption(
     """Even if its checksum is right."""
     fields = json.loads(source.manifest.encode())
     del fields["checksum"], fields[name]
-    fields["checksum"] = snapshot_manifest._checksum(fields)
+    fields["checksum"] = manifest._checksum(fields)
     with pytest.raises(CorruptionError, match="is no snapshot's manifest"):
-        snapshot_manifest.decode_manifest(Path("m"), json.dumps(fields).encode())
+        manifest.decode_manifest(Path("m"), json.dumps(fields).encode())
 
 
 def test_newer_snapshot_format_is_rejected(source: Snapshot, tmp_path: Path) -> None:
@@ -409,7 +409,7 @@ def test_a_state_that_cannot_be_read_is_not_installed(
         state.write({key: record})
         state.close()
         files = [path for path in (snapshot.path / "state").iterdir() if path.is_file()]
-        described = [astuple(snapshot_manifest.describe_file(path)) for path in files]
+        described = [astuple(manifest.describe_file(path)) for path in files]
         rewrite_manifest(snapshot.path / "manifest.json", files=described)
         with pytest.raises(CorruptionError, match=why):
             directory.install(directory.snapshots.all()[0])

@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import StateMachine, Write
-from anchor.storage import CorruptionError, RocksState, StorageError, checkpoint, state_cache
+from anchor.storage import CorruptionError, RocksState, StorageError
 from anchor.storage.rocksdb_files import manifest
+from anchor.storage.state import cache, checkpoint
 from anchor.system import cgroup_limits
 from tests.cluster.processes import eventually
 from tests.fsm.entries import command, entry_of, put
-from tests.storage.building import copy_at_rest, table_linker
+from tests.storage.builders import copy_at_rest, table_linker
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -197,7 +198,7 @@ def test_cache_capacity_follows_the_record_count_and_not_their_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Not for their size: a few large ones, read again and again, would take gigabytes."""
-    monkeypatch.setattr(state_cache, "_MIN_BYTES", 1000)
+    monkeypatch.setattr(cache, "_MIN_BYTES", 1000)
     state = RocksState(tmp_path / "state", create=True)
     assert _cache_capacity(state) == 1000
     state.write({b"%d" % number: bytes(10_000) for number in range(100)})

@@ -13,7 +13,7 @@ import pytest
 from anchor.transport.outbox import Outbox
 from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, RpcServer
 from tests.transport.grpcio import MANY, ONE
-from tests.transport.test_rpc import LIMIT, echo_methods, eventually
+from tests.transport.rpc.test_rpc import LIMIT, echo_methods, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

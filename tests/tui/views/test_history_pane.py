@@ -5,8 +5,8 @@ from __future__ import annotations
 from anchor.tui.model.key_history import KEPT_BYTES, PAGE_VERSIONS
 from anchor.tui.model.revision_times import RevisionTimes
 from anchor.tui.widgets.text import UNKNOWN
-from tests.tui.drawing import FakeDashboard
-from tests.tui.store import FakeClient
+from tests.tui.fake_client import FakeClient
+from tests.tui.fake_dashboard import FakeDashboard
 
 
 def open_key(store: FakeClient, *values: str | None) -> FakeDashboard:

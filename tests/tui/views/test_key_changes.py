@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.tui.drawing import FakeDashboard
-from tests.tui.store import FakeClient
+from tests.tui.fake_client import FakeClient
+from tests.tui.fake_dashboard import FakeDashboard
 
 
 def browse(*names: str) -> FakeDashboard:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from anchor.tui.model.ttl import KeyExpiry
-from tests.tui.drawing import FakeDashboard
-from tests.tui.store import FakeClient
+from tests.tui.fake_client import FakeClient
+from tests.tui.fake_dashboard import FakeDashboard
 
 
 def browse(**seconds_left: float) -> FakeDashboard:

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from anchor.tui.model.locks import LockEntry, LockPage, parse_locks
 from anchor.tui.views import locks
 from anchor.tui.widgets.text import UNKNOWN
-from tests.tui.drawing import FakeDashboard
-from tests.tui.store import FakeClient
-from tests.tui.test_keys_that_end import advance
+from tests.tui.fake_client import FakeClient
+from tests.tui.fake_dashboard import FakeDashboard
+from tests.tui.views.test_key_expiry import advance
 
 if TYPE_CHECKING:
     import pytest

@@ -1,0 +1,1 @@
+"""TODO: describe anchor/storage/state."""
