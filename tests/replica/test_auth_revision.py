@@ -1,4 +1,4 @@
-"""A right that was taken back binds on every member, also on one that has not heard of it."""
+"""A revoked permission is enforced on every member, even one that has not applied the change."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def change_permissions(replica: Replica, version: int) -> Client:
-    """Somebody's rights change, by way of this member."""
+    """Submit a permission change through this member."""
     client = Client(deadline=1e9)
     change = SetAccess(version, ((b"user/u", b"%d" % version),))
     replica.write(encode_command(change), None, client)
@@ -22,10 +22,10 @@ def change_permissions(replica: Replica, version: int) -> Client:
 
 
 def world_with_permissions() -> World:
-    """Give one whose members know some rights."""
+    """Return a cluster whose members have access records."""
     world = World()
     world.elect("n1")
-    put(world.replicas["n1"], b"first")  # changes are counted from here on
+    put(world.replicas["n1"], b"first")  # this enables revisions
     world.run()
     client = change_permissions(world.replicas["n1"], 0)
     world.run()
@@ -36,27 +36,25 @@ def world_with_permissions() -> World:
 
 
 def test_write_authorized_by_a_lagging_member_is_rejected() -> None:
-    """The leader knows of newer rights; nothing of it gets into the log."""
     world = world_with_permissions()
     behind = world.replicas["n3"]
     world.cut = {"n3"}
     change_permissions(world.replicas["n1"], 1)
     world.run()
     client = put(behind, b"k")
-    behind.work()  # judged, and on its way, before it hears of anything
+    behind.work()  # sent before this member applies the change
     assert behind.machine.access_version == 1
     world.cut = set()
     world.run()
     assert [type(outcome) for outcome in client.outcomes] == [PermissionsChanged]
     world.tick(10)
     assert all(replica.machine.get(b"k") is None for replica in world.replicas.values())
-    again = put(behind, b"k")  # judged anew
+    again = put(behind, b"k")  # authorized again
     world.run()
     assert not isinstance(again.outcomes[0], Exception)
 
 
 def test_queued_write_is_reauthorized_when_permissions_change() -> None:
-    """It waits for its turn, and was judged by what there was before."""
     world = world_with_permissions()
     leader = world.replicas["n1"]
     change = change_permissions(leader, 1)
@@ -68,7 +66,7 @@ def test_queued_write_is_reauthorized_when_permissions_change() -> None:
 
 
 def test_new_leader_accepts_writes_once_it_has_applied_its_own_term() -> None:
-    """A right may have been taken back in the last entries of the one before."""
+    """The old leader's last entries may have revoked a permission."""
     world = world_with_permissions()
     world.cut = {"n1"}
     while "n1" in {world.replicas[i].raft.leader_id for i in ("n2", "n3")}:
@@ -82,14 +80,14 @@ def test_new_leader_accepts_writes_once_it_has_applied_its_own_term() -> None:
 
 
 def test_write_in_doubt_with_outdated_permissions_has_an_unknown_outcome() -> None:
-    """The new one does not take it again: its rights may be gone. It is not said to be undone."""
+    """It cannot be sent again, but the leader may already have it."""
     world = world_with_permissions()
     sender = world.replicas["n3"]
     client = put(sender, b"k")
     sender.work()
     ((_, _, batches),) = world.forwarded
     world.forwarded.clear()
-    sender.connection_lost()  # the leader may have it, or not
+    sender.connection_lost()  # the leader may or may not have it
     change_permissions(world.replicas["n1"], 1)
     world.run()
     sender.tick(1)

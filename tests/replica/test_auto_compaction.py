@@ -1,4 +1,4 @@
-"""The past as a leader sees to it: when changes are counted, and when they are forgotten."""
+"""How the leader enables revisions and compacts the history."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.replica.replicas import WALL_CLOCK_SECONDS, World, put
 
 
 def sweep(world: World) -> None:
-    """Let all members look whether anything is due."""
+    """Run every member's periodic sweep."""
     for replica in world.replicas.values():
         replica.sweep(0.0)
     world.run()
@@ -18,13 +18,12 @@ def sweep(world: World) -> None:
 
 
 def revisions(world: World) -> set[tuple[int, int]]:
-    """What the newest revision is for each member, and the oldest."""
+    """Return the distinct (newest, oldest) revisions of the members."""
     machines = [replica.machine for replica in world.replicas.values()]
     return {(machine.revision, machine.compacted) for machine in machines}
 
 
 def test_idle_leader_enables_revisions_with_one_entry() -> None:
-    """One entry says so, and no other does."""
     world = World()
     leader = world.elect("n1")
     last = leader.raft.last_log_index
@@ -35,7 +34,6 @@ def test_idle_leader_enables_revisions_with_one_entry() -> None:
 
 
 def test_revisions_stay_off_until_all_members_support_them() -> None:
-    """Older ones could not read it."""
     world = World(protocol_version=HISTORY_PROTOCOL - 1)
     leader = world.elect("n1")
     put(world.replicas["n2"], b"a")
@@ -47,7 +45,7 @@ def test_revisions_stay_off_until_all_members_support_them() -> None:
 
 
 def test_upgraded_cluster_starts_its_revisions_from_the_leaders_clock() -> None:
-    """It may be of a backup, and others of the same one have counted before."""
+    """It may have been restored from a backup whose other copies have already used revisions."""
     world = World(protocol_version=HISTORY_PROTOCOL - 1)
     leader = world.elect("n1")
     put(leader, b"a")
@@ -61,7 +59,6 @@ def test_upgraded_cluster_starts_its_revisions_from_the_leaders_clock() -> None:
 
 
 def test_all_members_compact_once_by_the_leaders_limits() -> None:
-    """Once for each time that something is beyond them."""
     world = World()
     leader = world.elect("n1")
     for replica in world.replicas.values():
@@ -79,7 +76,7 @@ def test_all_members_compact_once_by_the_leaders_limits() -> None:
 
 
 def test_nothing_is_proposed_while_the_last_proposal_is_pending() -> None:
-    """A leader without a quorum would fill its log."""
+    """Otherwise a leader without a quorum would fill its log."""
     world = World()
     leader = world.elect("n1")
     world.cut = {"n2", "n3"}

@@ -1,4 +1,4 @@
-"""Keys that end: the leader sees to it that they do, soon and whatever its disk is like."""
+"""The leader expires keys promptly, even with a full disk."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TTL_MS = 2000
 
 
 def write_expiring(world: World, count: int) -> None:
-    """Write so many keys that end together."""
+    """Write this many keys with the same TTL."""
     clients = [Client(1e9) for _ in range(count)]
     for number, client in enumerate(clients):
         key = b"%d" % number
@@ -31,7 +31,7 @@ def write_expiring(world: World, count: int) -> None:
 
 
 def pass_time(world: World, ms: int) -> None:
-    """Let so much pass, and the leader look once at the end."""
+    """Advance time, then let every member check for expiry once."""
     world.tick(ms // TICK_MS)
     for replica in world.replicas.values():
         replica.propose_expiry()
@@ -41,7 +41,6 @@ def pass_time(world: World, ms: int) -> None:
 def test_keys_beyond_one_entrys_limit_expire_in_further_entries_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The leader does not wait until somebody writes, nor until it looks again."""
     monkeypatch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", AttachedKeys(3, 1 << 20))
     world, leader = elected()
     write_expiring(world, 10)
@@ -55,7 +54,6 @@ def test_keys_beyond_one_entrys_limit_expire_in_further_entries_at_once(
 
 
 def test_keys_expire_without_history_while_the_disk_is_full() -> None:
-    """That makes room: so nothing of them is kept for the past."""
     world, leader = elected()
     write_expiring(world, 10)
     leader.raft.set_free_space(FreeSpace.LOW)

@@ -1,4 +1,4 @@
-"""The replicated time: who moves it, and what does not."""
+"""The replicated clock: what advances it, and what does not."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ TTL_MS = 5000
 
 
 def submit(world: World, via: str, command: OpenSession | KeepAlive) -> SessionResult:
-    """Have a command about a session applied."""
+    """Submit a session command and return its result."""
     client = Client(1e9)
     world.replicas[via].write(encode_command(command), None, client)
     world.run()
@@ -37,26 +37,25 @@ def submit(world: World, via: str, command: OpenSession | KeepAlive) -> SessionR
 
 
 def clocks(world: World) -> set[int]:
-    """What time it is, for each member's state machine."""
+    """Return the distinct clock values of the members' state machines."""
     return {replica.machine.clock_ms for replica in world.replicas.values()}
 
 
 def converged(world: World) -> bool:
-    """Whether all state machines are alike."""
+    """Return whether all state machines converge to the same state."""
     world.tick(10)
     machines = [replica.machine for replica in world.replicas.values()]
     return len({(machine.applied_index, machine.digest) for machine in machines}) == 1
 
 
 def elected(via: str = "n1") -> tuple[World, Replica]:
-    """A cluster with a leader."""
+    """Return a cluster and its leader."""
     world = World()
     return world, world.elect(via)
 
 
 @pytest.mark.parametrize("via", IDS)
 def test_leader_timestamps_writes_received_by_any_member(via: str) -> None:
-    """Whoever takes a write, the leader puts its time into the entry."""
     world, _ = elected()
     put(world.replicas[via], b"a")
     world.run()
@@ -70,7 +69,6 @@ def test_leader_timestamps_writes_received_by_any_member(via: str) -> None:
 
 
 def test_idle_cluster_without_ttls_writes_no_clock_entries() -> None:
-    """Where nothing can run out, no entry says what time it is."""
     world, leader = elected()
     last = leader.raft.last_log_index
     for _ in range(50):
@@ -95,7 +93,6 @@ def test_session_expires_without_client_writes() -> None:
 
 
 def test_time_without_a_leader_does_not_count() -> None:
-    """However long the cluster has no leader, no session ends: the next one goes on from there."""
     world, leader = elected()
     opened = submit(world, "n1", OpenSession(TTL_MS, 1, 10))
     world.cut = {"n2", "n3"}
@@ -110,7 +107,6 @@ def test_time_without_a_leader_does_not_count() -> None:
 
 
 def test_leader_pause_counts_for_at_most_one_election_timeout() -> None:
-    """Its clients could not reach it, and nobody else led."""
     world, leader = elected()
     opened = submit(world, "n1", OpenSession(TTL_MS, 1, 10))
     before = leader.clock.now_ms()
@@ -122,7 +118,6 @@ def test_leader_pause_counts_for_at_most_one_election_timeout() -> None:
 
 
 def test_new_leader_continues_from_the_replicated_time() -> None:
-    """Not from its own beginning, or time would stand still until it had caught up."""
     world, leader = elected()
     world.tick(500)
     put(leader, b"a")
@@ -139,15 +134,15 @@ def test_new_leader_continues_from_the_replicated_time() -> None:
 
 
 class Leader(SimpleNamespace):
-    """A core that leads and a state machine, as far as the clock looks at them."""
+    """The parts of a Raft core and a state machine that the clock reads."""
 
     def clock(self) -> LeaderClock:
-        """One that goes by them."""
+        """Return a clock that reads from this object."""
         return LeaderClock(self, self, TICK_MS)  # type: ignore[arg-type]  # see above
 
 
 def leader_with(**overrides: object) -> Leader:
-    """A leader of term 3 whose state machine is at 500 ms."""
+    """Return a leader of term 3 whose state machine is at 500 ms."""
     defaults = {
         "role": Role.LEADER,
         "term": 3,
@@ -167,7 +162,7 @@ def leader_with(**overrides: object) -> Leader:
 
 
 def test_leader_has_no_time_before_applying_an_entry_of_its_term() -> None:
-    """Entries of an earlier leader, further on, may be on their way to its state machine."""
+    """Unapplied entries of an earlier leader may carry a later time."""
     leader = leader_with(applied_term=2)
     clock = leader.clock()
     assert (clock.now_ms(), clock.suffix()) == (None, b"")
@@ -176,7 +171,6 @@ def test_leader_has_no_time_before_applying_an_entry_of_its_term() -> None:
 
 
 def test_expiry_is_due_once_per_second() -> None:
-    """Until the clock has got to the next second, an entry more would end nothing more."""
     leader = leader_with()
     clock = leader.clock()
     assert not clock.is_due()
@@ -186,12 +180,11 @@ def test_expiry_is_due_once_per_second() -> None:
     assert clock.is_due()
     leader.clock_ms = 1000
     assert not clock.is_due()
-    leader.has_more_to_end = True  # what is left does not wait for the next second
+    leader.has_more_to_end = True  # leftover expiries do not wait for the next second
     assert clock.is_due()
 
 
 def test_entries_have_no_time_until_all_members_support_it() -> None:
-    """A member of an older version could not read it, and would stop."""
     world = World(protocol_version=2)
     world.elect("n1")
     world.tick(100)
@@ -202,7 +195,6 @@ def test_entries_have_no_time_until_all_members_support_it() -> None:
 
 
 def test_follower_estimates_the_time_from_the_last_entry() -> None:
-    """By what entries say, and how long ago the last one did: to tell people when a key ends."""
     follower = leader_with(role=Role.FOLLOWER)
     clock = follower.clock()
     assert clock.estimated_ms() == 500

@@ -1,4 +1,4 @@
-"""The life of a read, from asked to released, without greenlets or clocks."""
+"""The read queue, without greenlets or clocks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from tests.replica.test_writes import Client
 
 
 def test_one_request_covers_all_waiting_reads() -> None:
-    """And one answer releases them all."""
     queue = ReadQueue()
     clients = [Client(), Client()]
     for client in clients:
@@ -19,7 +18,6 @@ def test_one_request_covers_all_waiting_reads() -> None:
 
 
 def test_read_waits_until_its_index_is_applied() -> None:
-    """Confirmed is not enough: this member must have applied as much."""
     queue = ReadQueue()
     client = Client()
     queue.add(client)
@@ -32,7 +30,7 @@ def test_read_waits_until_its_index_is_applied() -> None:
 
 
 def test_read_never_joins_a_request_in_flight() -> None:
-    """Its answer may be older than the read."""
+    """That request's index may be too old for the read."""
     queue = ReadQueue()
     queue.add(Client())
     (request,) = queue.take_due("leader")
@@ -45,7 +43,6 @@ def test_read_never_joins_a_request_in_flight() -> None:
 
 
 def test_several_requests_may_be_in_flight_and_complete_in_any_order() -> None:
-    """Each answer is for those who asked before, in whatever order they come."""
     queue = ReadQueue()
     queue.max_rounds = 3
     clients = [Client(deadline) for deadline in (1.0, 2.0, 3.0, 4.0)]
@@ -56,7 +53,7 @@ def test_several_requests_may_be_in_flight_and_complete_in_any_order() -> None:
     assert len(numbers) == 3
     queue.confirmed(numbers[1], index=1, applied_index=1)
     assert [len(client.outcomes) for client in clients] == [0, 1, 0, 0]
-    queue.connection_lost()  # who has waited longest is the first again
+    queue.connection_lost()  # the oldest read is first in the queue again
     queue.expire(1.0, lambda: True)
     assert [len(client.outcomes) for client in clients] == [1, 1, 0, 0]
     (request,) = queue.take_due("next")
@@ -64,7 +61,7 @@ def test_several_requests_may_be_in_flight_and_complete_in_any_order() -> None:
 
 
 def test_lease_reads_use_a_separate_request() -> None:
-    """A linearizable read must not be answered from a lease."""
+    """A linearizable read must not be confirmed by a lease."""
     queue = ReadQueue()
     queue.add(Client())
     queue.add(Client(), lease=True)
@@ -72,7 +69,6 @@ def test_lease_reads_use_a_separate_request() -> None:
 
 
 def test_aborted_request_is_resent_and_its_late_response_ignored() -> None:
-    """Its reads go first in the next one, and a late answer to the old one counts for nothing."""
     queue = ReadQueue()
     client = Client()
     queue.add(client)
@@ -86,7 +82,6 @@ def test_aborted_request_is_resent_and_its_late_response_ignored() -> None:
 
 
 def test_request_is_resent_to_a_new_leader() -> None:
-    """What the old one would have answered does not matter."""
     queue = ReadQueue()
     client = Client()
     queue.add(client)
@@ -98,7 +93,6 @@ def test_request_is_resent_to_a_new_leader() -> None:
 
 
 def test_request_is_resent_after_a_lost_connection() -> None:
-    """A broken stream may have lost question or answer."""
     queue = ReadQueue()
     queue.add(Client())
     queue.take_due("leader")
@@ -107,7 +101,6 @@ def test_request_is_resent_after_a_lost_connection() -> None:
 
 
 def test_reads_time_out_whether_queued_in_flight_or_confirmed() -> None:
-    """Gathering, asked, or confirmed and not applied."""
     queue = ReadQueue()
     confirmed, in_flight, queued = Client(1.0), Client(1.0), Client(1.0)
     queue.add(confirmed)
@@ -124,7 +117,6 @@ def test_reads_time_out_whether_queued_in_flight_or_confirmed() -> None:
 
 
 def test_unanswered_request_does_not_block_later_reads_after_its_timeout() -> None:
-    """Once its reads are late, the next ones are asked."""
     queue = ReadQueue()
     queue.add(Client(1.0))
     queue.take_due("leader")
@@ -135,7 +127,6 @@ def test_unanswered_request_does_not_block_later_reads_after_its_timeout() -> No
 
 
 def test_read_without_a_leader_times_out_with_no_leader() -> None:
-    """no_leader is what an operator has to look at."""
     queue = ReadQueue()
     client = Client(1.0)
     queue.add(client)
@@ -144,7 +135,6 @@ def test_read_without_a_leader_times_out_with_no_leader() -> None:
 
 
 def test_fail_all_fails_every_waiting_read() -> None:
-    """No read is left asleep."""
     queue = ReadQueue()
     clients = [Client(), Client(), Client()]
     queue.add(clients[0])

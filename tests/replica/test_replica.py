@@ -1,4 +1,4 @@
-"""What a replica does between core, log and state machine, every step taken by hand."""
+"""The replica between the Raft core, the log and the state machine, driven step by step."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def version(client: Client) -> int:
-    """The version of the key after this client's write, which must have been answered once."""
+    """Return the key's version from the client's only result."""
     (outcome,) = client.outcomes
     assert isinstance(outcome, Result)
     return outcome.version
@@ -29,7 +29,6 @@ def version(client: Client) -> int:
 
 @pytest.mark.parametrize("via", IDS)
 def test_write_through_any_member_is_applied_by_all(via: str) -> None:
-    """Leader or not, the member that took it answers, and all have it."""
     world = World()
     world.elect("n1")
     client = put(world.replicas[via], b"k")
@@ -44,7 +43,6 @@ def test_write_through_any_member_is_applied_by_all(via: str) -> None:
 
 
 def test_forwarded_write_completes_without_waiting_for_a_heartbeat() -> None:
-    """Its forwarded write is answered as soon as it is committed: no tick passes."""
     world = World()
     world.elect("n1")
     client = put(world.replicas["n2"], b"k")
@@ -53,7 +51,6 @@ def test_forwarded_write_completes_without_waiting_for_a_heartbeat() -> None:
 
 
 def test_write_is_acknowledged_only_when_durable_on_a_majority_and_locally() -> None:
-    """Two slow disks of three, the leader's among them, hold a write back."""
     world = World()
     world.elect("n1")
     world.slow_disks = {"n1", "n2"}
@@ -62,14 +59,13 @@ def test_write_is_acknowledged_only_when_durable_on_a_majority_and_locally() -> 
     assert client.outcomes == []
     world.slow_disks = {"n1"}
     world.run()
-    assert client.outcomes == []  # committed by the others, but the leader has it on no disk yet
+    assert client.outcomes == []  # committed, but not yet on the leader's disk
     world.slow_disks = set()
     world.run()
     assert version(client) == 1
 
 
 def test_slow_disk_in_a_minority_delays_no_write_and_causes_no_election() -> None:
-    """Two of three are enough, and the slow member still answers heartbeats."""
     world = World()
     world.elect("n1")
     world.slow_disks = {"n3"}
@@ -83,7 +79,6 @@ def test_slow_disk_in_a_minority_delays_no_write_and_causes_no_election() -> Non
 
 
 def test_write_is_resent_to_a_new_leader_and_applied_once() -> None:
-    """Handed to a leader that vanishes, it is handed to the next, and applied once."""
     world = World()
     world.elect("n1")
     world.cut = {"n1"}
@@ -96,7 +91,6 @@ def test_write_is_resent_to_a_new_leader_and_applied_once() -> None:
 
 
 def test_write_that_is_in_the_log_twice_is_applied_once() -> None:
-    """The log holds both copies; the state machine counts one."""
     world = World()
     world.elect("n1")
     follower = world.replicas["n2"]
@@ -112,7 +106,6 @@ def test_write_that_is_in_the_log_twice_is_applied_once() -> None:
 
 
 def test_partitioned_leader_completes_its_writes_through_its_successor() -> None:
-    """Appended by a leader nobody heard, written through the next one after all."""
     world = World()
     old = world.elect("n1")
     world.cut = {"n1"}
@@ -127,7 +120,6 @@ def test_partitioned_leader_completes_its_writes_through_its_successor() -> None
 
 
 def test_follower_read_sees_all_acknowledged_writes() -> None:
-    """It waits until it has applied what the leader had committed when it was asked."""
     world = World()
     world.elect("n1")
     put(world.replicas["n1"], b"k")
@@ -141,7 +133,6 @@ def test_follower_read_sees_all_acknowledged_writes() -> None:
 
 
 def test_partitioned_leader_serves_a_read_only_through_its_successor() -> None:
-    """It may not answer from what it has, and answers once it has asked its successor."""
     world = World()
     old = world.elect("n1")
     world.cut = {"n1"}
@@ -160,7 +151,6 @@ def test_partitioned_leader_serves_a_read_only_through_its_successor() -> None:
 
 
 def test_lease_read_needs_no_messages_until_the_lease_expires() -> None:
-    """The leader answers from its lease while it lasts, and asks when it does not."""
     world = World()
     leader = world.elect("n2")
     world.tick(10)
@@ -168,7 +158,7 @@ def test_lease_read_needs_no_messages_until_the_lease_expires() -> None:
     leader.read(reader, lease=True)
     assert reader.outcomes == [None]
     assert not world.wire
-    leader.tick(1000)  # it was paused: the lease is over
+    leader.tick(1000)  # a pause, after which the lease has expired
     late = Client(1e9)
     leader.read(late, lease=True)
     assert late.outcomes == []
@@ -177,7 +167,7 @@ def test_lease_read_needs_no_messages_until_the_lease_expires() -> None:
 
 
 def test_untrusted_lease_falls_back_to_read_index() -> None:
-    """They could have elected another leader before it ends: the read takes a round of messages."""
+    """A peer with a shorter election timeout could elect a leader within the lease."""
     world = World()
     leader = world.elect("n2")
     world.tick(10)
@@ -194,7 +184,6 @@ def test_untrusted_lease_falls_back_to_read_index() -> None:
 
 
 def test_lease_read_on_a_follower_uses_the_leaders_lease() -> None:
-    """Which answers from its lease."""
     world = World()
     world.elect("n2")
     world.tick(10)
@@ -205,7 +194,6 @@ def test_lease_read_on_a_follower_uses_the_leaders_lease() -> None:
 
 
 def test_writes_rejected_during_a_transfer_are_retried() -> None:
-    """While leadership is handed over nothing is proposed, and nothing is lost."""
     world = World()
     leader = world.elect("n1")
     world.cut = {"n2"}
@@ -219,7 +207,6 @@ def test_writes_rejected_during_a_transfer_are_retried() -> None:
 
 
 def test_write_fails_at_once_if_a_majority_of_disks_is_full() -> None:
-    """Nothing was done, and another try would not help: no need to wait for the time to be up."""
     world = World()
     leader = world.elect("n1")
     raft = leader.raft
@@ -243,7 +230,6 @@ def test_write_fails_at_once_if_a_majority_of_disks_is_full() -> None:
 
 @pytest.mark.parametrize("via", IDS)
 def test_deletion_succeeds_on_full_disks_even_if_batched_with_rejected_puts(via: str) -> None:
-    """Also what was gathered together with values, which are refused."""
     world = World()
     leader = world.elect("n1")
     put(leader, b"k")
@@ -262,7 +248,6 @@ def test_deletion_succeeds_on_full_disks_even_if_batched_with_rejected_puts(via:
 
 
 def test_leader_with_a_full_disk_rejects_queued_writes() -> None:
-    """What gathers while the last round is on its way is in nobody's hands yet."""
     world = World()
     leader = world.elect("n1")
     leader.raft.set_free_space(FreeSpace.VOTES_ONLY)
@@ -272,11 +257,11 @@ def test_leader_with_a_full_disk_rejects_queued_writes() -> None:
 
 
 def busy_follower(world: World) -> Replica:
-    """Have a follower that writes one entry, and has heard that the one before is committed."""
+    """Return a follower that is syncing one entry and knows that the previous one is committed."""
     leader, follower = world.elect("n1"), world.replicas["n2"]
     put(leader, b"first")
     world.run()
-    assert follower.machine.get(b"first") is None  # nobody has told it
+    assert follower.machine.get(b"first") is None  # it does not know the commit index yet
     world.slow_disks = {"n2", "n3"}
     world.prompt_disks = {"n2"}
     put(leader, b"second")
@@ -285,7 +270,6 @@ def busy_follower(world: World) -> Replica:
 
 
 def test_follower_acknowledges_before_it_applies() -> None:
-    """The leader waits for its disk, and nobody for its state."""
     world = World()
     follower = busy_follower(world)
     assert follower.machine.get(b"first") is None
@@ -301,7 +285,6 @@ def test_follower_acknowledges_before_it_applies() -> None:
 
 @pytest.mark.parametrize("lease", [False, True])
 def test_follower_with_a_stalled_disk_applies_entries_that_a_read_waits_for(*, lease: bool) -> None:
-    """It has that on disk already."""
     world = World()
     follower = busy_follower(world)
     client = Client()
@@ -312,7 +295,6 @@ def test_follower_with_a_stalled_disk_applies_entries_that_a_read_waits_for(*, l
 
 
 def test_only_the_leader_prepares_entries_and_only_after_sending_them() -> None:
-    """Once it has told them; a follower has other things to do."""
     world = World()
     world.elect("n1")
     prepared: list[tuple[str, int, int]] = []
@@ -332,7 +314,6 @@ def test_only_the_leader_prepares_entries_and_only_after_sending_them() -> None:
 
 
 def test_leader_prepares_no_more_than_commits_together() -> None:
-    """If less is, it has to begin anew."""
     world = World()
     world.elect("n1")
     leader = world.replicas["n1"]
@@ -345,7 +326,6 @@ def test_leader_prepares_no_more_than_commits_together() -> None:
 
 
 def test_follower_with_pending_writes_applies_at_once() -> None:
-    """Their writes are answered by it, once it has applied them."""
     world = World()
     world.elect("n1")
     world.slow_disks = {"n2"}
@@ -360,7 +340,7 @@ def test_follower_with_pending_writes_applies_at_once() -> None:
 
 
 def test_follower_postpones_applying_by_at_most_one_tick() -> None:
-    """However long its disk takes, stale reads are not of long ago."""
+    """This bounds the age of stale reads on a slow disk."""
     world = World()
     follower = busy_follower(world)
     world.tick()
@@ -368,7 +348,6 @@ def test_follower_postpones_applying_by_at_most_one_tick() -> None:
 
 
 def test_new_leader_applies_its_postponed_entries_before_reading() -> None:
-    """Its own reads see what its predecessor answered."""
     world = World()
     follower = busy_follower(world)
     world.slow_disks, world.prompt_disks, world.cut = set(), set(), {"n1"}

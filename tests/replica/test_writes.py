@@ -1,4 +1,4 @@
-"""The life of a write, from gathered to applied, without greenlets or clocks."""
+"""The write queue, without greenlets or clocks."""
 
 from __future__ import annotations
 
@@ -18,45 +18,43 @@ RESULT = Result(existed=False, create_index=1, mod_index=1, version=1)
 
 
 class Client:
-    """Waits like a client does, and remembers what it was told."""
+    """A waiter that records its outcomes."""
 
     def __init__(self, deadline: float = 10.0) -> None:
         self.deadline = deadline
         self.outcomes: list[object] = []
 
     def resolve(self, outcome: object) -> None:
-        """Be told."""
         self.outcomes.append(outcome)
 
     @property
     def error(self) -> NodeError:
-        """The one thing it was told, which must be an error."""
+        """The only outcome, which must be an error."""
         (outcome,) = self.outcomes
         assert isinstance(outcome, NodeError)
         return outcome
 
 
 def put(queue: WriteQueue, key: bytes, deadline: float = 10.0) -> Client:
-    """Gather one write."""
+    """Queue one write."""
     client = Client(deadline)
     queue.add(encode_put(key, b"v"), key, client)
     return client
 
 
 def done(batch: Batch) -> BatchOutcome:
-    """What the state machine says of a batch it applied."""
+    """Return the outcome of an applied batch."""
     return BatchOutcome(
         7, batch.number, [(0, 1, 1, 1, 0, b"")] * len(batch.commands), replayed=False
     )
 
 
 def replayed(batch: Batch) -> BatchOutcome:
-    """What it says of one it skipped."""
+    """Return the outcome of a batch that was skipped as replayed."""
     return BatchOutcome(7, batch.number, [], replayed=True)
 
 
 def test_queued_writes_form_one_batch() -> None:
-    """What has gathered is handed out together, as one log entry."""
     queue = WriteQueue(7)
     clients = [put(queue, b"a"), put(queue, b"b")]
     (batch,) = queue.take_due("leader")
@@ -66,7 +64,7 @@ def test_queued_writes_form_one_batch() -> None:
 
 
 def test_key_is_never_written_twice_in_one_batch() -> None:
-    """Two writes of one key get two entries, so that mod_index tells them apart."""
+    """Separate entries give the two writes different ``mod_index`` values."""
     queue = WriteQueue(7)
     for key in (b"a", b"b", b"a", b"a"):
         put(queue, key)
@@ -76,7 +74,6 @@ def test_key_is_never_written_twice_in_one_batch() -> None:
 
 
 def test_single_waiter_batch_is_one_entry_that_no_other_write_joins() -> None:
-    """No other write joins it, before or behind, not even of another key."""
     queue, loader = WriteQueue(7), Client()
     first = put(queue, b"a")
     queue.add_batch([encode_put(b"b", b"v"), encode_put(b"c", b"v")], loader)
@@ -91,7 +88,6 @@ def test_single_waiter_batch_is_one_entry_that_no_other_write_joins() -> None:
 
 
 def test_overtaken_single_waiter_batch_is_requeued_intact() -> None:
-    """As a whole again."""
     queue, loader = WriteQueue(7), Client()
     queue.add_batch([encode_put(b"b", b"v"), encode_put(b"c", b"v")], loader)
     (batch,) = queue.take_due("leader")
@@ -105,7 +101,6 @@ def test_overtaken_single_waiter_batch_is_requeued_intact() -> None:
 
 
 def test_single_waiter_batch_times_out_as_a_whole_and_frees_its_space() -> None:
-    """And makes room for others; one that finds no room is refused at once."""
     queue, loader = WriteQueue(7, max_waiting_bytes=100), Client(deadline=1.0)
     queue.add_batch([encode_put(b"b", 40 * b"v"), encode_put(b"c", b"v")], loader)
     with pytest.raises(Overloaded):
@@ -117,10 +112,7 @@ def test_single_waiter_batch_times_out_as_a_whole_and_frees_its_space() -> None:
 
 
 def test_round_has_at_most_one_range_transaction() -> None:
-    """Each may delete 10,000 keys: many in a row would cost the leader its office.
-
-    They go in order, and hold up no other write.
-    """
+    """Each may delete 10,000 keys, and several in a row would cost the leader its leadership."""
     queue, clients = WriteQueue(7, max_rounds=1), [Client() for _ in range(3)]
     for number, client in enumerate(clients):
         queue.add_transaction(b"deletion %d" % number, None, client)
@@ -136,7 +128,6 @@ def test_round_has_at_most_one_range_transaction() -> None:
 
 
 def test_round_size_is_limited() -> None:
-    """What is more waits for the next one, in order."""
     queue = WriteQueue(7, max_batch_bytes=1, max_rounds=1)
     for key in (b"a", b"b", b"c"):
         queue.add(encode_put(key, bytes(MAX_ROUND_BYTES // 2)), key, Client())
@@ -147,7 +138,7 @@ def test_round_size_is_limited() -> None:
 
 
 def test_applied_batch_releases_its_values() -> None:
-    """Forwarding remembers the last 256, in case they are refused."""
+    """Forwarding keeps the last 256 batches in case they are rejected."""
     queue = WriteQueue(7)
     put(queue, b"a")
     (batch,) = queue.take_due("leader")
@@ -158,7 +149,6 @@ def test_applied_batch_releases_its_values() -> None:
 
 
 def test_batch_size_is_limited() -> None:
-    """A batch that would grow too large is closed, and a new one begun."""
     queue = WriteQueue(7, max_batch_bytes=20)
     for key in (b"a" * 8, b"b" * 8):
         put(queue, key)
@@ -166,7 +156,6 @@ def test_batch_size_is_limited() -> None:
 
 
 def test_next_round_waits_until_the_whole_previous_round_is_applied() -> None:
-    """While the window is full, writes gather; a whole round must land to open it."""
     queue = WriteQueue(7, max_rounds=1)
     put(queue, b"a")
     put(queue, b"a")
@@ -181,7 +170,6 @@ def test_next_round_waits_until_the_whole_previous_round_is_applied() -> None:
 
 
 def test_size_limit_applies_to_all_rounds_in_flight_together() -> None:
-    """However many may be on their way: more would hold up heartbeats."""
     queue = WriteQueue(7, max_batch_bytes=1, max_rounds=10)
     rounds = []
     for key in (b"a", b"b", b"c", b"d"):
@@ -195,7 +183,7 @@ def test_size_limit_applies_to_all_rounds_in_flight_together() -> None:
 
 
 def test_only_one_range_transaction_is_in_flight_across_rounds() -> None:
-    """They may be committed together, and are applied at once then."""
+    """Rounds may commit together and are then applied at once."""
     queue = WriteQueue(7, max_rounds=10)
     queue.add_transaction(b"first", None, Client())
     (first,) = queue.take_due("leader")
@@ -208,7 +196,6 @@ def test_only_one_range_transaction_is_in_flight_across_rounds() -> None:
 
 
 def test_write_beyond_the_queue_limit_is_rejected() -> None:
-    """Memory is bounded: what does not fit is refused and has no effect."""
     queue = WriteQueue(7, max_waiting_bytes=10)
     put(queue, b"a")
     with pytest.raises(Overloaded):
@@ -218,7 +205,6 @@ def test_write_beyond_the_queue_limit_is_rejected() -> None:
 
 
 def test_new_leader_receives_all_batches_in_flight_in_order() -> None:
-    """In the order of their numbers, old ones before new ones."""
     queue = WriteQueue(7)
     put(queue, b"a")
     (first,) = queue.take_due(("term 1", "n1"))
@@ -230,7 +216,6 @@ def test_new_leader_receives_all_batches_in_flight_in_order() -> None:
 
 
 def test_rejected_batches_are_requeued_in_order_under_new_numbers() -> None:
-    """In their order, to the same leader too; a spent number is not used again."""
     queue = WriteQueue(7)
     put(queue, b"a")
     put(queue, b"a")
@@ -243,7 +228,7 @@ def test_rejected_batches_are_requeued_in_order_under_new_numbers() -> None:
 
 
 def test_rejected_batch_in_doubt_keeps_its_number() -> None:
-    """Another leader may have it in its log: only the same number cannot be applied twice."""
+    """An earlier leader may have it, and only the same number prevents applying it twice."""
     queue = WriteQueue(7)
     put(queue, b"a")
     queue.take_due("one leader")
@@ -253,7 +238,6 @@ def test_rejected_batch_in_doubt_keeps_its_number() -> None:
 
 
 def test_write_that_failed_with_no_leader_is_never_sent() -> None:
-    """Refused, and late for one of its clients: the others' writes go on without it."""
     queue = WriteQueue(7)
     short_timeout = put(queue, b"a", deadline=1.0)
     put(queue, b"b", deadline=5.0)
@@ -265,7 +249,6 @@ def test_write_that_failed_with_no_leader_is_never_sent() -> None:
 
 
 def test_batch_is_resent_after_a_lost_connection() -> None:
-    """A broken stream may have lost what was on it."""
     queue = WriteQueue(7)
     put(queue, b"a")
     (batch,) = queue.take_due("leader")
@@ -274,7 +257,6 @@ def test_batch_is_resent_after_a_lost_connection() -> None:
 
 
 def test_batch_that_is_in_the_log_twice_resolves_once() -> None:
-    """The second copy in the log finds nobody waiting."""
     queue = WriteQueue(7)
     client = put(queue, b"a")
     (batch,) = queue.take_due("leader")
@@ -285,7 +267,6 @@ def test_batch_that_is_in_the_log_twice_resolves_once() -> None:
 
 
 def test_overtaken_batch_is_resent_under_a_new_number() -> None:
-    """Replayed while its clients still wait: it never happened, and is proposed again."""
     queue = WriteQueue(7)
     client = put(queue, b"a")
     (batch,) = queue.take_due("leader")
@@ -299,7 +280,6 @@ def test_overtaken_batch_is_resent_under_a_new_number() -> None:
 
 
 def test_unsent_write_times_out_with_no_leader() -> None:
-    """Never handed out: no_leader, not commit_unknown."""
     queue = WriteQueue(7)
     client = put(queue, b"a", deadline=1.0)
     queue.expire(0.9, lambda: False)
@@ -310,7 +290,6 @@ def test_unsent_write_times_out_with_no_leader() -> None:
 
 
 def test_write_that_was_only_rejected_times_out_as_overloaded() -> None:
-    """Refused every time: nothing happened either."""
     queue = WriteQueue(7)
     client = put(queue, b"a", deadline=1.0)
     queue.rejected(queue.take_due("leader"))
@@ -319,7 +298,6 @@ def test_write_that_was_only_rejected_times_out_as_overloaded() -> None:
 
 
 def test_sent_write_times_out_with_commit_unknown_even_if_rejected_later() -> None:
-    """Also when it was refused later on: the first copy may still be committed."""
     queue = WriteQueue(7)
     client = put(queue, b"a", deadline=1.0)
     queue.take_due("one leader")
@@ -330,7 +308,6 @@ def test_sent_write_times_out_with_commit_unknown_even_if_rejected_later() -> No
 
 
 def test_timed_out_waiter_is_not_resolved_again() -> None:
-    """While others of its batch have time, and when all of it is done."""
     queue = WriteQueue(7)
     short_timeout, long_timeout = put(queue, b"a", deadline=1.0), put(queue, b"b", deadline=10.0)
     (batch,) = queue.take_due("leader")
@@ -342,7 +319,6 @@ def test_timed_out_waiter_is_not_resolved_again() -> None:
 
 
 def test_expired_batch_frees_its_round() -> None:
-    """What nobody waits for does not block what is waited for."""
     queue = WriteQueue(7, max_rounds=1)
     put(queue, b"a", deadline=1.0)
     queue.take_due("leader")
@@ -352,7 +328,6 @@ def test_expired_batch_frees_its_round() -> None:
 
 
 def test_batch_stays_in_flight_while_any_waiter_remains() -> None:
-    """Those in a hurry are answered, the others go on waiting."""
     queue = WriteQueue(7)
     short_timeout = put(queue, b"a", deadline=1.0)
     long_timeout = put(queue, b"b", deadline=5.0)
@@ -365,7 +340,6 @@ def test_batch_stays_in_flight_while_any_waiter_remains() -> None:
 
 
 def test_expired_command_is_removed_from_a_queued_batch() -> None:
-    """Not handed out yet, a write answered no_leader must not be written afterwards."""
     queue = WriteQueue(7)
     put(queue, b"a", deadline=1.0)
     put(queue, b"b", deadline=5.0)
@@ -375,7 +349,6 @@ def test_expired_command_is_removed_from_a_queued_batch() -> None:
 
 
 def test_fail_all_reports_commit_unknown_only_for_sent_writes() -> None:
-    """Those whose writes were handed out cannot be told that nothing happened."""
     queue = WriteQueue(7, max_rounds=1)
     sent = put(queue, b"a")
     queue.take_due("leader")
@@ -387,14 +360,14 @@ def test_fail_all_reports_commit_unknown_only_for_sent_writes() -> None:
 
 
 def test_batch_that_a_snapshot_may_include_fails_with_commit_unknown() -> None:
-    """It is answered so and never handed out again; what still gathers is done as ever."""
+    """It is never sent again, and queued writes continue normally."""
     queue = WriteQueue(7, max_rounds=1)
     sent = put(queue, b"a")
     (batch,) = queue.take_due("leader")
     queued = put(queue, b"b")
     queue.snapshot_installed(batch.number)
     assert isinstance(sent.error, CommitUnknown)
-    queue.rejected([batch])  # this answer comes too late to be of use
+    queue.rejected([batch])  # a late rejection has no effect
     queue.applied(replayed(batch))
     (next_batch,) = queue.take_due("other leader")
     assert len(next_batch.commands) == 1
@@ -404,7 +377,6 @@ def test_batch_that_a_snapshot_may_include_fails_with_commit_unknown() -> None:
 
 
 def test_batch_newer_than_the_snapshot_is_resent_unchanged() -> None:
-    """A batch with a number above its origin's last one is handed out again, as it was."""
     queue = WriteQueue(7, max_rounds=1)
     waiter = put(queue, b"a")
     (batch,) = queue.take_due("leader")
@@ -415,7 +387,6 @@ def test_batch_newer_than_the_snapshot_is_resent_unchanged() -> None:
 
 
 def test_commands_without_a_key_share_a_batch() -> None:
-    """Those about sessions write no key of a client's."""
     queue = WriteQueue(7)
     for _ in range(2):
         queue.add(b"open", None, Client(9.0))

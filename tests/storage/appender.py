@@ -1,4 +1,4 @@
-"""A process that appends, syncs and says so, until it is killed."""
+"""A process that appends and syncs entries, and prints each index, until it is killed."""
 
 from __future__ import annotations
 

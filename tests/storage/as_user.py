@@ -1,13 +1,13 @@
-"""A node's disk work as another user: ``python -m tests.storage.as_user UID GID DIRECTORY INDEX``.
+"""Uses a directory as another user: ``python -m tests.storage.as_user UID GID DIRECTORY INDEX``.
 
-Does what a start does, opens the directory, makes its log go up to INDEX and takes a snapshot.
-Prints what it warned of. Rights are given up once all is imported: the user may not be able to
-read Python itself.
+It runs the start-up checks, opens the directory, appends up to INDEX, takes a snapshot and prints
+the warnings. Privileges are dropped after all imports, because the user may be unable to read
+Python's own files.
 """
 
 from __future__ import annotations
 
-import encodings.ascii  # noqa: F401 - else it is loaded when it is wanted, and that is too late
+import encodings.ascii  # noqa: F401 - it would otherwise be imported lazily, after dropping privileges
 import os
 import subprocess
 import sys
@@ -24,7 +24,7 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can be another
 
 
 def run_as(uid: int, gid: int, directory: Path, last_index: int) -> list[str]:
-    """Do it in a process of its own; the lines that it printed."""
+    """Run this module as the user; return its output lines."""
     arguments = [str(uid), str(gid), str(directory), str(last_index)]
     result = subprocess.run(
         [sys.executable, "-m", "tests.storage.as_user", *arguments],
@@ -37,11 +37,11 @@ def run_as(uid: int, gid: int, directory: Path, last_index: int) -> list[str]:
 
 
 def main(uid: int, gid: int, path: Path, last_index: int) -> None:
-    """Be this user, and work."""
+    """Switch to the user and use the directory."""
     os.setgroups([])
     os.setgid(gid)
     os.setuid(uid)
-    os.umask(0o077)  # as a node has it
+    os.umask(0o077)  # the node's umask
     try:
         preflight.check_directory(path)
         preflight.wait_for_directory_lock(path)

@@ -1,4 +1,4 @@
-"""Short ways to entries, configurations and directories."""
+"""Builders for entries, configurations and directories."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def configuration(*voters: str) -> Configuration:
 
 
 def entry(index: int, term: int = 1, kind: EntryKind = EntryKind.COMMAND) -> Entry:
-    """Make an entry whose payload depends on its place and term."""
+    """Make an entry whose payload depends on its index and term."""
     if kind is EntryKind.CONFIGURATION:
         return Entry(index, term, kind, configuration(f"n{index}").encode())
     return Entry(index, term, kind, random.Random(index * 1000 + term).randbytes(30))
@@ -38,20 +38,20 @@ def entries(low: int, high: int, term: int = 1) -> list[Entry]:
 
 
 def snapshot(index: int, term: int = 1) -> SnapshotMetadata:
-    """Make what a snapshot up to there stands for."""
+    """Make the metadata of a snapshot up to this index."""
     return SnapshotMetadata(index, term, configuration(), min(index, 1))
 
 
 def table_linker(spare_bytes: int = 1 << 40, *, copying: bool = False) -> TableLinker:
-    """Make what shares tables between directories; copies may take so much."""
+    """Make a table linker with this much space for copies."""
     linker = TableLinker(lambda: spare_bytes, deque())
-    linker.is_copying = copying  # as once a link was refused
+    linker.is_copying = copying  # as after a failed link
     return linker
 
 
 @contextmanager
 def opened(path: Path, node_id: str = NODE_ID) -> Iterator[DataDirectory]:
-    """Open a directory, and close it."""
+    """Open a directory for the duration of the block."""
     directory = DataDirectory.open(path, node_id, rng=random.Random(1))
     try:
         yield directory
@@ -61,10 +61,9 @@ def opened(path: Path, node_id: str = NODE_ID) -> Iterator[DataDirectory]:
 
 @contextmanager
 def as_after_a_crash(path: Path, copy: Path) -> Iterator[DataDirectory]:
-    """Open a directory; afterwards ``copy`` is what a crash at that moment would leave.
+    """Open a directory; after the block, ``copy`` holds what killing the process would leave.
 
-    Of a killed process, that is: what it wrote is in its files, what it would have written at its
-    end is not.
+    That includes everything written to files, but nothing that a clean shutdown would write.
     """
     with opened(path) as directory:
         yield directory
@@ -72,7 +71,7 @@ def as_after_a_crash(path: Path, copy: Path) -> Iterator[DataDirectory]:
 
 
 def copy_at_rest(path: Path, copy: Path) -> None:
-    """Copy an open directory at a moment when RocksDB's background threads change no file of it."""
+    """Copy an open directory, retrying until RocksDB's threads change no file during the copy."""
     while True:
         before = _listing(path)
         with suppress(shutil.Error):
@@ -83,7 +82,7 @@ def copy_at_rest(path: Path, copy: Path) -> None:
 
 
 def _listing(path: Path) -> dict[Path, int]:
-    """Give the sizes of all files that matter."""
+    """Return the sizes of all files except RocksDB's info logs."""
     sizes = {}
     for file in path.rglob("*"):
         with suppress(FileNotFoundError):

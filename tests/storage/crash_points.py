@@ -1,9 +1,9 @@
-"""Children that die at every moment: ``python -m tests.storage.crash_points LIFE DIRECTORY EVERY``.
+"""Kills a child at every file change: ``python -m tests.storage.crash_points SCENARIO DIRECTORY EVERY``.
 
-It wants ``tests/cluster/dies_at.c`` preloaded. A child lives a life, and is killed when it is about
-to change a file for the nth time; then another one opens what is left, and looks whether all is
-there that the first one knew to be durable. That is done for each n, or every so many, until a
-child gets to the end of its life. A line is printed for each moment that something did not survive.
+It needs ``tests/cluster/dies_at.c`` preloaded. A child runs the scenario and is killed just before
+its nth file change. Another child then opens the directory and checks that everything known to be
+durable is there. This repeats for every EVERY-th n until a child finishes. Each failure prints a
+line.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 EVERYTHING = 1 << 30
-LAST_INDEX = 60  # that any life gets to
+LAST_INDEX = 60  # of every scenario
 
 
 class DurableIndex:
-    """What a child knows to be durable, where its parent sees it too."""
+    """The last index that a child knows to be durable, in memory shared with its parent."""
 
     def __init__(self) -> None:
         self._shared = mmap(-1, 8)
 
     @property
     def index(self) -> int:
-        """The last entry; 0 if none."""
+        """The last durable index, or 0."""
         return int.from_bytes(self._shared[:])
 
     @index.setter
@@ -48,7 +48,7 @@ class DurableIndex:
 
 
 def create(path: Path, durable: DurableIndex) -> None:
-    """Found a cluster in a new directory."""
+    """Bootstrap a cluster in a new directory."""
     directory = DataDirectory.open(path, NODE_ID)
     directory.bootstrap("c", configuration())
     durable.index = 1
@@ -68,7 +68,7 @@ def compact(path: Path, durable: DurableIndex) -> None:
 
 
 def install(path: Path, durable: DurableIndex) -> None:
-    """Get a snapshot of another node in the place of what there is."""
+    """Install another node's snapshot."""
     (snapshot,) = SnapshotStore(source_of(path) / "snapshots", table_linker()).all()
     with opened(path) as directory:
         join(directory)
@@ -86,7 +86,7 @@ SCENARIOS: dict[str, Callable[[Path, DurableIndex], None]] = {
 
 
 def check(path: Path, durable: DurableIndex) -> None:
-    """Whoever comes after goes on from there."""
+    """Check that the directory opens and has everything that was durable."""
     with opened(path) as directory:
         last_index = directory.log.last_index()
         assert last_index >= durable.index, f"{last_index} is not {durable.index}"
@@ -103,7 +103,7 @@ def check(path: Path, durable: DurableIndex) -> None:
 
 
 def source_of(path: Path) -> Path:
-    """Where the other node is."""
+    """Return the other node's directory."""
     return path.with_name("source")
 
 
@@ -115,12 +115,12 @@ def make_source(path: Path) -> None:
 
 
 def in_child(call: Callable[[], None]) -> int:
-    """Do it in a child; minus the signal that killed it, or 1 if it failed. RocksDB forks badly."""
+    """Call in a forked child; return minus its signal, or 1 on an error. RocksDB forks badly."""
     child = os.fork()
     if not child:
         try:
             call()
-        except Exception as error:  # noqa: BLE001 - whatever it is, it is the parent's to count
+        except Exception as error:  # noqa: BLE001 - the parent counts every kind of failure
             print(f"{type(error).__name__}: {error}", flush=True)
             os._exit(1)
         os._exit(0)
@@ -128,7 +128,7 @@ def in_child(call: Callable[[], None]) -> int:
 
 
 def main(name: str, directory: Path, every: int) -> int:
-    """Go through the moments; how many were not survived."""
+    """Try the crash points; return the number of failures."""
     die_at = ctypes.CDLL(None).die_at
     durable, failures = DurableIndex(), 0
     path = directory / name
@@ -142,11 +142,11 @@ def main(name: str, directory: Path, every: int) -> int:
         durable.index = 0
         exit_code = in_child(run_scenario)
         if exit_code not in {0, -signal.SIGKILL} or in_child(lambda: check(path, durable)):
-            print(f"{name}: that was after moment {nth}", flush=True)
+            print(f"{name}: failed after crash point {nth}", flush=True)
             failures += 1
         shutil.rmtree(path)
         if exit_code == 0:
-            print(f"{name}: {nth} moments, {failures} not survived")
+            print(f"{name}: {nth} crash points, {failures} failed")
             break
     return failures
 

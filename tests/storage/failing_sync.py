@@ -1,6 +1,6 @@
-"""A process that syncs its log to a disk that fails, and says what it was told.
+"""A process that syncs its log to a failing disk, and prints the result.
 
-It wants ``tests/cluster/fsync_faults.c`` preloaded.
+It needs ``tests/cluster/fsync_faults.c`` preloaded.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from tests.storage.builders import NODE_ID, entry
 
 
 def main(path: Path) -> None:
-    """Open a directory while all is well; then fsync fails."""
+    """Open a directory, then make fsync fail."""
     log = DataDirectory.open(path, NODE_ID).log
     log.append([entry(1)], HardState(1))
     Path(os.environ["FSYNC_FAULT"]).write_text("fail")
@@ -25,10 +25,10 @@ def main(path: Path) -> None:
     except SyncError as error:
         print(error)
     else:
-        print("all went well")
+        print("the sync succeeded")
 
 
 if __name__ == "__main__":
     main(Path(sys.argv[1]))
     sys.stdout.flush()
-    os._exit(0)  # nothing can be closed in order any more
+    os._exit(0)  # the directory cannot be closed cleanly any more

@@ -1,7 +1,7 @@
-"""Directories as earlier versions of anchor left them: kept, so that later ones are tried on them.
+"""Archived data directories of each format, which every later version must open.
 
-``python -m tests.storage.old_formats`` writes that of the present format, once: when the format
-changes, the file of the old one stays as it is.
+``python -m tests.storage.old_formats`` writes the archive of the current format, once. Archives of
+older formats never change.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ HARD_STATE = HardState(4, "node2")
 
 
 def archive(format_version: int) -> Path:
-    """Where the directory of this format lies."""
+    """Return the path of this format's archive."""
     return Path(__file__).with_name(f"format_{format_version}.tar.xz")
 
 
 def commands() -> list[Entry]:
-    """The entries after the first: each writes a key, some delete one."""
+    """Return the entries after the first. Most put a key, and some delete one."""
     built = []
     for index in range(2, COMMANDS + 2):
         command = encode_put(b"key%d" % (index % 7), b"value%d" % index)
@@ -40,7 +40,7 @@ def commands() -> list[Entry]:
 
 
 def build(path: Path) -> None:
-    """Make a directory with some of everything: a snapshot, a state, a log, a vote."""
+    """Create a directory with a snapshot, a state, a log and a vote."""
     with opened(path) as directory:
         members = configuration("node1", "node2", "node3")
         directory.bootstrap(CLUSTER_ID, replace(members, protocol_version=NEWEST_PROTOCOL))
@@ -63,14 +63,14 @@ def main() -> None:
     """Write the archive, unless there is one."""
     target = archive(DIRECTORY_FORMAT)
     if target.exists():
-        raise SystemExit(f"{target} is there, and has to stay as it is")
+        raise SystemExit(f"{target} already exists and must not change")
     with tempfile.TemporaryDirectory() as temporary, tarfile.open(target, "w:xz") as packed:
         build(Path(temporary) / NODE_ID)
         packed.add(Path(temporary) / "copy", NODE_ID, filter=_without_info_logs)
 
 
 def _without_info_logs(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Leave RocksDB's diary out, and whose files they were."""
+    """Omit RocksDB's info logs, and clear the file owners."""
     if Path(member.name).name.startswith("LOG"):
         return None
     member.uid = member.gid = member.mtime = 0

@@ -1,4 +1,4 @@
-"""A directory survives kill -9 at whatever moment, not only at the named ones."""
+"""A directory survives kill -9 before any file change, not only at the named failpoints."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.storage.crash_points import SCENARIOS
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Of some 1,400 moments. ``every=1`` tries all of them, in minutes.
+# Of about 1,400 crash points. ``EVERY = 1`` tries all of them, which takes minutes.
 EVERY = 29
 
 
@@ -23,8 +23,7 @@ EVERY = 29
     ("name", "lacks"),
     [*((name, "") for name in SCENARIOS), ("compact", "links"), ("install", "links")],
 )
-def test_whatever_is_left_by_a_kill_can_be_opened(tmp_path: Path, name: str, lacks: str) -> None:
-    """And has all that was durable. What was interrupted in the making is made anew."""
+def test_durable_data_survives_any_kill(tmp_path: Path, name: str, lacks: str) -> None:
     shims = [str(compile_shim(name, tmp_path)) for name in ("dies_at", "poor_disk")]
     preload = {"LD_PRELOAD": ":".join(shims), "DISK_LACKS": lacks}
     command = [sys.executable, "-m", "tests.storage.crash_points", name, str(tmp_path), str(EVERY)]

@@ -1,4 +1,4 @@
-"""Damage to any other file: found at the start or by a read, never served, never skipped."""
+"""Damage to tables and metadata files is detected at start-up or on reading, and never served."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LAST = 400
 
 
 class Contents(NamedTuple):
-    """All that a directory holds, seen through its reading methods."""
+    """Everything that can be read from a directory."""
 
     log: list[Entry]
     hard_state: HardState
@@ -56,15 +56,15 @@ def read_all(directory: DataDirectory) -> Contents:
 
 
 class Target(NamedTuple):
-    """A directory with tables, manifests and a write-ahead log, and what it holds."""
+    """A directory with tables, manifests and a write-ahead log, and its expected contents."""
 
     path: Path
     contents: Contents
 
     def survives(self, work: Path, damaged: Path, content: bytes | None) -> bool:
-        """Whether a copy with this damage holds everything; False if it is refused or raises.
+        """Return True if a copy with this damage is intact, and False if it raises.
 
-        Holding anything else fails.
+        Any other contents fail the test.
         """
         shutil.copytree(self.path, work)
         if content is None:
@@ -86,7 +86,7 @@ class Target(NamedTuple):
 
 @pytest.fixture(scope="module")
 def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
-    """Give a directory with a history: two clean stops, and a crash."""
+    """Return a directory that has been through two clean stops and a crash."""
     root = tmp_path_factory.mktemp("damage")
     with opened(root / "d") as directory:
         directory.bootstrap("c", configuration())
@@ -100,14 +100,13 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
 
 
 def files(target: Target, pattern: str) -> list[Path]:
-    """Give the files of that name, relative to the directory."""
+    """Return the matching files, relative to the directory."""
     matches = [file.relative_to(target.path) for file in sorted(target.path.rglob(pattern))]
     assert matches
     return matches
 
 
 def test_undamaged_directory_survives(target: Target, tmp_path: Path) -> None:
-    """The control."""
     mark = files(target, "synced")[0]
     assert target.survives(tmp_path / "w", mark, (target.path / mark).read_bytes())
 
@@ -117,7 +116,6 @@ def test_undamaged_directory_survives(target: Target, tmp_path: Path) -> None:
 def test_flipped_byte_is_rejected_or_harmless(
     target: Target, tmp_path: Path, pattern: str, seed: int
 ) -> None:
-    """Either the file is refused, or what it holds is read as it was written."""
     rng = random.Random(f"{pattern} {seed}")
     damaged = rng.choice(files(target, pattern))
     content = bytearray((target.path / damaged).read_bytes())
@@ -129,7 +127,6 @@ def test_flipped_byte_is_rejected_or_harmless(
 def test_missing_or_empty_file_prevents_the_start(
     target: Target, tmp_path: Path, pattern: str
 ) -> None:
-    """Each one of them."""
     for damaged in files(target, pattern):
         assert not target.survives(tmp_path / "w", damaged, None)
         assert not target.survives(tmp_path / "w", damaged, b"")
@@ -139,7 +136,7 @@ def test_missing_or_empty_file_prevents_the_start(
 def test_truncated_file_is_rejected_or_harmless(
     target: Target, tmp_path: Path, pattern: str
 ) -> None:
-    """A manifest without its end forgets tables; what they held must not go missing unseen."""
+    """A truncated manifest omits tables, whose data must not vanish silently."""
     rng = random.Random(pattern)
     for damaged in files(target, pattern):
         content = (target.path / damaged).read_bytes()
@@ -152,7 +149,6 @@ def test_truncated_file_is_rejected_or_harmless(
 def test_invalid_current_file_gives_a_one_line_error_without_its_content(
     target: Target, tmp_path: Path, wrong: bytes
 ) -> None:
-    """Whatever it names: that is not repeated."""
     shutil.copytree(target.path, tmp_path / "w")
     current = tmp_path / "w" / "raft.db" / "CURRENT"
     current.write_bytes(wrong % ((current.read_bytes(),) * wrong.count(b"%b")))
@@ -161,7 +157,6 @@ def test_invalid_current_file_gives_a_one_line_error_without_its_content(
 
 
 def test_rocksdbs_options_and_identity_files_do_not_matter(target: Target, tmp_path: Path) -> None:
-    """Its notes of options and identity, and the binding's configuration, decide nothing."""
     for pattern in ("OPTIONS-*", "IDENTITY", "rocksdict-config.json"):
         for content in (None, b"", b"\xff" * 99):
             assert target.survives(tmp_path / "w", files(target, pattern)[0], content)
@@ -171,7 +166,7 @@ def test_rocksdbs_options_and_identity_files_do_not_matter(target: Target, tmp_p
 def test_record_with_a_recycled_type_does_not_hang_the_start(
     target: Target, tmp_path: Path, pattern: str
 ) -> None:
-    """One flipped bit makes it one of a recycled log, at which RocksDB never ends."""
+    """One flipped bit produces that type, on which RocksDB loops forever."""
     shutil.copytree(target.path, tmp_path / "w")
     (path,) = (matches for matches in (tmp_path / "w").glob(pattern) if matches.stat().st_size)
     content = bytearray(path.read_bytes())
@@ -183,7 +178,6 @@ def test_record_with_a_recycled_type_does_not_hang_the_start(
 
 
 def test_error_names_the_damaged_table(target: Target, tmp_path: Path) -> None:
-    """At the start, or by whatever reads the damaged block."""
     for damaged in files(target, "*.sst"):
         work = tmp_path / "w"
         shutil.copytree(target.path, work)

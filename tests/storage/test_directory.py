@@ -1,4 +1,4 @@
-"""Whose directory it is, what belongs in it, and opening all of it or nothing."""
+"""The data directory: its identity, its contents, and all-or-nothing opening."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """Give the path of a directory of a cluster's only member, with a log of 5 entries."""
+    """Return the directory of a single-member cluster with 5 log entries."""
     path = tmp_path / "d"
     with opened(path) as directory:
         directory.bootstrap("cluster", configuration())
@@ -55,7 +55,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def open_error(path: Path, kind: type[StorageError] = StorageError, node_id: str = NODE_ID) -> str:
-    """Give the one line with which an opening is refused."""
+    """Return the one-line error with which opening fails."""
     with pytest.raises(kind) as caught:
         DataDirectory.open(path, node_id)
     message = str(caught.value)
@@ -64,7 +64,6 @@ def open_error(path: Path, kind: type[StorageError] = StorageError, node_id: str
 
 
 def test_new_directory_is_private_and_has_an_incarnation_but_no_cluster(tmp_path: Path) -> None:
-    """Nobody else may look into it; the incarnation is drawn."""
     path = tmp_path / "a" / "b"
     with opened(path) as directory:
         assert directory.is_new
@@ -75,7 +74,6 @@ def test_new_directory_is_private_and_has_an_incarnation_but_no_cluster(tmp_path
 
 
 def test_each_directory_gets_its_own_incarnation(tmp_path: Path) -> None:
-    """A wiped disk under an old id is somebody else."""
     incarnations = set()
     for name in "abc":
         directory = DataDirectory.open(tmp_path / name, NODE_ID)
@@ -85,7 +83,6 @@ def test_each_directory_gets_its_own_incarnation(tmp_path: Path) -> None:
 
 
 def test_identity_survives_a_stop_and_a_crash(tmp_path: Path) -> None:
-    """Node id, incarnation and cluster are as they were, after a stop and after a crash."""
     path, copy = tmp_path / "d", tmp_path / "copy"
     with opened(path) as directory:
         before = directory.identity
@@ -100,7 +97,6 @@ def test_identity_survives_a_stop_and_a_crash(tmp_path: Path) -> None:
 
 
 def test_cluster_id_cannot_be_changed(path: Path) -> None:
-    """Naming the same cluster again is fine, another is not."""
     with opened(path) as directory:
         directory.set_cluster_id("cluster")
         with pytest.raises(ForeignDirectoryError, match="belongs to cluster cluster, not other"):
@@ -108,7 +104,6 @@ def test_cluster_id_cannot_be_changed(path: Path) -> None:
 
 
 def test_bootstrap_survives_a_crash(tmp_path: Path) -> None:
-    """Entry 1 is the configuration, in term 1."""
     with as_after_a_crash(tmp_path / "d", tmp_path / "copy") as directory:
         directory.bootstrap("c", configuration())
     with opened(tmp_path / "copy") as directory:
@@ -116,12 +111,11 @@ def test_bootstrap_survives_a_crash(tmp_path: Path) -> None:
         assert directory.log.configuration_entries() == [first]
         assert directory.log.hard_state() == HardState(1, None)
         assert directory.identity.cluster_id == "c"
-        with pytest.raises(StorageError, match="cannot found a cluster"):
+        with pytest.raises(StorageError, match="cannot bootstrap a cluster"):
             directory.bootstrap("c", configuration())
 
 
 def test_bootstrap_is_atomic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A crash before its write leaves a new directory, one before its sync may leave a cluster."""
     path = tmp_path / "d"
     with opened(path) as directory:
         with monkeypatch.context() as patch:
@@ -138,7 +132,6 @@ def test_bootstrap_is_atomic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_directory_is_locked_while_another_process_has_it_open(path: Path) -> None:
-    """The message names the other process; when that is gone, so is its lock."""
     program = (
         "import sys; from pathlib import Path; from anchor.storage import DataDirectory\n"
         f"d = DataDirectory.open(Path(sys.argv[1]), {NODE_ID!r}); print('open', flush=True)\n"
@@ -156,23 +149,20 @@ def test_directory_is_locked_while_another_process_has_it_open(path: Path) -> No
 
 
 def test_another_nodes_directory_is_rejected(path: Path) -> None:
-    """The message names both, and what to change."""
     message = open_error(path, ForeignDirectoryError, "node2")
     assert f"{path}/raft.db: belongs to node 'node1', not to 'node2'" in message
 
 
 def test_newer_format_is_rejected(path: Path) -> None:
-    """Whatever else its identity says."""
     with opened(path) as directory:
         changes = RaftBatch(directory._database)
         changes.put(b"identity", json.dumps({"format": 99, "more": []}).encode())
         directory._database.write(changes)
-    assert "use what wrote it, or newer" in open_error(path, UnsupportedFormatError)
+    assert "use the version that wrote it" in open_error(path, UnsupportedFormatError)
 
 
 @pytest.mark.parametrize("identity", [b"", b"{}", b"[1]", b"\xff", b'{"format":"x"}'])
 def test_malformed_identity_is_rejected(path: Path, identity: bytes) -> None:
-    """Damaged in whatever way."""
     with opened(path) as directory:
         changes = RaftBatch(directory._database)
         changes.put(b"identity", identity)
@@ -181,26 +171,23 @@ def test_malformed_identity_is_rejected(path: Path, identity: bytes) -> None:
 
 
 def test_directory_with_only_foreign_files_is_rejected_and_unchanged(tmp_path: Path) -> None:
-    """A directory with files, none of them ours, stays as it is."""
     (tmp_path / "thesis.tex").write_text("\\section{}")
     tmp_path.chmod(0o755)
     message = open_error(tmp_path, ForeignDirectoryError)
     assert message == (
-        f"{tmp_path}: holds 'thesis.tex' and nothing of anchor's; choose an empty directory"
+        f"{tmp_path}: contains 'thesis.tex' and no anchor data; choose an empty directory"
     )
     assert [file.name for file in tmp_path.iterdir()] == ["thesis.tex"]
     assert tmp_path.stat().st_mode & 0o777 == 0o755
 
 
 def test_lost_and_found_does_not_make_a_directory_non_empty(tmp_path: Path) -> None:
-    """Its lost+found is nobody's."""
     (tmp_path / "lost+found").mkdir()
     with opened(tmp_path) as directory:
         assert directory.is_new
 
 
 def test_file_as_the_directory_is_rejected_with_a_hint(tmp_path: Path) -> None:
-    """The message says which, and what to do."""
     (tmp_path / "d").write_text("")
     assert f"{tmp_path / 'd'}: File exists; --dir must be" in open_error(tmp_path / "d")
 
@@ -217,7 +204,6 @@ def test_file_as_the_directory_is_rejected_with_a_hint(tmp_path: Path) -> None:
     ],
 )
 def test_missing_component_is_named_and_not_recreated(path: Path, missing: str, named: str) -> None:
-    """A directory that has lost a piece is neither opened nor made anew."""
     removed = path / missing
     if removed.is_dir():
         shutil.rmtree(removed)
@@ -228,7 +214,6 @@ def test_missing_component_is_named_and_not_recreated(path: Path, missing: str, 
 
 
 def test_missing_raft_database_and_mark_are_detected_from_the_state(path: Path) -> None:
-    """What the state has applied tells that there was one."""
     with opened(path) as directory:
         StateMachine(directory.state).apply(directory.log.entries(1, 5, 1 << 20)[:1])
     shutil.rmtree(path / "raft.db")
@@ -236,18 +221,17 @@ def test_missing_raft_database_and_mark_are_detected_from_the_state(path: Path) 
     assert f"{path}/raft.db: is missing" in open_error(path, CorruptionError)
 
 
-STEPS = ("SyncMark.create", "RocksState", "RaftDatabase", "Changes", "sync_directory")
+STEPS = ("SyncMark.create", "RocksState", "RaftDatabase", "RaftBatch", "sync_directory")
 
 
 class PowerCutError(Exception):
-    """The power goes."""
+    """Simulates a power cut."""
 
 
 @pytest.mark.parametrize("step", range(7))
 def test_creation_interrupted_after_any_step_starts_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: int
 ) -> None:
-    """Whatever step was the last one done, the next start makes a whole directory."""
     calls = 0
 
     def counted(original: Callable[..., object]) -> Callable[..., object]:
@@ -275,7 +259,7 @@ def test_creation_interrupted_after_any_step_starts_over(
 
 
 def test_creation_interrupted_within_a_step_starts_over(tmp_path: Path) -> None:
-    """A sync mark without content, and a database whose column families were not made yet."""
+    """The cases are an empty sync mark, and a database without its column families."""
     path = tmp_path / "d"
     path.mkdir()
     (path / "synced").touch()
@@ -289,13 +273,13 @@ def test_creation_interrupted_within_a_step_starts_over(tmp_path: Path) -> None:
 
 
 def applied(directory: DataDirectory, last_index: int) -> None:
-    """Apply entries that are nowhere but here."""
+    """Apply entries that are not in the log."""
     machine = StateMachine(directory.state)
     machine.apply([Entry(i, 1, EntryKind.NOOP, b"") for i in range(1, last_index + 1)])
 
 
 def test_state_ahead_of_its_log_is_rejected(path: Path) -> None:
-    """Nothing is applied before it is durable: so the log has lost its end."""
+    """Only durable entries are applied, so the log must have lost its end."""
     with opened(path) as directory:
         applied(directory, 6)
     message = open_error(path, CorruptionError)
@@ -303,24 +287,22 @@ def test_state_ahead_of_its_log_is_rejected(path: Path) -> None:
 
 
 def test_state_behind_its_log_is_rejected(path: Path) -> None:
-    """What lies between is nowhere any more."""
     with opened(path) as directory:
         applied(directory, 2)
         directory.log.record_snapshot(snapshot(4))
         directory.log.drop_prefix(4)
     message = open_error(path, CorruptionError)
-    assert message.startswith(f"{path}/state/00000001: is as of entry 2, but the log starts at 5")
+    assert message.startswith(f"{path}/state/00000001: is at entry 2, but the log starts at 5")
 
 
 def test_state_of_a_newer_version_is_rejected(path: Path) -> None:
-    """In one line, like everything else."""
     with opened(path) as directory:
         directory.state.write({b"mapplied": b"\x02"})
     assert f"{path}/state/00000001: the applied record" in open_error(path, CorruptionError)
 
 
 def tamper(path: Path, write: Callable[[WriteBatch, RaftDatabase], None]) -> None:
-    """Change the raft database as nothing of anchor would."""
+    """Change the Raft database directly, bypassing anchor's checks."""
     with opened(path) as directory:
         batch = WriteBatch(raw_mode=True)
         write(batch, directory._database)
@@ -328,46 +310,42 @@ def tamper(path: Path, write: Callable[[WriteBatch, RaftDatabase], None]) -> Non
 
 
 @pytest.mark.parametrize(
-    ("index", "complaint"),
+    ("index", "expected"),
     [(1, "entry 1 is missing"), (3, "entry 3 is missing")],
 )
-def test_a_gap_in_the_log_is_refused(path: Path, index: int, complaint: str) -> None:
-    """Indexes follow each other."""
+def test_gap_in_the_log_is_rejected(path: Path, index: int, expected: str) -> None:
     tamper(path, lambda batch, database: batch.delete(index.to_bytes(8), database.log_handle))
-    assert f"{path}/raft.db: {complaint}" in open_error(path, CorruptionError)
+    assert f"{path}/raft.db: {expected}" in open_error(path, CorruptionError)
 
 
 @pytest.mark.parametrize(
-    ("key", "record", "complaint"),
+    ("key", "record", "expected"),
     [
         (b"hard_state", b"\x01" + bytes(9), "the last entry is of term 1, the current term is 0"),
         (b"hard_state", b"\x01", "a record of 1 bytes, not 10"),
         (b"hard_state", b"\x02" + bytes(9), "a record of format 2"),
-        (b"hard_state", b"\x01" + bytes(9) + b"node2", "a vote where there is none"),
+        (b"hard_state", b"\x01" + bytes(9) + b"node2", "a candidate id without a vote"),
         (b"compacted", b"\x01" + bytes(7) + b"\x03" + bytes(8), "with no snapshot before it"),
         (b"compacted", b"\x01" + bytes(7) + b"\x09" + bytes(8), "ends at 5, but starts at 10"),
         (b"generation", b"\x01", "a record of 1 bytes"),
         (b"configuration/" + (9).to_bytes(8), b"", "configuration entry 9 is missing"),
     ],
 )
-def test_stable_records_that_make_no_sense_are_refused(
-    path: Path, key: bytes, record: bytes, complaint: str
+def test_invalid_stable_records_are_rejected(
+    path: Path, key: bytes, record: bytes, expected: str
 ) -> None:
-    """Each with what is wrong."""
     tamper(path, lambda batch, database: batch.put(key, record, database.stable_handle))
     message = open_error(path, CorruptionError)
     assert message.startswith(f"{path}/raft.db: ")
-    assert complaint in message
+    assert expected in message
 
 
 def test_free_bytes_is_within_the_disk_size(tmp_path: Path) -> None:
-    """As the disk has it."""
     with opened(tmp_path / "d") as directory:
         assert 0 < directory.free_bytes() <= shutil.disk_usage(tmp_path).total
 
 
 def test_malformed_entry_raises_when_read(path: Path) -> None:
-    """Its bytes are whole, but do not say what they are."""
     tamper(path, lambda batch, database: batch.put((3).to_bytes(8), b"\x09", database.log_handle))
     with opened(path) as directory:
         with pytest.raises(CorruptionError, match=r"raft\.db: entry 3"):
@@ -380,7 +358,6 @@ def test_malformed_entry_raises_when_read(path: Path) -> None:
 def test_full_disk_during_creation_is_reported_as_full_and_allows_a_retry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nothing is wrong with who may write there; and once there is room, it is made."""
 
     def fill(directory: Path) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), directory)

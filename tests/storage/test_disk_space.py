@@ -1,4 +1,4 @@
-"""How much room there is, and the ballast."""
+"""Free space, the reserve and the ballast."""
 
 from __future__ import annotations
 
@@ -28,7 +28,6 @@ MIB = 1 << 20
 
 
 def test_ballast_allocates_real_blocks_and_can_be_released(tmp_path: Path) -> None:
-    """A file with holes would take none."""
     disk = DiskSpace(tmp_path)
     assert not disk.ballast_left
     disk.fill_ballast()
@@ -43,23 +42,21 @@ def test_ballast_allocates_real_blocks_and_can_be_released(tmp_path: Path) -> No
 
 
 def test_ballast_that_does_not_fit_is_removed(tmp_path: Path) -> None:
-    """It would only be in the way."""
     disk = DiskSpace(tmp_path)
     disk._scale = 1e9
     disk.fill_ballast()
     assert not disk.ballast_left
 
 
-@pytest.mark.parametrize("why", ["macOS has no such call", "the file system cannot"])
-def test_where_the_system_cannot_allocate_the_ballast_is_written(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, why: str
+@pytest.mark.parametrize("cause", ["macOS has no such call", "the file system cannot"])
+def test_ballast_is_written_where_it_cannot_be_preallocated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
-    """It takes real room all the same, and what is left of an old one is made up to its size."""
 
     def fail(*_: object) -> None:
         raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
 
-    if why.startswith("macOS"):
+    if cause.startswith("macOS"):
         monkeypatch.delattr(os, "posix_fallocate")
     else:
         monkeypatch.setattr(os, "posix_fallocate", fail)
@@ -77,7 +74,6 @@ def test_where_the_system_cannot_allocate_the_ballast_is_written(
 
 
 def test_reserve_grows_with_the_tables_up_to_a_limit(tmp_path: Path) -> None:
-    """A compaction writes before it removes, and never takes everything at once."""
     disk = DiskSpace(tmp_path)
     base = disk.reserve_bytes(0)
     assert base <= RESERVE_BYTES
@@ -88,7 +84,6 @@ def test_reserve_grows_with_the_tables_up_to_a_limit(tmp_path: Path) -> None:
 def test_one_piece_of_ballast_is_released_just_before_a_write_on_a_full_disk(
     tmp_path: Path,
 ) -> None:
-    """Not at the next look around, which may be too late; and no more, or somebody else has it."""
     with opened(tmp_path / "d") as directory:
         directory.disk.fill_ballast()
         before = directory.disk.ballast_left
@@ -98,7 +93,6 @@ def test_one_piece_of_ballast_is_released_just_before_a_write_on_a_full_disk(
 
 
 def test_directory_with_a_ballast_opens_and_reports_its_sizes(tmp_path: Path) -> None:
-    """And knows how large its tables and its data are."""
     with opened(tmp_path / "d") as directory:
         directory.disk.fill_ballast()
         directory.state.write({b"k%d" % number: bytes(1000) for number in range(1000)})
@@ -115,7 +109,6 @@ def test_directory_with_a_ballast_opens_and_reports_its_sizes(tmp_path: Path) ->
 
 
 def test_slice_size_follows_the_free_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that deletions make room on a small disk too, which never has it for a large slice."""
     with opened(tmp_path / "d") as directory:
         base = directory.disk.flush_reserve_bytes
         monkeypatch.setattr(directory.state, "table_bytes", lambda: 44 * MIB)
@@ -132,7 +125,6 @@ def test_slice_size_follows_the_free_space(tmp_path: Path, monkeypatch: pytest.M
 def test_full_compaction_fits_after_deletions_when_no_slice_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It takes no more than that, however much was deleted."""
     with opened(tmp_path / "d") as directory:
         free = directory.disk.flush_reserve_bytes + 8 * MIB
         monkeypatch.setattr(directory.disk, "free_bytes", lambda: free)
@@ -150,7 +142,6 @@ def test_full_compaction_fits_after_deletions_when_no_slice_does(
 def test_compactions_resume_after_reopening_a_state_that_ran_out_of_space(
     tmp_path: Path,
 ) -> None:
-    """RocksDB gives up after that, and says nothing."""
     disk = tmp_path / "disk"
     with small_disk(disk, 80):
         state = RocksState(disk / "state", create=True)
@@ -161,7 +152,7 @@ def test_compactions_resume_after_reopening_a_state_that_ran_out_of_space(
                 filling.write(bytes(MIB))
         assert not state.has_stopped_compacting()
         state.write({b"%02d+" % number: b"" for number in range(24)})
-        state.compact()  # this writes all of it once more
+        state.compact()  # this rewrites everything
         state.write({b"%02d" % number: None for number in range(24)})
         state.compact()
         assert state.has_stopped_compacting()
@@ -177,7 +168,6 @@ def test_compactions_resume_after_reopening_a_state_that_ran_out_of_space(
 def test_small_disk_uses_small_tables_and_slices(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A compaction takes room before it makes any: as much as all that it merges."""
     monkeypatch.setattr(rocks, "is_small", lambda _: True)
     with opened(tmp_path / "d") as directory:
         monkeypatch.setattr(directory.state, "table_bytes", lambda: 44 * MIB)
@@ -189,4 +179,4 @@ def test_small_disk_uses_small_tables_and_slices(
         directory.state.flush()
         sizes = [table["size"] for table in directory.state.family().live_files()]
         assert sum(sizes) > 10 * MIB
-        assert max(sizes) < 7 * MIB  # three buffers, if they are flushed together
+        assert max(sizes) < 7 * MIB  # three memtables, if they are flushed together

@@ -1,4 +1,4 @@
-"""What RocksDB complains of, as one line for the user."""
+"""RocksDB's errors, translated to one-line messages."""
 
 from __future__ import annotations
 
@@ -36,7 +36,6 @@ DATABASE = Path("/d/raft.db")
 def test_error_names_the_most_specific_file_in_one_line(
     message: str, kind: type[StorageError], named: str
 ) -> None:
-    """The most precise one that can be had."""
     error = translate(Exception(message), DATABASE)
     assert type(error) is kind
     assert named in str(error)
@@ -45,12 +44,10 @@ def test_error_names_the_most_specific_file_in_one_line(
 
 @pytest.mark.parametrize("where", ["data/node1/state", "../my data/n:1/state", "/a  b/state"])
 def test_damaged_file_is_named_with_its_full_path(where: str) -> None:
-    """However --dir was given."""
     error = translate(Exception(f"Corruption: bad block in {where}/live/000012.sst"), Path(where))
     assert str(error).startswith(f"{where}/live/000012.sst: ")
 
 
 def test_storage_error_is_not_translated_again() -> None:
-    """An error that has passed through here is given as it is."""
     error = DiskFullError("full")
     assert translate(error, DATABASE) is error

@@ -1,4 +1,4 @@
-"""Tables in two places: linked where that can be done, and copied where not."""
+"""Tables are hard-linked where possible, and copied otherwise."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def tables(tmp_path: Path) -> list[Path]:
-    """Give three files, and an empty directory ``there`` beside theirs."""
+    """Return three files, and create an empty directory ``there`` next to theirs."""
     (tmp_path / "here").mkdir()
     (tmp_path / "there").mkdir()
     files = [tmp_path / "here" / f"{number}.sst" for number in range(3)]
@@ -31,12 +31,11 @@ def tables(tmp_path: Path) -> list[Path]:
 
 
 def names_in(directory: Path) -> list[str]:
-    """Say what is there."""
+    """Return the sorted file names."""
     return sorted(item.name for item in directory.iterdir())
 
 
 def test_tables_are_linked_without_space_or_warning(tables: list[Path], tmp_path: Path) -> None:
-    """They take no room twice, and there is nothing to say."""
     links = table_linker(spare_bytes=0)
     links.share(tables, tmp_path / "there")
     assert all(table.samefile(tmp_path / "there" / table.name) for table in tables)
@@ -49,7 +48,6 @@ def test_tables_are_linked_without_space_or_warning(tables: list[Path], tmp_path
 def test_tables_are_copied_with_one_warning_whatever_the_link_error(
     tables: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
-    """Whatever word the file system has for it. It is said once."""
 
     def fail(*_: object) -> None:
         raise OSError(number, os.strerror(number))
@@ -69,8 +67,7 @@ def test_tables_are_copied_with_one_warning_whatever_the_link_error(
 
 
 def test_copies_that_do_not_fit_are_not_started(tables: list[Path], tmp_path: Path) -> None:
-    """What is left of it is for the log, and for votes."""
-    with pytest.raises(DiskFullError, match="copies of all tables take"):
+    with pytest.raises(DiskFullError, match="copying all tables needs"):
         table_linker(spare_bytes=14, copying=True).share(tables, tmp_path / "there")
     assert names_in(tmp_path / "there") == []
     table_linker(spare_bytes=15, copying=True).share(tables, tmp_path / "there")
@@ -83,7 +80,7 @@ def test_deleted_table_raises_file_not_found(
     tmp_path: Path,
     copying: bool,  # noqa: FBT001 - a parameter of the test
 ) -> None:
-    """A compaction has replaced it: whoever wanted it looks again."""
+    """A compaction has replaced it, and the caller retries."""
     tables[1].unlink()
     with pytest.raises(FileNotFoundError, match=tables[1].name):
         table_linker(copying=copying).share(tables, tmp_path / "there")
@@ -92,7 +89,6 @@ def test_deleted_table_raises_file_not_found(
 def test_without_links_one_of_two_snapshots_is_deleted_before_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """So all of it takes no more than where there are links, at worst."""
     present: list[int] = []
     share = TableLinker.share
 
@@ -115,7 +111,6 @@ def test_without_links_one_of_two_snapshots_is_deleted_before_the_next(
 def test_snapshot_installed_by_copying_is_independent_of_the_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The state it becomes is its own, and goes on after the snapshot is gone."""
     with opened(tmp_path / "source") as directory:
         grow(directory, 30)
         snapshot = directory.create_snapshot()

@@ -1,4 +1,4 @@
-"""What was acknowledged survives kill -9."""
+"""Acknowledged entries survive kill -9."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def test_nothing_acknowledged_is_missing_after_kill_9(tmp_path: Path) -> None:
-    """Five lives of one directory, each ended in the middle of its writes."""
+    """One directory is killed five times while it is being written."""
     path = tmp_path / "d"
     checked = 0
     for acknowledgements in (1, 2, 40, 500, 900):

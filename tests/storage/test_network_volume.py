@@ -1,4 +1,4 @@
-"""Two hosts on one volume whose locks do not reach from one to the other."""
+"""Two hosts that share a volume on which file locks do not work across hosts."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(autouse=True)
 def volume(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whose files are seen everywhere, and whose locks nowhere. All happens faster than in life."""
+    """Simulate a shared volume without working locks, with short intervals."""
     monkeypatch.setattr(fcntl, "flock", lambda *_: None)
     monkeypatch.setattr(directory_lock, "is_on_network", lambda _: True)
     monkeypatch.setattr(network_volume, "HEARTBEAT_SECONDS", 0.02)
@@ -34,7 +34,6 @@ def volume(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(tmp_path: Path) -> None:
-    """Not even to look into it; once it has ended, the next one need not wait."""
     with closing(DataDirectory.open(tmp_path, "n1")) as first:
         with pytest.raises(LockedError, match=r"is in use by a node on .* a volume of its own"):
             DataDirectory.open(tmp_path, "n1")
@@ -45,34 +44,30 @@ def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(tmp_path:
 
 
 def test_killed_holder_is_taken_over_after_its_heartbeats_stop(tmp_path: Path) -> None:
-    """It gives no signs any more."""
-    script = "import sys, os, pathlib; from anchor.storage.network_volume import Presence;"
-    script += "Presence(pathlib.Path(sys.argv[1])); os._exit(1)"
+    script = "import sys, os, pathlib; from anchor.storage.network_volume import VolumeHeartbeat;"
+    script += "VolumeHeartbeat(pathlib.Path(sys.argv[1])); os._exit(1)"
     subprocess.run([sys.executable, "-c", script, str(tmp_path)], check=False)
     assert (tmp_path / HOLDER_FILE).read_bytes()
     VolumeHeartbeat(tmp_path).release()
 
 
 def test_paused_holder_stops_writing_after_a_takeover(tmp_path: Path) -> None:
-    """Another has the directory by now."""
     with closing(DataDirectory.open(tmp_path, "n1")) as stopped:
         stopped.set_cluster_id("c")
         (tmp_path / HOLDER_FILE).write_text("another elsewhere 1")
         heartbeat = stopped._lock.heartbeat
         assert heartbeat is not None
-        heartbeat._written_at = 0.0  # it has not looked since
+        heartbeat._written_at = 0.0  # its last heartbeat was long ago
         with pytest.raises(LockedError, match="in use by a node on elsewhere"):
             stopped.clear_stale()
     assert (tmp_path / HOLDER_FILE).read_text() == "another elsewhere 1"
 
 
 def test_local_disk_is_not_a_network_volume(tmp_path: Path) -> None:
-    """No file, no thread and no waiting there."""
     assert not is_on_network(tmp_path)
 
 
 def test_file_system_type_is_parsed_despite_optional_mount_fields() -> None:
-    """Mounts have fields that others have not."""
     mounts = (
         "36 35 8:1 / / rw,noatime shared:1 - ext4 /dev/sda1 rw\n"
         "90 36 0:52 /pvc-1 /var/lib/anchor rw shared:7 master:2 - nfs4 host:/pvc-1 rw,vers=4.1\n"
@@ -80,4 +75,4 @@ def test_file_system_type_is_parsed_despite_optional_mount_fields() -> None:
     )
     types = [file_systems_of(os.makedev(*device), mounts) for device in ((8, 1), (0, 52), (0, 53))]
     assert types == [{"ext4"}, {"nfs4"}, {"fuse.sshfs"}]
-    assert not file_systems_of(os.makedev(0, 99), mounts)  # btrfs has numbers of its own
+    assert not file_systems_of(os.makedev(0, 99), mounts)  # btrfs reports other device numbers

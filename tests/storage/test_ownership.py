@@ -1,4 +1,4 @@
-"""Directories that belong to somebody else, and are lent to the user whom a node runs as."""
+"""Directories that belong to another user and are shared with the node's group."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ USER, ANOTHER, GROUP = 1234, 1235, 2345
 
 @pytest.fixture
 def volume() -> Iterator[Path]:
-    """Give the root of a volume as Kubernetes lends it (``fsGroup``), freshly formatted.
+    """Yield a fresh volume root as Kubernetes mounts it with ``fsGroup``.
 
-    What it is mounted in may be entered, and not listed.
+    Its parent can be entered but not listed.
     """
-    parent = Path(tempfile.mkdtemp())  # others may not get to what pytest has for us
+    parent = Path(tempfile.mkdtemp())  # other users cannot enter pytest's directories
     try:
         parent.chmod(0o711)
         volume = parent / "volume"
@@ -43,17 +43,16 @@ def volume() -> Iterator[Path]:
 
 
 def files_of_anchor(volume: Path) -> list[Path]:
-    """Give all that is not the file system's own."""
+    """Return all paths except the file system's own."""
     return [path for path in volume.rglob("*") if path.name != "lost+found"]
 
 
 @as_root
 def test_group_writable_volume_works_with_a_warning_and_private_files(volume: Path) -> None:
-    """At each start. It warns that others can look into it; what it makes is private."""
     for last_index in (10, 20):
         (warning,) = run_as(USER, GROUP, volume, last_index)
-        assert warning.startswith(f"{volume}: other users can look into it")
-        assert "as root (chmod o=)" in warning
+        assert warning.startswith(f"{volume}: other users have access")
+        assert "run chmod o= as root" in warning
     files = files_of_anchor(volume)
     assert len(files) > 10
     assert {path.stat().st_mode & 0o077 for path in files} == {0}
@@ -61,14 +60,13 @@ def test_group_writable_volume_works_with_a_warning_and_private_files(volume: Pa
 
 @as_root
 def test_volume_closed_to_other_users_causes_no_warning(volume: Path) -> None:
-    """Whoever lent it so has seen to that."""
     volume.chmod(0o2770)
     assert run_as(USER, GROUP, volume, 10) == []
 
 
 @as_root
 def test_files_of_a_previous_user_work_through_group_permissions(volume: Path) -> None:
-    """Where the group may: Kubernetes gives it the rights anew whenever it mounts a volume."""
+    """Kubernetes resets the group permissions whenever it mounts a volume."""
     run_as(USER, GROUP, volume, 10)
     for path in files_of_anchor(volume):
         path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
@@ -78,10 +76,12 @@ def test_files_of_a_previous_user_work_through_group_permissions(volume: Path) -
 
 @as_root
 def test_permission_error_names_the_owner(volume: Path) -> None:
-    """As where root has looked whether it starts; root was warned of that."""
+    """This happens after a trial start as root, which prints a warning."""
     run_as(USER, GROUP, volume, 10)
     with opened(volume) as directory:
-        assert any(f"belongs to user {USER}, and root works in it" in w for w in directory.warnings)
+        assert any(
+            f"belongs to user {USER}, but the node runs as root" in w for w in directory.warnings
+        )
     denied = volume / "raft.db" / "CURRENT"
     os.chown(denied, USER, GROUP)
     assert permission_denied_message(denied, volume) == (
@@ -94,7 +94,6 @@ def test_permission_error_names_the_owner(volume: Path) -> None:
 
 @as_root
 def test_directory_is_created_below_a_writable_but_unlistable_parent(volume: Path) -> None:
-    """As in a letter box."""
     volume.chmod(0o1733)
     assert run_as(USER, ANOTHER, volume / "a" / "b", 10) == []
     assert stat.S_IMODE((volume / "a" / "b").stat().st_mode) == 0o700
@@ -102,20 +101,18 @@ def test_directory_is_created_below_a_writable_but_unlistable_parent(volume: Pat
 
 @as_root
 def test_root_cannot_restore_to_a_root_owned_volume_that_a_user_has_used(volume: Path) -> None:
-    """Although the volume itself is root's."""
     run_as(USER, GROUP, volume, 10)
     with pytest.raises(ForeignDirectoryError, match=f"belongs to user {USER}, and you are root"):
         check_empty(volume)
 
 
 def test_opening_makes_all_files_private(tmp_path: Path) -> None:
-    """Directories and files, at each opening."""
     path = tmp_path / "d"
     with opened(path):
         pass
     for file in (path, *path.rglob("*")):
         file.chmod(0o755)
-    umask = os.umask(0o077)  # as a node has it
+    umask = os.umask(0o077)  # the node's umask
     try:
         with opened(path) as directory:
             assert {file.stat().st_mode & 0o077 for file in (path, *path.rglob("*"))} == {0}

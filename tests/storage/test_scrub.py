@@ -1,4 +1,4 @@
-"""The scrub finds rot in what nobody reads."""
+"""The scrub finds bit rot in data that is never read."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """Give a directory with tables in both databases."""
+    """Return a directory with tables in both databases."""
     path = tmp_path / "d"
     rng = random.Random(1)
     with opened(path) as directory:
@@ -32,7 +32,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def steps_of_a_pass(directory: DataDirectory, seconds: float) -> int:
-    """Scrub once; give how many steps it took."""
+    """Run one scrub pass; return its number of steps."""
     scrub = directory.scrub()
     steps = 1
     while not scrub.step(seconds):
@@ -42,7 +42,6 @@ def steps_of_a_pass(directory: DataDirectory, seconds: float) -> int:
 
 
 def test_pass_over_intact_data_ends_and_restarts_with_any_step_length(path: Path) -> None:
-    """In few steps or in many, however short; and it begins again."""
     with opened(path) as directory:
         assert steps_of_a_pass(directory, 60) == 3
         assert steps_of_a_pass(directory, 0) > 3000
@@ -52,7 +51,6 @@ def test_pass_over_intact_data_ends_and_restarts_with_any_step_length(path: Path
 
 
 def test_pass_is_not_disturbed_by_concurrent_writes(path: Path) -> None:
-    """What is written or deleted meanwhile does not disturb it."""
     with opened(path) as directory:
         scrub = directory.scrub()
         for index in range(3001, 3100):
@@ -66,7 +64,6 @@ def test_pass_is_not_disturbed_by_concurrent_writes(path: Path) -> None:
 def test_bit_rot_in_an_open_database_is_found_and_its_table_named(
     path: Path, database: str
 ) -> None:
-    """In whatever table it is; the error names that table."""
     tables = sorted((path / database).glob("*.sst"), key=lambda table: table.stat().st_size)
     with opened(path) as directory:
         with tables[-1].open("r+b") as table:
@@ -83,7 +80,6 @@ def test_bit_rot_in_an_open_database_is_found_and_its_table_named(
 
 
 def test_closed_scrub_releases_the_databases(path: Path) -> None:
-    """Nothing keeps the databases' locks."""
     directory = DataDirectory.open(path, NODE_ID)
     scrub = directory.scrub()
     scrub.step()

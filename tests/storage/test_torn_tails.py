@@ -1,4 +1,4 @@
-"""Zero-filled pages after a power cut: discarded in unsynced data, refused in synced data."""
+"""Zero-filled pages after a power cut: discarded in unsynced data, rejected in synced data."""
 
 from __future__ import annotations
 
@@ -298,7 +298,7 @@ def test_a_loss_in_an_older_log_discards_the_newer_log(
 def test_a_receipt_in_the_newer_log_protects_the_older_log(
     crashed: Crashed, tmp_path: Path, loss: str
 ) -> None:
-    """The same losses are refused in synced data, although the mark is stale."""
+    """The same losses are rejected in synced data, although the mark is stale."""
     LOSSES[loss](with_two_logs(crashed, tmp_path / "d", LAST_SYNCED), crashed.ends[LAST_SYNCED - 1])
     assert_rejected_unchanged(tmp_path / "d", "writes that were synced")
 

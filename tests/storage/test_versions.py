@@ -1,4 +1,4 @@
-"""What is on the disk says which version it is of: older ones are read, newer ones refused."""
+"""On-disk data carries its format version: older formats are read, and newer ones rejected."""
 
 from __future__ import annotations
 
@@ -30,7 +30,6 @@ STORED = {1: (1, "742e070d4ac1587563c272c5d8a134af"), 2: (5, "0d7205b36b0e45b909
 def test_directory_of_every_past_format_is_read_completely(
     tmp_path: Path, format_version: int
 ) -> None:
-    """All of it: whose it is, the vote, the log, the snapshot, and a state that goes on."""
     protocol_version, digest = STORED[format_version]
     members = configuration("node1", "node2", "node3")
     with tarfile.open(old_formats.archive(format_version)) as packed:
@@ -61,15 +60,14 @@ def test_directory_of_every_past_format_is_read_completely(
 
 
 def test_current_format_has_an_archive(tmp_path: Path) -> None:
-    """Whoever raises the number keeps a directory of it, made by ``old_formats``."""
+    """When the format is raised, create its archive with ``old_formats``."""
     assert old_formats.archive(DIRECTORY_FORMAT).exists()
-    old_formats.build(tmp_path / NODE_ID)  # what makes it still works
+    old_formats.build(tmp_path / NODE_ID)  # the builder still works
 
 
 def test_newer_directory_format_is_rejected_with_the_version_it_needs(
     tmp_path: Path,
 ) -> None:
-    """One line, and not a byte of it is changed."""
     with opened(tmp_path / "d") as directory:
         newer = replace(directory.identity, format_version=DIRECTORY_FORMAT + 1, needs="9.8.7")
         directory.log.append([], None, {stable.IDENTITY: stable.encode_identity(newer)})
@@ -77,31 +75,28 @@ def test_newer_directory_format_is_rejected_with_the_version_it_needs(
     with pytest.raises(UnsupportedFormatError) as caught:
         DataDirectory.open(tmp_path / "d", NODE_ID)
     line = str(caught.value)
-    assert f"is of format {DIRECTORY_FORMAT + 1}" in line
-    assert f"this is anchor {VERSION} and knows {DIRECTORY_FORMAT}" in line
+    assert f"has format {DIRECTORY_FORMAT + 1}" in line
+    assert f"anchor {VERSION} supports up to {DIRECTORY_FORMAT}" in line
     assert "use anchor 9.8.7 or newer" in line
     assert "\n" not in line
 
 
 @pytest.mark.parametrize("record", [b"", b"5", b"{}", b"[" * 100_000, b'{"format": 1e999}'])
 def test_malformed_identity_raises_only_value_error(record: bytes) -> None:
-    """Which opening the directory turns into one line; nothing else gets past it."""
     with pytest.raises(ValueError, match=r"\S"):
         stable.decode_identity(record)
 
 
 def test_sync_mark_of_a_newer_format_is_not_reported_as_damage(tmp_path: Path) -> None:
-    """Its layout is anybody's guess, but it says what it is."""
     with opened(tmp_path / "d"):
         pass
     mark = tmp_path / "d" / MARK_FILE
     mark.write_bytes(b"anchor-2" + mark.read_bytes()[8:] + b"more")
-    with pytest.raises(UnsupportedFormatError, match="is of a newer format"):
+    with pytest.raises(UnsupportedFormatError, match="has a newer format"):
         DataDirectory.open(tmp_path / "d", NODE_ID)
 
 
 def test_format_1_encodings_are_unchanged() -> None:
-    """An entry, a vote, a position and a configuration, as they lie on disks by now."""
     entry = Entry(9, 258, EntryKind.COMMAND, b"payload")
     assert entry.encode() == b"\x01\0\0\0\0\0\0\x01\x02payload"
     vote = stable.encode_hard_state(HardState(258, "n1"))

@@ -1,4 +1,4 @@
-"""The file format of backups: what goes in comes out, and nothing else does."""
+"""The backup file format: round trips, and rejection of any damage."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ RECORDS = [(b"k%d" % number, b"v" * number) for number in range(9)]
 
 
 def written(records: list[tuple[bytes, bytes]], part_bytes: int = 20) -> bytes:
-    """Make a whole backup."""
+    """Encode a complete backup."""
     return b"".join(encode_backup(HEADER, records, part_bytes))
 
 
 def read(content: bytes) -> tuple[BackupHeader, list[tuple[bytes, bytes]]]:
-    """Read a whole backup."""
+    """Decode a complete backup."""
     reader = BackupReader(io.BytesIO(content).read, "f")
     records = [record for batch in reader.batches() for record in batch]
     assert reader.record_count == len(records)
@@ -50,7 +50,6 @@ def read(content: bytes) -> tuple[BackupHeader, list[tuple[bytes, bytes]]]:
 def test_round_trip_with_any_part_and_read_size(
     records: dict[bytes, bytes], part_bytes: int, max_read_bytes: int
 ) -> None:
-    """Header and records, whatever the size of parts, and of what the source gives at once."""
     content = written(sorted(records.items()), part_bytes)
     source = io.BytesIO(content)
     reader = BackupReader(lambda size: source.read(min(size, max_read_bytes)), "f")
@@ -59,7 +58,6 @@ def test_round_trip_with_any_part_and_read_size(
 
 
 def test_every_flipped_byte_is_rejected() -> None:
-    """Wherever it is, and with whichever bits of it."""
     content = written(RECORDS)
     assert read(content) == (HEADER, RECORDS)
     rng = random.Random(1)
@@ -72,21 +70,19 @@ def test_every_flipped_byte_is_rejected() -> None:
 
 
 def test_truncation_at_every_length_is_rejected() -> None:
-    """Also in between parts, also to nothing."""
     content = written(RECORDS)
     for length in range(len(content)):
-        with pytest.raises(BackupError, match=r"not all there|is no backup"):
+        with pytest.raises(BackupError, match=r"is truncated|is not an anchor backup"):
             read(content[:length])
 
 
 def test_data_after_the_end_is_rejected() -> None:
-    """Two backups in one file are none."""
-    with pytest.raises(BackupError, match="something follows its end"):
+    with pytest.raises(BackupError, match="data follows its end"):
         read(written(RECORDS) + b"\0")
 
 
 def parts(content: bytes) -> list[bytes]:
-    """Take a backup apart: preamble and header, then each part."""
+    """Split a backup into its parts, with the preamble joined to the header."""
     split, at = [], file_format.PREAMBLE.size
     while at < len(content):
         _, length = file_format.PART_HEAD.unpack_from(content, at)
@@ -98,7 +94,6 @@ def parts(content: bytes) -> list[bytes]:
 
 
 def test_moved_duplicated_or_missing_parts_are_rejected() -> None:
-    """Each is whole by itself, and yet only in its place."""
     head, first, second, *rest = parts(written(RECORDS))
     for wrong in (
         [head, second, first, *rest],
@@ -111,15 +106,14 @@ def test_moved_duplicated_or_missing_parts_are_rejected() -> None:
 
 
 def test_newer_format_is_not_reported_as_damage() -> None:
-    """It is not called damaged."""
     content = bytearray(written(RECORDS))
     content[9] = 9
-    with pytest.raises(BackupError, match="is a backup of format 9, this version of anchor knows"):
+    with pytest.raises(BackupError, match="is a backup of format 9, this version of anchor supp"):
         read(bytes(content))
 
 
 def crafted(*contents: tuple[bytes, bytes]) -> bytes:
-    """Make a file of parts whose checksums are right."""
+    """Build a file from these parts, with valid checksums."""
     framing = file_format._Framing()
     return framing.preamble() + b"".join(framing.part(kind, content) for kind, content in contents)
 
@@ -130,33 +124,31 @@ def record(key: bytes, value: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("contents", "complaint"),
+    ("contents", "message"),
     [
         ([(b"R", b"")], "does not begin with a header"),
-        ([(b"H", b"{}")], "no backup that this version can read"),
-        ([(b"H", b"[" * 100_000)], "no backup that this version can read"),
-        ([(b"H", HEADER.encode().replace(b": 7", b": 1e999"))], "no backup that this version"),
+        ([(b"H", b"{}")], "not a backup that this version can read"),
+        ([(b"H", b"[" * 100_000)], "not a backup that this version can read"),
+        ([(b"H", HEADER.encode().replace(b": 7", b": 1e999"))], "not a backup that this"),
         ([(b"H", HEADER.encode().replace(b": 3", b": 8"))], "older than its configuration"),
         ([(b"H", HEADER.encode().replace(b": 3", b": -1"))], "older than its configuration"),
         ([(b"H", HEADER.encode()), (b"X", b"")], "a part of unknown kind"),
-        ([(b"H", HEADER.encode()), (b"R", b"abc")], "no list of records"),
-        ([(b"H", HEADER.encode()), (b"R", record(b"k", b"v")[:-1])], "no list of records"),
+        ([(b"H", HEADER.encode()), (b"R", b"abc")], "not a list of records"),
+        ([(b"H", HEADER.encode()), (b"R", record(b"k", b"v")[:-1])], "not a list of records"),
         ([(b"H", HEADER.encode()), (b"R", record(b"b", b"") + record(b"a", b""))], "out of order"),
         ([(b"H", HEADER.encode()), (b"R", record(b"", b""))], "out of order"),
         ([(b"H", HEADER.encode()), (b"E", b"")], "is damaged"),
-        ([(b"H", HEADER.encode()), (b"E", bytes(40))], "not what its end says"),
+        ([(b"H", HEADER.encode()), (b"E", bytes(40))], "count or hash does not match"),
     ],
 )
-def test_what_makes_no_sense_is_refused(
-    contents: list[tuple[bytes, bytes]], complaint: str
+def test_invalid_content_with_valid_checksums_is_rejected(
+    contents: list[tuple[bytes, bytes]], message: str
 ) -> None:
-    """Even if its checksums are right."""
-    with pytest.raises(BackupError, match=complaint):
+    with pytest.raises(BackupError, match=message):
         read(crafted(*contents))
 
 
 def test_corrupt_length_is_not_allocated() -> None:
-    """Nobody allocates what a damaged length asks for."""
     content = written(RECORDS)
     at = len(parts(content)[0])
     altered = content[: at + 1] + b"\xff\xff\xff\xff" + content[at + 5 :]

@@ -1,4 +1,4 @@
-"""Recovery of real directories: a new configuration, durably or not at all, and nothing lost."""
+"""Recovery of real directories: an atomic, durable new configuration, with no data lost."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ ALONE = {"node1": "127.0.0.1:7001"}
 
 
 def three_members(directory: DataDirectory) -> Configuration:
-    """Give a configuration of three voters, this node one of them."""
+    """Return a configuration of three voters that includes this node."""
     members = {
         name: Member(name, address, address.replace(":7", ":8"), incarnation=number)
         for number, (name, address) in enumerate(ADDRESSES.items(), 1)
@@ -50,7 +50,7 @@ def three_members(directory: DataDirectory) -> Configuration:
 
 
 def follower(path: Path, node_id: str = "node1", last_index: int = 20) -> None:
-    """Make the directory of a follower that has applied ten entries, in term 4 by now."""
+    """Create the directory of a follower in term 4 that has applied ten entries."""
     with opened(path, node_id) as directory:
         directory.set_cluster_id("old")
         payload = three_members(directory).encode()
@@ -62,7 +62,7 @@ def follower(path: Path, node_id: str = "node1", last_index: int = 20) -> None:
 
 
 def set_protocol(path: Path, protocol_version: int) -> None:
-    """Let the cluster of :func:`follower` have agreed on a protocol, with its newest entry."""
+    """Append a configuration with this protocol version to a :func:`follower`'s log."""
     with opened(path) as directory:
         upgraded = replace(three_members(directory), protocol_version=protocol_version)
         index = directory.log.last_index() + 1
@@ -71,7 +71,7 @@ def set_protocol(path: Path, protocol_version: int) -> None:
 
 
 def elected(directory: DataDirectory) -> tuple[Raft, StateMachine]:
-    """Let a node that was recovered alone do what it would do by itself, until it has applied."""
+    """Run a recovered single node until it has won its election and applied its log."""
     machine = StateMachine(directory.state)
     node_id = directory.identity.node_id
     raft = Raft(
@@ -92,7 +92,6 @@ def elected(directory: DataDirectory) -> tuple[Raft, StateMachine]:
 
 
 def test_permissions_survive_recovery(tmp_path: Path) -> None:
-    """It goes on alone, and not open to everybody."""
     follower(tmp_path / "d", last_index=10)
     with opened(tmp_path / "d") as directory:
         change = entry_of(11, SetAccess(0, ((b"user", b"rights"),)), has_revisions=True, term=4)
@@ -104,7 +103,6 @@ def test_permissions_survive_recovery(tmp_path: Path) -> None:
 
 
 def test_examine_reports_the_directory_without_changing_it(tmp_path: Path) -> None:
-    """Last entry, term, what is certainly committed, and the members; looked at twice."""
     follower(tmp_path / "d")
     for _ in range(2):
         survivor = examine(tmp_path / "d")
@@ -117,7 +115,6 @@ def test_examine_reports_the_directory_without_changing_it(tmp_path: Path) -> No
 
 
 def test_node_recovered_alone_leads_a_new_cluster_and_commits_its_whole_log(tmp_path: Path) -> None:
-    """It wins its election, commits its whole log, and is in a cluster of its own."""
     follower(tmp_path / "d")
     survivor = examine(tmp_path / "d")
     after = recover(survivor, ALONE, "new")
@@ -140,7 +137,6 @@ def test_node_recovered_alone_leads_a_new_cluster_and_commits_its_whole_log(tmp_
 
 
 def test_recovered_node_takes_the_new_address_and_keeps_its_client_port(tmp_path: Path) -> None:
-    """Its clients' port stays, and the host goes along."""
     follower(tmp_path / "d")
     after = recover(examine(tmp_path / "d"), {"node1": "10.0.0.9:7009"}, "new")
     member = after.configuration.members["node1"]
@@ -150,7 +146,6 @@ def test_recovered_node_takes_the_new_address_and_keeps_its_client_port(tmp_path
 def test_recovery_with_several_members_keeps_the_cluster_id_and_incarnations(
     tmp_path: Path,
 ) -> None:
-    """They know it by its id, and it knows them by their incarnations."""
     follower(tmp_path / "d")
     survivor = examine(tmp_path / "d")
     after = recover(survivor, {"node1": ADDRESSES["node1"], "node3": ADDRESSES["node3"]}, "new")
@@ -160,7 +155,7 @@ def test_recovery_with_several_members_keeps_the_cluster_id_and_incarnations(
 
 
 def test_two_nodes_recovered_by_mistake_have_different_terms(tmp_path: Path) -> None:
-    """Else their logs could differ at one index and term, and nobody would notice."""
+    """Otherwise their logs could silently differ at the same index and term."""
     members = {name: ADDRESSES[name] for name in ("node1", "node3")}
     terms = []
     for name in members:
@@ -171,7 +166,6 @@ def test_two_nodes_recovered_by_mistake_have_different_terms(tmp_path: Path) -> 
 
 
 def test_node_can_be_recovered_twice(tmp_path: Path) -> None:
-    """The newest configuration counts, in a newer term."""
     follower(tmp_path / "d")
     first = recover(examine(tmp_path / "d"), {"node1": "a:1"}, "new1")
     second = recover(examine(tmp_path / "d"), {"node1": "b:2"}, "new2")
@@ -182,7 +176,6 @@ def test_node_can_be_recovered_twice(tmp_path: Path) -> None:
 
 
 def test_removed_node_can_be_recovered_as_the_only_voter(tmp_path: Path) -> None:
-    """Who is no member any more, or a learner, becomes the voter there is."""
     follower(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
         others = Configuration({"node2": Member("node2")}, frozenset({"node2"}))
@@ -197,7 +190,7 @@ def test_removed_node_can_be_recovered_as_the_only_voter(tmp_path: Path) -> None
 
 
 def test_old_clusters_snapshots_are_replaced_by_a_new_one(tmp_path: Path) -> None:
-    """A log that does not begin at the beginning needs one for whoever joins."""
+    """Joining nodes need one if the log is compacted."""
     follower(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
         directory.log.record_snapshot(directory.create_snapshot().metadata)
@@ -213,22 +206,21 @@ def test_old_clusters_snapshots_are_replaced_by_a_new_one(tmp_path: Path) -> Non
 
 
 def test_all_errors_in_the_member_list_are_reported(tmp_path: Path) -> None:
-    """And nothing is done with them."""
     follower(tmp_path / "d")
     survivor = examine(tmp_path / "d")
     members = {"node2": "h:1", "node9": "h:1"}
     assert validate_members(survivor, members) == [
-        f"node1 itself is missing: {tmp_path / 'd'} is its directory",
-        "node9 is no member of this cluster: let it join when node1 runs again",
-        "node2 and node9 have one address, h:1",
+        f"node1 must be in the list: {tmp_path / 'd'} is its directory",
+        "node9 is not a member of this cluster: let it join when node1 runs again",
+        "node2 and node9 have the same address, h:1",
     ]
-    with pytest.raises(ValueError, match="node1 itself is missing"):
+    with pytest.raises(ValueError, match="node1 must be in the list"):
         recover(survivor, members, "new")
     assert examine(tmp_path / "d") == survivor
 
 
 def test_recovered_cluster_keeps_its_protocol(tmp_path: Path) -> None:
-    """It never falls: the log may hold what an older protocol does not know."""
+    """The log may hold data that an older protocol does not support."""
     follower(tmp_path / "d")
     set_protocol(tmp_path / "d", 2)
     survivor = examine(tmp_path / "d")
@@ -238,13 +230,12 @@ def test_recovered_cluster_keeps_its_protocol(tmp_path: Path) -> None:
 
 
 def test_cluster_with_a_newer_protocol_is_not_recovered(tmp_path: Path) -> None:
-    """It could not run the node afterwards; nothing has changed."""
     follower(tmp_path / "d")
     set_protocol(tmp_path / "d", NEWEST_PROTOCOL + 1)
     survivor = examine(tmp_path / "d")
     (error,) = validate_members(survivor, ALONE)
-    assert f"speaks protocol {NEWEST_PROTOCOL + 1}" in error
-    with pytest.raises(ValueError, match="speaks protocol"):
+    assert f"uses protocol {NEWEST_PROTOCOL + 1}" in error
+    with pytest.raises(ValueError, match="uses protocol"):
         recover(survivor, ALONE, "new")
     assert examine(tmp_path / "d") == survivor
 
@@ -252,7 +243,7 @@ def test_cluster_with_a_newer_protocol_is_not_recovered(tmp_path: Path) -> None:
 def test_error_after_the_recovery_says_that_it_is_complete(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who takes it for undone would recover another node too."""
+    """Otherwise the operator might recover another node too."""
     follower(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
         directory.log.record_snapshot(directory.create_snapshot().metadata)
@@ -264,13 +255,12 @@ def test_error_after_the_recovery_says_that_it_is_complete(
 
     with monkeypatch.context() as patch:
         patch.setattr(DataDirectory, "create_snapshot", fail)
-        with pytest.raises(StorageError, match=r"no snapshot today; the recovery itself is done"):
+        with pytest.raises(StorageError, match=r"no snapshot today; the recovery itself is comp"):
             recover(examine(tmp_path / "d"), ALONE, "new")
     assert examine(tmp_path / "d").configuration.voters == {"node1"}
 
 
 def test_running_node_is_neither_examined_nor_recovered(tmp_path: Path) -> None:
-    """Its lock says which process has it."""
     follower(tmp_path / "d")
     survivor = examine(tmp_path / "d")
     with opened(tmp_path / "d"):
@@ -282,7 +272,6 @@ def test_running_node_is_neither_examined_nor_recovered(tmp_path: Path) -> None:
 
 
 def test_directory_that_changed_since_it_was_examined_is_not_recovered(tmp_path: Path) -> None:
-    """The person confirmed something else."""
     follower(tmp_path / "d")
     survivor = examine(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
@@ -294,7 +283,6 @@ def test_directory_that_changed_since_it_was_examined_is_not_recovered(tmp_path:
 
 
 def test_missing_empty_or_never_joined_directory_is_rejected(tmp_path: Path) -> None:
-    """Nothing there, something else there, or a node that was never in a cluster."""
     for name in ("missing", "empty"):
         if name == "empty":
             (tmp_path / name).mkdir()
@@ -309,7 +297,6 @@ def test_missing_empty_or_never_joined_directory_is_rejected(tmp_path: Path) -> 
 
 
 def test_damaged_directory_is_not_recovered(tmp_path: Path) -> None:
-    """Whose log may have lost its end says so first."""
     follower(tmp_path / "d")
     mark = tmp_path / "d" / "synced"
     mark.write_bytes(mark.read_bytes()[:-1] + b"?")
@@ -320,7 +307,6 @@ def test_damaged_directory_is_not_recovered(tmp_path: Path) -> None:
 def test_crash_during_recovery_leaves_the_old_or_the_new_configuration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Before the one write nothing has changed; after it, everything that matters has."""
     follower(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
         directory.log.record_snapshot(directory.create_snapshot().metadata)
@@ -351,7 +337,6 @@ def test_crash_during_recovery_leaves_the_old_or_the_new_configuration(
 
 
 def test_failed_sync_fails_the_recovery(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A disk that cannot sync is an error, not a recovery."""
     follower(tmp_path / "d")
 
     def fail(_log: object) -> None:
@@ -364,7 +349,7 @@ def test_failed_sync_fails_the_recovery(tmp_path: Path, monkeypatch: pytest.Monk
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can leave files that others cannot use")
 def test_root_cannot_recover_or_restore_another_users_directory(tmp_path: Path) -> None:
-    """The node could not open them afterwards."""
+    """The node could not open root's files afterwards."""
     follower(tmp_path / "d")
     for item in (tmp_path / "d", *(tmp_path / "d").rglob("*")):
         os.chown(item, 65534, 65534)
@@ -375,7 +360,6 @@ def test_root_cannot_recover_or_restore_another_users_directory(tmp_path: Path) 
 
 
 def test_damaged_snapshot_of_the_old_cluster_does_not_prevent_recovery(tmp_path: Path) -> None:
-    """Nothing is lost with it; whoever wants it is told."""
     follower(tmp_path / "d")
     with opened(tmp_path / "d") as directory:
         manifest = directory.create_snapshot().path / "manifest.json"

@@ -1,4 +1,4 @@
-"""Backups of real directories: as of one entry, restored to exactly the same state."""
+"""Backups of real directories are consistent, and restore to exactly the same state."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ INITIAL = InitialMember("new1", "127.0.0.1:7001", "127.0.0.1:8001", "cluster2")
 
 
 def backup_of(directory: DataDirectory) -> Backup:
-    """Begin a backup."""
+    """Start a backup."""
     return Backup(directory.state, directory.identity, created="now", version="0")
 
 
@@ -41,7 +41,7 @@ def drained(backup: Backup) -> bytes:
 
 @pytest.fixture
 def content(tmp_path: Path) -> bytes:
-    """Give a backup of entry 30."""
+    """Return a backup at entry 30."""
     with opened(tmp_path / "source") as directory:
         grow(directory, 30)
         backup = backup_of(directory)
@@ -52,12 +52,11 @@ def content(tmp_path: Path) -> bytes:
 
 
 def reader(content: bytes) -> BackupReader:
-    """Begin to read it."""
+    """Return a reader for the backup."""
     return BackupReader(io.BytesIO(content).read, "f.backup")
 
 
 def test_backup_is_unaffected_by_later_writes_and_compactions(tmp_path: Path) -> None:
-    """Whatever is applied, flushed and compacted afterwards."""
     with opened(tmp_path / "d") as directory:
         grow(directory, 30)
         before = list(directory.state.iterate(b""))
@@ -71,14 +70,13 @@ def test_backup_is_unaffected_by_later_writes_and_compactions(tmp_path: Path) ->
         assert list(directory.state.iterate(b"")) != before
         backup.close()
         backup.close()
-        with pytest.raises(StorageError, match="ended before its end"):
+        with pytest.raises(StorageError, match="was aborted"):
             backup.read()
 
 
 def test_aborted_backup_does_not_keep_the_database_open(
     tmp_path: Path,
 ) -> None:
-    """Nothing of it is left that would keep the database open."""
     with opened(tmp_path / "d") as directory:
         grow(directory, 30)
         backup = backup_of(directory)
@@ -89,7 +87,6 @@ def test_aborted_backup_does_not_keep_the_database_open(
 
 
 def test_permissions_are_restored_with_the_keys(tmp_path: Path) -> None:
-    """A cluster that was restored is as closed as it was."""
     with opened(tmp_path / "source") as directory:
         grow(directory, 30)
         machine = StateMachine(directory.state)
@@ -105,7 +102,6 @@ def test_permissions_are_restored_with_the_keys(tmp_path: Path) -> None:
 def test_restore_reproduces_the_state_in_a_new_single_member_cluster(
     tmp_path: Path, content: bytes
 ) -> None:
-    """Each record of the state is the same; the log goes on after it with the new member alone."""
     restore(reader(content), tmp_path / "new", INITIAL)
     with opened(tmp_path / "source") as source, opened(tmp_path / "new", "new1") as new:
         assert list(new.state.iterate(b"")) == list(source.state.iterate(b""))
@@ -128,7 +124,6 @@ def test_restore_reproduces_the_state_in_a_new_single_member_cluster(
 
 
 def test_each_restore_gets_a_new_incarnation(tmp_path: Path, content: bytes) -> None:
-    """The incarnation is drawn anew each time."""
     incarnations = set()
     for name in ("a", "b"):
         restore(reader(content), tmp_path / name, INITIAL)
@@ -141,7 +136,6 @@ def test_each_restore_gets_a_new_incarnation(tmp_path: Path, content: bytes) -> 
 def test_restore_succeeds_without_space_for_a_snapshot_copy(
     tmp_path: Path, content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where a snapshot is a copy it may not fit. All is there; whoever joins waits for room."""
     with monkeypatch.context() as patch:
         patch.setattr(TableLinker, "_link", lambda _linker, tables, _directory: tables)
         patch.setattr(DataDirectory, "spare_bytes", lambda _directory: 0)
@@ -154,7 +148,6 @@ def test_restore_succeeds_without_space_for_a_snapshot_copy(
 def test_corrupt_backup_leaves_an_empty_directory_that_can_be_restored_to(
     tmp_path: Path, content: bytes
 ) -> None:
-    """Refused at its last byte, it has made nothing that counts; the right one then works."""
     altered = content[:-1] + bytes([content[-1] ^ 1])
     with pytest.raises(BackupError, match=r"f\.backup: is damaged"):
         restore(reader(altered), tmp_path / "new", INITIAL)
@@ -171,29 +164,27 @@ def test_corrupt_backup_leaves_an_empty_directory_that_can_be_restored_to(
 def test_header_that_does_not_match_the_state_is_rejected(
     tmp_path: Path, content: bytes, change: str
 ) -> None:
-    """Even if the checksums are right."""
     source = reader(content)
     records = [record for batch in source.batches() for record in batch]
     header = replace(source.header, **{change: 29})  # type: ignore[arg-type]
-    with pytest.raises(BackupError, match="not what its header says"):
+    with pytest.raises(BackupError, match="does not match its header"):
         restore(reader(b"".join(encode_backup(header, records))), tmp_path / "new", INITIAL)
 
 
 def test_unreadable_configuration_is_rejected_and_allows_a_retry(
     tmp_path: Path, content: bytes
 ) -> None:
-    """Even if the checksums are right; another backup can be restored there then."""
     source = reader(content)
     records = {key: record for batch in source.batches() for key, record in batch}
     records[CONFIGURATION_KEY] = encode_configuration(1, b'{"members" []}')
     corrupt = b"".join(encode_backup(source.header, sorted(records.items())))
-    with pytest.raises(BackupError, match="holds no state of this version's"):
+    with pytest.raises(BackupError, match="cannot read its state"):
         restore(reader(corrupt), tmp_path / "new", INITIAL)
     restore(reader(content), tmp_path / "new", INITIAL)
 
 
 def with_protocol(content: bytes, protocol_version: int) -> BackupReader:
-    """Begin to read a backup of a cluster that speaks this protocol."""
+    """Return a reader for the backup, changed to this protocol version."""
     source = reader(content)
     records = [record for batch in source.batches() for record in batch]
     changed = replace(source.header.configuration, protocol_version=protocol_version)
@@ -202,7 +193,7 @@ def with_protocol(content: bytes, protocol_version: int) -> BackupReader:
 
 
 def test_restored_cluster_keeps_the_backups_protocol(tmp_path: Path, content: bytes) -> None:
-    """It never falls: the state may hold what an older protocol does not know."""
+    """The state may hold data that an older protocol does not support."""
     restore(with_protocol(content, 2), tmp_path / "new", INITIAL)
     with opened(tmp_path / "new", "new1") as new:
         (entry,) = new.log.configuration_entries()
@@ -212,14 +203,12 @@ def test_restored_cluster_keeps_the_backups_protocol(tmp_path: Path, content: by
 def test_backup_of_a_newer_protocol_is_rejected_before_creating_anything(
     tmp_path: Path, content: bytes
 ) -> None:
-    """Before anything is made of it."""
-    with pytest.raises(BackupError, match=f"speaks protocol {NEWEST_PROTOCOL + 1}"):
+    with pytest.raises(BackupError, match=f"uses protocol {NEWEST_PROTOCOL + 1}"):
         restore(with_protocol(content, NEWEST_PROTOCOL + 1), tmp_path / "new", INITIAL)
     assert not (tmp_path / "new").exists()
 
 
 def test_state_with_an_unknown_record_format_is_rejected(tmp_path: Path, content: bytes) -> None:
-    """Records whose format is unknown here are no state."""
     source = reader(content)
     records = [
         (key, b"\x09" + record[1:] if key == b"mapplied" else record)
@@ -227,12 +216,11 @@ def test_state_with_an_unknown_record_format_is_rejected(tmp_path: Path, content
         for key, record in batch
     ]
     altered = b"".join(encode_backup(source.header, records))
-    with pytest.raises(BackupError, match="no state of this version's"):
+    with pytest.raises(BackupError, match="cannot read its state"):
         restore(reader(altered), tmp_path / "new", INITIAL)
 
 
 def test_non_empty_directory_is_rejected_and_unchanged(tmp_path: Path, content: bytes) -> None:
-    """A node's data, or anybody's; and it stays as it was."""
     (tmp_path / "other").mkdir()
     (tmp_path / "other" / "notes.txt").write_text("mine")
     with pytest.raises(ForeignDirectoryError, match=r"is not empty: it holds 'notes\.txt'"):
@@ -249,7 +237,6 @@ def test_non_empty_directory_is_rejected_and_unchanged(tmp_path: Path, content: 
 def test_file_system_root_or_never_joined_directory_counts_as_empty(
     tmp_path: Path, content: bytes
 ) -> None:
-    """As will a file system's root, and a directory that no node was let into a cluster with."""
     (tmp_path / "root" / "lost+found").mkdir(parents=True)
     with opened(tmp_path / "new", "new1"):
         pass
@@ -262,7 +249,6 @@ def test_file_system_root_or_never_joined_directory_counts_as_empty(
 def test_crash_during_restore_leaves_a_new_or_a_complete_directory(
     tmp_path: Path, content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Before the one write that counts it belongs to nobody; after it, it is whole."""
     start_log = restoring._start_log
 
     def crash_around(*arguments: object) -> None:

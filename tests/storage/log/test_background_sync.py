@@ -1,4 +1,4 @@
-"""Syncs by the kernel alone: they cover what they say, and where there are none all goes on."""
+"""Background syncs through kernel AIO, and the fallback without it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def sync_in_background(log: RocksLog) -> bool:
-    """Sync as a node does; whether the kernel did it alone."""
+    """Sync as a node does; return whether the kernel did it in the background."""
     if not log.begin_sync():
         log.sync()
         return False
@@ -32,12 +32,12 @@ def sync_in_background(log: RocksLog) -> bool:
 
 
 def large_entry(index: int) -> Entry:
-    """Some hundred of these fill a memtable."""
+    """Return an entry so large that a few hundred fill a memtable."""
     return Entry(index, 1, EntryKind.COMMAND, b"<entry %d>" % index * 1000)
 
 
 def test_entries_reported_durable_are_in_the_synced_file(tmp_path: Path) -> None:
-    """Also when RocksDB has begun another log between two writes that share a sync."""
+    """RocksDB may start a new log between two writes that share a sync."""
     with opened(tmp_path / "d") as directory:
         log, current = directory.log, directory._database._current_log
         log.append([], HardState(1))
@@ -55,20 +55,19 @@ def test_entries_reported_durable_are_in_the_synced_file(tmp_path: Path) -> None
                     assert b"<entry %d>" % covered in newest
             durable = index
         assert len(files) > 2
-        assert background_syncs > 450  # all but those after a new log
+        assert background_syncs > 450  # all except those after a log switch
 
 
 @pytest.mark.skipif(bool(unavailable_reason()), reason=str(unavailable_reason()))
 def test_background_sync_survives_a_power_cut_and_fails_after_it(tmp_path: Path) -> None:
-    """And nobody is told that a sync went well which had no disk to go to."""
     disk = Disk(tmp_path / "disk", 64, commit_seconds=600)
     try:
         with opened(disk.path / "d"):
-            pass  # it is made: that takes a write of its own
+            pass  # creation needs a write of its own
         directory = DataDirectory.open(disk.path / "d", NODE_ID)
         log = directory.log
         log.append([entry(1)], HardState(1))
-        assert not sync_in_background(log)  # where the first write went cannot be seen
+        assert not sync_in_background(log)  # the file of the first write is unknown
         log.append([entry(2)])
         assert sync_in_background(log)
         log.append([entry(3)])
@@ -89,7 +88,7 @@ def test_background_sync_survives_a_power_cut_and_fails_after_it(tmp_path: Path)
 def test_unsupported_aio_falls_back_to_a_blocking_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At the first try, as file systems do, or before that, as containers do."""
+    """A file system rejects the first sync, and a container rejects the setup."""
     with opened(tmp_path / "d") as directory:
         log = directory.log
         log.append([entry(1)], HardState(1))
@@ -102,7 +101,7 @@ def test_unsupported_aio_falls_back_to_a_blocking_sync(
         assert not sync_in_background(log)
         os.close(writing_end)
     monkeypatch.setattr("platform.machine", lambda: "abacus")
-    with pytest.raises(OSError, match="no AIO"):
+    with pytest.raises(OSError, match="AIO is not supported"):
         KernelSync()
     with opened(tmp_path / "d") as directory:
         directory.log.append([entry(4)])

@@ -1,4 +1,4 @@
-"""What every log does, in memory and on disk alike."""
+"""Behaviour that the in-memory and the on-disk log share."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ALL = 1 << 30
 
 @pytest.fixture(params=["memory", "rocks"])
 def log(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[MemoryLog | RocksLog]:
-    """Give an empty log."""
+    """Yield an empty log."""
     with ExitStack() as resources:
         if request.param == "memory":
             yield MemoryLog()
@@ -29,12 +29,11 @@ def log(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[MemoryLog | 
 
 
 def indexes(read: list[Entry]) -> list[int]:
-    """Give the entries' indexes."""
+    """Return the entries' indexes."""
     return [item.index for item in read]
 
 
 def test_new_log_is_empty(log: MemoryLog | RocksLog) -> None:
-    """It starts at 1 and ends before; term 0 stands before its first entry."""
     storage: LogStorage = log
     assert (storage.first_index(), storage.last_index(), storage.term(0)) == (1, 0, 0)
     assert storage.hard_state() == HardState(0, None)
@@ -43,7 +42,6 @@ def test_new_log_is_empty(log: MemoryLog | RocksLog) -> None:
 
 
 def test_appended_entries_are_read_back_unchanged(log: MemoryLog | RocksLog) -> None:
-    """Index, term, kind and payload, also an empty one."""
     written = [*entries(1, 3), Entry(4, 2, EntryKind.NOOP, b""), entry(5, 2)]
     log.append(written[:2])
     log.append(written[2:])
@@ -55,7 +53,6 @@ def test_appended_entries_are_read_back_unchanged(log: MemoryLog | RocksLog) -> 
 def test_read_is_limited_by_max_bytes_but_returns_at_least_one_entry(
     log: MemoryLog | RocksLog,
 ) -> None:
-    """``max_bytes`` bounds the sum of the entries' sizes, except for the first."""
     written = entries(1, 5)
     log.append(written)
     size = written[0].size_bytes
@@ -66,7 +63,6 @@ def test_read_is_limited_by_max_bytes_but_returns_at_least_one_entry(
 
 
 def test_read_outside_the_log_raises_compacted_or_unavailable(log: MemoryLog | RocksLog) -> None:
-    """Compacted before it, Unavailable behind it."""
     log.append(entries(1, 9))
     log.record_snapshot(snapshot(5))
     log.drop_prefix(4)
@@ -85,7 +81,6 @@ def test_read_outside_the_log_raises_compacted_or_unavailable(log: MemoryLog | R
 def test_append_replaces_all_entries_from_its_first_index(
     log: MemoryLog | RocksLog, start: int
 ) -> None:
-    """What was there before stays; what was there after goes, however much."""
     log.append(entries(1, 5))
     log.append(entries(start, start, term=2))
     assert log.last_index() == start
@@ -93,7 +88,6 @@ def test_append_replaces_all_entries_from_its_first_index(
 
 
 def test_long_tail_is_replaced_like_a_short_one(log: MemoryLog | RocksLog) -> None:
-    """Thousands of entries give way, and come back different."""
     log.append(entries(1, 3000))
     log.append(entries(3, 4, term=2))
     assert log.last_index() == 4
@@ -115,7 +109,6 @@ def test_long_tail_is_replaced_like_a_short_one(log: MemoryLog | RocksLog) -> No
 def test_non_consecutive_entries_are_rejected_and_nothing_is_written(
     log: MemoryLog | RocksLog, wrong: list[Entry]
 ) -> None:
-    """And nothing of them is written, the hard state neither."""
     log.append(entries(1, 2))
     with pytest.raises(ValueError, match="entry"):
         log.append(wrong, HardState(9, None))
@@ -127,7 +120,7 @@ def test_non_consecutive_entries_are_rejected_and_nothing_is_written(
 def test_hard_state_is_stored_with_and_without_entries(
     log: MemoryLog | RocksLog, vote: str | None
 ) -> None:
-    """A vote for nobody is not a vote for an empty name."""
+    """No vote is different from a vote for an empty id."""
     log.append([], HardState(7, vote))
     assert log.hard_state() == HardState(7, vote)
     log.append(entries(1, 1, term=8), HardState(8, None))
@@ -139,7 +132,6 @@ def test_hard_state_is_stored_with_and_without_entries(
 def test_configuration_entries_follow_truncation_replacement_and_compaction(
     log: MemoryLog | RocksLog,
 ) -> None:
-    """Truncated (trap 9), replaced or dropped, they are gone."""
     first, second, third = (entry(index, 1, EntryKind.CONFIGURATION) for index in (1, 3, 5))
     log.append([first, entry(2), second, entry(4), third])
     assert log.configuration_entries() == [first, second, third]
@@ -153,7 +145,6 @@ def test_configuration_entries_follow_truncation_replacement_and_compaction(
 
 
 def test_dropping_a_prefix_keeps_its_last_term(log: MemoryLog | RocksLog) -> None:
-    """The term before the first entry is what an append after it is compared with."""
     log.append([*entries(1, 4), *entries(5, 9, term=2)])
     log.record_snapshot(snapshot(6, 2))
     log.drop_prefix(5)
@@ -166,7 +157,6 @@ def test_dropping_a_prefix_keeps_its_last_term(log: MemoryLog | RocksLog) -> Non
 
 
 def test_all_entries_can_be_dropped(log: MemoryLog | RocksLog) -> None:
-    """The log goes on where the snapshot ended."""
     log.append(entries(1, 4))
     log.record_snapshot(snapshot(4))
     log.drop_prefix(4)
@@ -179,7 +169,6 @@ def test_all_entries_can_be_dropped(log: MemoryLog | RocksLog) -> None:
 def test_only_existing_entries_that_a_snapshot_includes_can_be_dropped(
     log: MemoryLog | RocksLog, index: int
 ) -> None:
-    """Not more, not again, and not what is not there."""
     log.append(entries(1, 9))
     with pytest.raises(ValueError, match="cannot be dropped"):
         log.drop_prefix(2)
@@ -191,7 +180,6 @@ def test_only_existing_entries_that_a_snapshot_includes_can_be_dropped(
 
 
 def test_newest_snapshot_is_recorded(log: MemoryLog | RocksLog) -> None:
-    """With its configuration, and its last term even where the log has none."""
     log.append(entries(1, 9))
     log.record_snapshot(snapshot(5))
     log.record_snapshot(snapshot(7))
@@ -202,7 +190,6 @@ def test_newest_snapshot_is_recorded(log: MemoryLog | RocksLog) -> None:
 def test_installed_snapshot_replaces_a_shorter_or_conflicting_log(
     log: MemoryLog | RocksLog,
 ) -> None:
-    """Nothing of the log stays when it is shorter, or has another entry there."""
     log.append(entries(1, 3))
     log.install(snapshot(8, 3), 2)
     assert (log.first_index(), log.last_index(), log.term(8)) == (9, 8, 3)
@@ -215,7 +202,7 @@ def test_installed_snapshot_replaces_a_shorter_or_conflicting_log(
 
 
 def test_installed_snapshot_also_discards_a_matching_log(log: MemoryLog | RocksLog) -> None:
-    """As the core has it: of a log that agrees it keeps all, and installs nothing (§7)."""
+    """The core does not install a snapshot that its log matches (§7)."""
     log.append([*entries(1, 5), entry(6, 1, EntryKind.CONFIGURATION), *entries(7, 9)])
     log.install(snapshot(5, 1), 2)
     assert (log.first_index(), log.last_index(), log.term(5)) == (6, 5, 1)
@@ -227,7 +214,7 @@ def test_installed_snapshot_also_discards_a_matching_log(log: MemoryLog | RocksL
 def test_hard_state_is_installed_with_the_snapshot(
     log: MemoryLog | RocksLog,
 ) -> None:
-    """A log whose last entry is of a later term than the current one is damage."""
+    """A last entry with a later term than the current one counts as corruption."""
     log.append(entries(1, 3), HardState(1))
     log.install(snapshot(8, 3), 2, HardState(3, "other"))
     assert log.hard_state() == HardState(3, "other")
@@ -236,14 +223,12 @@ def test_hard_state_is_installed_with_the_snapshot(
 
 
 def test_snapshot_older_than_the_compacted_index_is_rejected(log: MemoryLog | RocksLog) -> None:
-    """Behind what is compacted there is nothing to continue with."""
     log.install(snapshot(8), 2)
     with pytest.raises(ValueError, match="snapshot up to 7"):
         log.install(snapshot(7), 3)
 
 
 def test_empty_append_and_sync_are_allowed(log: MemoryLog | RocksLog) -> None:
-    """And a sync of nothing."""
     log.append([])
     log.sync()
     assert log.last_index() == 0

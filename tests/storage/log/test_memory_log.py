@@ -1,4 +1,4 @@
-"""What only the log in memory can do: lose power."""
+"""The simulated power cut of the in-memory log."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from tests.storage.builders import entries, snapshot
 
 
 def test_crash_loses_unsynced_entries_hard_state_and_snapshot() -> None:
-    """Entries, hard state and snapshot are as of the last sync."""
     log = MemoryLog()
     log.append(entries(1, 4), HardState(1, "a"))
     log.record_snapshot(snapshot(3))
@@ -23,7 +22,6 @@ def test_crash_loses_unsynced_entries_hard_state_and_snapshot() -> None:
 
 
 def test_synced_contents_are_not_changed_by_later_writes() -> None:
-    """Two crashes in a row lead to the same place."""
     log = MemoryLog()
     log.append(entries(1, 2))
     log.sync()

@@ -1,4 +1,4 @@
-"""The log on disk against a list, through restarts and crashes of the process."""
+"""The on-disk log compared with an in-memory model, across restarts and crashes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ALL = 1 << 30
 
 
 class RocksLogAgainstList(RuleBasedStateMachine):
-    """Every rule does the same to both; the invariant compares them."""
+    """Every rule changes both the log and the model, and the invariant compares them."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -41,7 +41,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
 
     @initialize()
     def open(self) -> None:
-        """Make the directory."""
+        """Create the directory."""
         self.path = self.root / "0"
         DataDirectory.open(self.path, NODE_ID, rng=random.Random(1)).close()
         self._open()
@@ -57,9 +57,9 @@ class RocksLogAgainstList(RuleBasedStateMachine):
 
     @rule(data=st.data(), count=st.integers(0, 6), vote=st.none() | st.just("node2"))
     def append(self, data: st.DataObject, count: int, vote: str | None) -> None:
-        """Append at the end or over it, with or without a new hard state.
+        """Append at or before the end, with or without a new hard state.
 
-        Nothing overrules what a snapshot includes: that is committed.
+        Entries that a snapshot includes are committed and never overwritten.
         """
         low = self.snapshot.last_included_index if self.snapshot else self.compacted[0]
         start = data.draw(st.integers(low + 1, self.last_index + 1), label="start")
@@ -77,13 +77,13 @@ class RocksLogAgainstList(RuleBasedStateMachine):
 
     @rule()
     def sync(self) -> None:
-        """Make it durable; nothing changes."""
+        """Sync, which must not change the contents."""
         self.log.sync()
 
     @precondition(lambda self: self.entries)
     @rule(data=st.data())
     def compact(self, data: st.DataObject) -> None:
-        """Record a snapshot, and drop up to it or less."""
+        """Record a snapshot, and drop some or all of the entries that it includes."""
         included = data.draw(st.sampled_from(sorted(self.entries)), label="included")
         if self.snapshot and included < self.snapshot.last_included_index:
             return
@@ -96,7 +96,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
 
     @rule(ahead=st.integers(0, 3))
     def reclaim(self, ahead: int) -> None:  # noqa: ARG002 - makes it rarer
-        """Give space back; nothing changes."""
+        """Reclaim space, which must not change the contents."""
         self.log.reclaim()
 
     @rule()
@@ -107,7 +107,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
 
     @rule()
     def crash(self) -> None:
-        """Die, and start again with what was written."""
+        """Crash, and start again from the files as they are."""
         self.crashes += 1
         copy = self.root / str(self.crashes)
         copy_at_rest(self.path, copy)
@@ -116,7 +116,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
         self._open()
 
     def _open(self) -> None:
-        """Open the log alone: the state, which applies nothing here, would not fit it."""
+        """Open only the log, because the empty state would not match it."""
         self.mark = SyncMark(self.path / "synced")
         database = self.path / "raft.db"
         inspect_raft_database(database, NODE_ID, self.mark.counts)
@@ -124,13 +124,11 @@ class RocksLogAgainstList(RuleBasedStateMachine):
         self.log = RocksLog(self.database, self.mark)
 
     def _close(self) -> None:
-        """Close it."""
         self.database.close()
         self.mark.close()
 
     @invariant()
     def matches_model(self) -> None:
-        """The log is the list."""
         log = self.log
         assert log.first_index() == self.compacted[0] + 1
         assert log.last_index() == self.last_index
@@ -146,7 +144,6 @@ class RocksLogAgainstList(RuleBasedStateMachine):
         ]
 
     def teardown(self) -> None:
-        """Leave nothing behind."""
         self._close()
         shutil.rmtree(self.root)
 

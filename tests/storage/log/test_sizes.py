@@ -1,4 +1,4 @@
-"""How many bytes of log lie where, to within a mark of 64 KiB."""
+"""Log size estimates, accurate to one mark interval of 64 KiB."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ sizes = st.lists(st.integers(1, 200_000), min_size=1, max_size=60)
 
 
 def filled(entries: list[int]) -> LogSizes:
-    """Make a log of entries of these sizes, from 1 on."""
+    """Return the sizes of a log with entries of these sizes, starting at index 1."""
     log = LogSizes()
     for index, size_bytes in enumerate(entries, 1):
         log.appended(index, index, size_bytes)
@@ -24,7 +24,6 @@ def filled(entries: list[int]) -> LogSizes:
 def test_bytes_after_overestimates_by_less_than_one_mark(
     entries: list[int], data: st.DataObject
 ) -> None:
-    """Whatever the sizes of the entries; also when a prefix is dropped."""
     log = filled(entries)
     dropped = data.draw(st.integers(0, len(entries)))
     log.dropped(dropped)
@@ -37,7 +36,6 @@ def test_bytes_after_overestimates_by_less_than_one_mark(
 def test_tail_is_within_its_limit_and_not_needlessly_short(
     entries: list[int], size_bytes: int, data: st.DataObject
 ) -> None:
-    """And it is not empty while there is room for more than two marks and an entry."""
     log = filled(entries)
     end = data.draw(st.integers(1, len(entries)))
     first = log.first_after(size_bytes, end)
@@ -52,7 +50,6 @@ def test_tail_is_within_its_limit_and_not_needlessly_short(
 def test_overwritten_entries_do_not_count(
     old: list[int], new: list[int], data: st.DataObject
 ) -> None:
-    """What is appended in their place does, to within a mark."""
     log = filled(old)
     start = data.draw(st.integers(1, len(old)))
     for index, size_bytes in enumerate(new, start):
@@ -62,7 +59,6 @@ def test_overwritten_entries_do_not_count(
 
 
 def test_reset_starts_counting_from_zero() -> None:
-    """It counts from nothing again."""
     log = filled([100_000] * 5)
     log.reset()
     assert log.bytes_after(5) == 0

@@ -1,4 +1,4 @@
-"""What a sync promises, and what it does not."""
+"""What a log sync does and does not guarantee."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
 
 
 def test_sync_calls_fsync_and_reports_its_failure(tmp_path: Path) -> None:
-    """What is in the page cache is not durable; so a disk that fails is heard of."""
     faults = {
         "LD_PRELOAD": str(compile_shim("fsync_faults", tmp_path)),
         "FSYNC_FAULT": str(tmp_path / "fault"),
@@ -35,7 +34,7 @@ def test_sync_calls_fsync_and_reports_its_failure(tmp_path: Path) -> None:
 def test_sync_mark_excludes_writes_made_during_the_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a power cut that may be gone, and its directory has to open all the same."""
+    """A power cut may lose them, and the directory must still open."""
     sync = RaftDatabase.sync
     with opened(tmp_path / "d") as directory:
         log = directory.log

@@ -1,7 +1,7 @@
-"""Damage to a write-ahead log: a torn tail is accepted, and nothing else.
+"""Damage to a write-ahead log: only a torn tail is accepted.
 
-The log under test holds 200 records, each but the last synced by itself. Whatever happens to its
-file, inspection must either find all of them or refuse it; only the last one may be cut short.
+The log holds 200 records, each synced separately except the last. After any damage, inspection must
+find all of them or reject the file. Only the last record may be truncated.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Target:
         self.records = list(records(self.log))
 
     def last_index_with(self, content: bytes) -> int:
-        """Give the last index found with this content; raises CorruptionError."""
+        """Return the last index that is found with this content. Raises CorruptionError."""
         self.log.write_bytes(content)
         inspect_raft_database(self.raft, NODE_ID, self.counts)
         with closing(RaftDatabase(self.raft, read_only=True)) as database:
@@ -57,7 +57,7 @@ class Target:
         return last
 
     def rejects(self, content: bytes) -> bool:
-        """Whether this content is refused, with the file's name; else all must be there."""
+        """Return whether this content is rejected; otherwise assert that no entry is missing."""
         try:
             last = self.last_index_with(content)
         except CorruptionError as error:
@@ -66,7 +66,7 @@ class Target:
         return False
 
     def record_offsets(self) -> list[int]:
-        """Give where each record begins, if all fit into one block each."""
+        """Return the offset of each record. All must be in the first block."""
         positions, position = [], 0
         for record in self.records:
             positions.append(position)
@@ -77,7 +77,7 @@ class Target:
 
 @pytest.fixture(scope="module")
 def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
-    """Give a directory as a killed process leaves it: all in the write-ahead log."""
+    """Return a directory as a killed process leaves it, with all data in the write-ahead log."""
     root = tmp_path_factory.mktemp("wal")
     with as_after_a_crash(root / "d", root / "copy") as directory:
         directory.bootstrap("c", configuration())
@@ -93,12 +93,11 @@ def flipped(content: bytes, position: int, mask: int) -> bytes:
 
 
 def test_undamaged_log_is_complete(target: Target) -> None:
-    """The control."""
     assert target.last_index_with(target.content) == LAST
 
 
 def test_flipped_byte_is_rejected_anywhere(target: Target) -> None:
-    """Each 97th byte, so that all parts of records are met, first and last ones included."""
+    """Every 97th byte covers all parts of a record, and the first and last records."""
     for position in [*range(0, len(target.content), 97), len(target.content) - 1]:
         assert target.rejects(flipped(target.content, position, 0xFF))
 
@@ -106,10 +105,7 @@ def test_flipped_byte_is_rejected_anywhere(target: Target) -> None:
 @pytest.mark.parametrize("mask", [0x01, 0x10, 0x80])
 @pytest.mark.parametrize("byte", [4, 5, 6], ids=["length low", "length high", "type"])
 def test_flipped_bit_in_a_header_is_rejected(target: Target, byte: int, mask: int) -> None:
-    """RocksDB takes a record that seems to go on behind the end for a torn one.
-
-    It drops that and all that follow.
-    """
+    """RocksDB would treat a length past the end as a torn record, and drop all that follow."""
     for position in target.record_offsets()[::20] + target.record_offsets()[-1:]:
         assert target.rejects(flipped(target.content, position + byte, mask))
 
@@ -119,10 +115,6 @@ def test_flipped_bit_in_a_header_is_rejected(target: Target, byte: int, mask: in
 def test_random_damage_never_loses_a_synced_record_silently(
     target: Target, data: st.DataObject
 ) -> None:
-    """Zeros, noise, bytes cut out or doubled: if something is missing, it is refused.
-
-    Only bytes from within the last record to the end may be missing.
-    """
     size = len(target.content)
     start = data.draw(st.integers(0, size - 1), label="start")
     end = min(size, start + data.draw(st.sampled_from([1, 7, 60, 512, 4096]), label="length"))
@@ -140,7 +132,6 @@ def test_random_damage_never_loses_a_synced_record_silently(
 
 
 def test_last_record_torn_at_any_byte_is_accepted(target: Target) -> None:
-    """Cut at any byte of it, all records before it are there."""
     start = target.record_offsets()[-1]
     for end in range(start, len(target.content)):
         assert target.last_index_with(target.content[:end]) == LAST - 1
@@ -148,7 +139,6 @@ def test_last_record_torn_at_any_byte_is_accepted(target: Target) -> None:
 
 @pytest.mark.parametrize("tail", [bytes(1), bytes(100), bytes(50_000), b"x", b"garbage" * 9])
 def test_zeros_or_a_torn_record_after_the_end_are_accepted(target: Target, tail: bytes) -> None:
-    """Zeros that were never written to, or a torn header and record of whatever bytes."""
     assert target.last_index_with(target.content + tail) == LAST
 
 
@@ -157,7 +147,7 @@ def test_zeros_or_a_torn_record_after_the_end_are_accepted(target: Target, tail:
 def test_torn_record_with_a_recycled_type_is_rejected(
     target: Target, kind: int, size_bytes: int
 ) -> None:
-    """RocksDB would never end to read it."""
+    """RocksDB would loop forever on it."""
     torn = (b"crc_" + (1000).to_bytes(2, "little") + bytes([kind])).ljust(size_bytes, b"x")
     with pytest.raises(CorruptionError, match=f"ends in a record of unknown kind {kind}"):
         target.last_index_with(target.content + torn)
@@ -165,27 +155,26 @@ def test_torn_record_with_a_recycled_type_is_rejected(
 
 @pytest.mark.parametrize("missing_records", [2, 50, 199])
 def test_log_that_lost_synced_records_is_rejected(target: Target, missing_records: int) -> None:
-    """RocksDB alone cannot know; the sync mark does."""
+    """Only the sync mark can detect this."""
     end = target.record_offsets()[-missing_records]
-    with pytest.raises(CorruptionError, match="has lost what it promised to keep"):
+    with pytest.raises(CorruptionError, match="acknowledged data was lost"):
         target.last_index_with(target.content[:end])
 
 
 def test_empty_log_is_rejected(target: Target) -> None:
-    """RocksDB takes it for one never written to."""
+    """RocksDB would treat it as never written."""
     with pytest.raises(CorruptionError):
         target.last_index_with(b"")
 
 
 def test_deleted_log_is_rejected(target: Target) -> None:
-    """RocksDB does not miss it."""
+    """RocksDB would not notice."""
     target.log.unlink()
     with pytest.raises(CorruptionError):
         inspect_raft_database(target.raft, NODE_ID, target.counts)
 
 
 def test_rejected_start_changes_no_file(target: Target) -> None:
-    """No file is repaired, flushed or deleted on the way to the refusal."""
     target.log.write_bytes(flipped(target.content, 5000, 1))
     before = {p: p.read_bytes() for p in target.raft.iterdir() if not p.name.startswith("LOG")}
     with pytest.raises(CorruptionError, match=rf"{target.log}: "), opened(target.path):
@@ -195,7 +184,6 @@ def test_rejected_start_changes_no_file(target: Target) -> None:
 
 
 def test_torn_record_stays_dropped_after_the_next_crash(target: Target, tmp_path: Path) -> None:
-    """The log goes on from the record before, and is whole after the next crash."""
     target.log.write_bytes(target.content[:-3])
     path, copy = tmp_path / "d", tmp_path / "copy"
     shutil.copytree(target.path, path)
@@ -210,7 +198,6 @@ def test_torn_record_stays_dropped_after_the_next_crash(target: Target, tmp_path
 def test_records_larger_than_a_block_are_read_and_a_missing_fragment_is_detected(
     tmp_path: Path,
 ) -> None:
-    """Their pieces are put together; a piece that is missing is noticed."""
     with as_after_a_crash(tmp_path / "d", tmp_path / "copy") as directory:
         directory.bootstrap("c", configuration())
         for start in (2, 2000, 3000):

@@ -1,4 +1,4 @@
-"""A snapshot that arrives: each file is verified, and what is named like a snapshot is whole."""
+"""Staging an incoming snapshot: each file is verified before the snapshot is published."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ CHUNK_BYTES = 700
 
 @pytest.fixture
 def source(tmp_path: Path) -> Snapshot:
-    """Give a snapshot of entry 30; one of its files is empty, as in those that RocksDB makes."""
+    """Return a snapshot of entry 30 with one empty file, as RocksDB's own checkpoints have."""
     with opened(tmp_path / "source") as directory:
         grow(directory, 30)
         created = directory.create_snapshot()
@@ -43,14 +43,14 @@ def source(tmp_path: Path) -> Snapshot:
 
 @pytest.fixture
 def target(tmp_path: Path) -> Iterator[DataDirectory]:
-    """Give an empty node of the same cluster."""
+    """Yield an empty node of the same cluster."""
     with opened(tmp_path / "target") as directory:
         join(directory)
         yield directory
 
 
 def chunks(source: Snapshot, staging: SnapshotStaging) -> Iterator[bytes]:
-    """Give what is missing, piece by piece."""
+    """Yield the missing bytes in chunks."""
     while not staging.is_complete:
         file = source.manifest.files[staging.file]
         content = source.file_path(file).read_bytes()
@@ -58,7 +58,7 @@ def chunks(source: Snapshot, staging: SnapshotStaging) -> Iterator[bytes]:
 
 
 def fill(source: Snapshot, staging: SnapshotStaging) -> None:
-    """Let all arrive that is missing."""
+    """Write all missing bytes."""
     for chunk in chunks(source, staging):
         staging.write(chunk)
 
@@ -66,7 +66,6 @@ def fill(source: Snapshot, staging: SnapshotStaging) -> None:
 def test_staged_files_become_an_installable_snapshot(
     source: Snapshot, target: DataDirectory
 ) -> None:
-    """Its files are the source's; nothing is left where they arrived."""
     staging = SnapshotStaging(target.snapshots, source.manifest)
     fill(source, staging)
     assert staging.missing_bytes == 0
@@ -83,7 +82,6 @@ def test_staged_files_become_an_installable_snapshot(
 def test_flipped_byte_restarts_only_the_affected_file(
     source: Snapshot, target: DataDirectory
 ) -> None:
-    """Each file in turn arrives damaged, is refused by name, and is taken when sent again."""
     staging = SnapshotStaging(target.snapshots, source.manifest)
     flipped: set[int] = set()
     rejected: list[str] = []
@@ -111,7 +109,6 @@ def test_flipped_byte_restarts_only_the_affected_file(
 def test_full_disk_is_distinguished_from_an_io_error(
     source: Snapshot, target: DataDirectory, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    """A full one is told from a broken one; nothing of the reception stays once it is dropped."""
     staging = SnapshotStaging(target.snapshots, source.manifest)
 
     def fail(*_: object) -> int:
@@ -126,7 +123,6 @@ def test_full_disk_is_distinguished_from_an_io_error(
 
 
 def test_new_staging_replaces_an_earlier_one(source: Snapshot, target: DataDirectory) -> None:
-    """Of which nothing is left."""
     earlier = SnapshotStaging(target.snapshots, source.manifest)
     earlier.write(next(chunks(source, earlier)))
     later = SnapshotStaging(target.snapshots, source.manifest)
@@ -138,17 +134,15 @@ def test_new_staging_replaces_an_earlier_one(source: Snapshot, target: DataDirec
 def test_empty_file_with_a_wrong_checksum_is_rejected(
     source: Snapshot, target: DataDirectory
 ) -> None:
-    """A checksum that no empty file has is noticed although nobody sends the file."""
     files = tuple(
         file if file.size_bytes else replace(file, sha256="00" * 32)
         for file in source.manifest.files
     )
-    with pytest.raises(CorruptionError, match="did not arrive as it was sent"):
+    with pytest.raises(CorruptionError, match="was corrupted in transit"):
         fill(source, SnapshotStaging(target.snapshots, replace(source.manifest, files=files)))
 
 
 def test_staged_files_are_deleted_at_the_next_start(source: Snapshot, tmp_path: Path) -> None:
-    """It is worth nothing to a process that does not know how far it got."""
     path = tmp_path / "target"
     with opened(path) as directory:
         join(directory)

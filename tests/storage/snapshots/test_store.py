@@ -1,4 +1,4 @@
-"""Snapshots: made whole or not at all, verified, and put in the place of a state in one step."""
+"""Snapshots are created atomically, verified, and installed in one step."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def copy_snapshot(snapshot: Snapshot, directory: DataDirectory) -> Snapshot:
 
 @pytest.fixture
 def source(tmp_path: Path) -> Snapshot:
-    """Give a snapshot of entry 30, from a node that has gone on since."""
+    """Return a snapshot of entry 30, from a node that has applied more since."""
     with opened(tmp_path / "source") as directory:
         grow(directory, 30)
         snapshot = directory.create_snapshot()
@@ -64,14 +64,13 @@ def source(tmp_path: Path) -> Snapshot:
 
 
 def join(directory: DataDirectory) -> None:
-    """Make a directory one of the same cluster."""
+    """Make the directory a member of the same cluster."""
     directory.set_cluster_id("c")
     directory.log.append([], HardState(1, None))
     directory.log.sync()
 
 
 def test_snapshot_metadata_matches_the_applied_state(source: Snapshot) -> None:
-    """Its manifest says up to which entry, with which configuration; its files are whole."""
     assert source.metadata == SnapshotMetadata(30, 1, configuration(), 1)
     assert source.manifest.cluster_id == "c"
     assert source.path.name == f"{1:020d}-{30:020d}"
@@ -79,7 +78,6 @@ def test_snapshot_metadata_matches_the_applied_state(source: Snapshot) -> None:
 
 
 def test_newest_two_snapshots_are_kept(tmp_path: Path) -> None:
-    """Making a third removes the first; making the same again changes nothing."""
     with opened(tmp_path / "d") as directory:
         for index in (5, 10, 15, 15):
             grow(directory, index)
@@ -94,7 +92,6 @@ def test_newest_two_snapshots_are_kept(tmp_path: Path) -> None:
 
 
 def test_held_snapshot_is_kept_until_every_hold_is_released(tmp_path: Path) -> None:
-    """Until as many have let go of it as took hold of it."""
     with opened(tmp_path / "d") as directory:
         grow(directory, 5)
         held = directory.create_snapshot()
@@ -114,7 +111,6 @@ def test_held_snapshot_is_kept_until_every_hold_is_released(tmp_path: Path) -> N
 
 
 def test_pinned_bytes_counts_replaced_tables_of_unheld_snapshots_once(tmp_path: Path) -> None:
-    """Tables that a compaction has replaced, each once; but for those that somebody holds."""
     with opened(tmp_path / "d") as directory:
         grow(directory, 10)
         directory.create_snapshot()
@@ -139,7 +135,7 @@ def test_pinned_bytes_counts_replaced_tables_of_unheld_snapshots_once(tmp_path: 
 
 
 def test_each_table_is_hashed_only_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Rot that a later snapshot shares with an earlier one is not vouched for."""
+    """Hashing it again would hide bit rot since the first snapshot."""
     measured: list[str] = []
     describe = manifest.describe_file
 
@@ -163,7 +159,6 @@ def test_each_table_is_hashed_only_once(tmp_path: Path, monkeypatch: pytest.Monk
 def test_interrupted_deletion_leaves_no_snapshot_that_looks_complete(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A crash in the middle of a removal leaves none that looks whole."""
     with opened(tmp_path / "d") as directory:
         grow(directory, 5)
         snapshot = directory.create_snapshot()
@@ -177,7 +172,6 @@ def test_interrupted_deletion_leaves_no_snapshot_that_looks_complete(
 
 
 def test_abandoned_installation_leaves_no_files(source: Snapshot, tmp_path: Path) -> None:
-    """The node goes on with what it has, and the next installation gets another place."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         snapshot = copy_snapshot(source, directory)
@@ -188,7 +182,6 @@ def test_abandoned_installation_leaves_no_files(source: Snapshot, tmp_path: Path
 
 
 def test_old_state_is_readable_until_it_is_retired(source: Snapshot, tmp_path: Path) -> None:
-    """Whoever reads it in a native thread at the moment of the switch is not cut off."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         old = directory.state
@@ -204,7 +197,6 @@ def test_old_state_is_readable_until_it_is_retired(source: Snapshot, tmp_path: P
 def test_full_disk_leaves_no_partial_snapshot_and_allows_a_retry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is told from other failures, and the next attempt succeeds."""
 
     def full(path: Path) -> None:
         raise OSError(errno.ENOSPC, "No space left on device", str(path))
@@ -220,14 +212,12 @@ def test_full_disk_leaves_no_partial_snapshot_and_allows_a_retry(
 
 
 def test_new_directory_has_no_snapshots(tmp_path: Path) -> None:
-    """Not even an old one."""
     with opened(tmp_path / "d") as directory:
         assert directory.snapshots.newest("c") is None
         assert directory.snapshots.all() == []
 
 
 def test_node_restarts_with_a_log_truncated_at_a_snapshot(tmp_path: Path) -> None:
-    """Flush, snapshot, drop: afterwards the node starts without the beginning of its log."""
     path = tmp_path / "d"
     with opened(path) as directory:
         grow(directory, 30)
@@ -245,7 +235,6 @@ def test_node_restarts_with_a_log_truncated_at_a_snapshot(tmp_path: Path) -> Non
 def test_snapshot_installed_in_an_empty_node_survives_a_restart(
     source: Snapshot, tmp_path: Path
 ) -> None:
-    """State and log are the snapshot's, before and after a restart, and go on from there."""
     path = tmp_path / "d"
     with opened(path) as directory:
         join(directory)
@@ -262,7 +251,6 @@ def test_snapshot_installed_in_an_empty_node_survives_a_restart(
 def test_writes_to_an_installed_state_do_not_change_the_snapshot(
     source: Snapshot, tmp_path: Path
 ) -> None:
-    """They share tables, and nothing that is written to."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         snapshot = copy_snapshot(source, directory)
@@ -275,7 +263,6 @@ def test_writes_to_an_installed_state_do_not_change_the_snapshot(
 def test_damaged_snapshot_is_not_installed_and_its_file_is_named(
     source: Snapshot, tmp_path: Path
 ) -> None:
-    """A flipped byte, a missing or a longer file: named, and the node is as it was."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         for file in source.manifest.files:
@@ -298,7 +285,6 @@ def test_damaged_snapshot_is_not_installed_and_its_file_is_named(
 
 
 def test_damaged_or_missing_manifest_is_rejected(source: Snapshot, tmp_path: Path) -> None:
-    """Whatever byte is flipped; also none at all, and none of it."""
     with opened(tmp_path / "d") as directory:
         path = copy_snapshot(source, directory).path / "manifest.json"
         content = path.read_bytes()
@@ -318,7 +304,7 @@ def test_damaged_or_missing_manifest_is_rejected(source: Snapshot, tmp_path: Pat
 
 
 def rewrite_manifest(path: Path, **changes: object) -> None:
-    """Change a manifest, checksum and all."""
+    """Change a manifest's fields and recompute its checksum."""
     fields = json.loads(path.read_bytes())
     del fields["checksum"]
     fields.update(changes)
@@ -330,18 +316,17 @@ def rewrite_manifest(path: Path, **changes: object) -> None:
 def test_manifest_with_a_path_as_a_file_name_is_rejected(
     source: Snapshot, tmp_path: Path, name: object
 ) -> None:
-    """A hostile sender cannot reach out of the snapshot."""
+    """A sender must not be able to write outside the snapshot."""
     with opened(tmp_path / "d") as directory:
         snapshot = copy_snapshot(source, directory)
         rewrite_manifest(snapshot.path / "manifest.json", files=[[name, 1, "00"]])
-        with pytest.raises(CorruptionError, match="is not a file's name"):
+        with pytest.raises(CorruptionError, match="is not a file name"):
             directory.snapshots.all()
 
 
 @pytest.mark.parametrize("encoded", [b"", b"[]", b"[" * 100_000, b'{"format": 1e999}', b"\xff"])
 def test_malformed_manifest_is_reported_as_corruption(encoded: bytes) -> None:
-    """However little it looks like one."""
-    with pytest.raises(CorruptionError, match="is no snapshot's manifest"):
+    with pytest.raises(CorruptionError, match="is not a snapshot manifest"):
         manifest.decode_manifest(Path("m"), encoded)
 
 
@@ -349,20 +334,18 @@ def test_malformed_manifest_is_reported_as_corruption(encoded: bytes) -> None:
 def test_manifest_without_a_required_field_is_reported_as_corruption(
     source: Snapshot, name: str
 ) -> None:
-    """Even if its checksum is right."""
     fields = json.loads(source.manifest.encode())
     del fields["checksum"], fields[name]
     fields["checksum"] = manifest._checksum(fields)
-    with pytest.raises(CorruptionError, match="is no snapshot's manifest"):
+    with pytest.raises(CorruptionError, match="is not a snapshot manifest"):
         manifest.decode_manifest(Path("m"), json.dumps(fields).encode())
 
 
 def test_newer_snapshot_format_is_rejected(source: Snapshot, tmp_path: Path) -> None:
-    """Not guessed at."""
     with opened(tmp_path / "d") as directory:
         snapshot = copy_snapshot(source, directory)
         rewrite_manifest(snapshot.path / "manifest.json", format=2)
-        with pytest.raises(UnsupportedFormatError, match="is of format 2"):
+        with pytest.raises(UnsupportedFormatError, match="has format 2"):
             directory.snapshots.all()
 
 
@@ -378,7 +361,6 @@ def test_newer_snapshot_format_is_rejected(source: Snapshot, tmp_path: Path) -> 
 def test_snapshot_of_another_cluster_or_entry_is_not_installed(
     source: Snapshot, tmp_path: Path, changes: dict[str, object], kind: type[Exception]
 ) -> None:
-    """Of another cluster, or of another entry than it says; the node is as it was."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         rewrite_manifest(copy_snapshot(source, directory).path / "manifest.json", **changes)
@@ -391,17 +373,16 @@ def test_snapshot_of_another_cluster_or_entry_is_not_installed(
 
 
 @pytest.mark.parametrize(
-    ("key", "record", "why"),
+    ("key", "record", "message"),
     [
         (b"mapplied", b"\x09" + bytes(32), "of format 9"),
         (CONFIGURATION_KEY, encode_configuration(1, b'{"members" []}'), "members cannot be read"),
     ],
     ids=["another version", "no members"],
 )
-def test_a_state_that_cannot_be_read_is_not_installed(
-    source: Snapshot, tmp_path: Path, key: bytes, record: bytes, why: str
+def test_unreadable_state_with_valid_checksums_is_not_installed(
+    source: Snapshot, tmp_path: Path, key: bytes, record: bytes, message: str
 ) -> None:
-    """However right its checksums are, nobody here can read it."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         snapshot = copy_snapshot(source, directory)
@@ -411,13 +392,13 @@ def test_a_state_that_cannot_be_read_is_not_installed(
         files = [path for path in (snapshot.path / "state").iterdir() if path.is_file()]
         described = [astuple(manifest.describe_file(path)) for path in files]
         rewrite_manifest(snapshot.path / "manifest.json", files=described)
-        with pytest.raises(CorruptionError, match=why):
+        with pytest.raises(CorruptionError, match=message):
             directory.install(directory.snapshots.all()[0])
         assert StateMachine(directory.state).applied_index == 0
 
 
 class CrashRecorder:
-    """Takes a picture of a directory before each step: what a crash there would leave."""
+    """Copies a directory around each step, to capture what a crash there would leave."""
 
     def __init__(self, path: Path, copies: Path, patch: pytest.MonkeyPatch) -> None:
         self.path = path
@@ -426,7 +407,7 @@ class CrashRecorder:
         self._patch = patch
 
     def watch(self, owner: object, name: str) -> None:
-        """Take a picture before and after each call of ``owner.name``."""
+        """Copy the directory before and after each call of ``owner.name``."""
         original = getattr(owner, name)
 
         def call(*arguments: object, **options: object) -> object:
@@ -438,18 +419,18 @@ class CrashRecorder:
         self._patch.setattr(owner, name, call)
 
     def take(self) -> None:
-        """Take a picture."""
+        """Copy the directory now."""
         copy_at_rest(self.path, self.copies / str(self.taken))
         self.taken += 1
 
 
 def watch_all_steps(recorder: CrashRecorder, *, log: object = None) -> None:
-    """Watch every step of making and installing snapshots."""
+    """Record every step of creating and installing snapshots."""
     for name in ("sync_file", "sync_directory", "describe_file"):
         recorder.watch(snapshots_module, name)
     recorder.watch(RocksState, "checkpoint")
     recorder.watch(RocksState, "close")
-    recorder.watch(snapshots_module.Snapshot, "place")
+    recorder.watch(snapshots_module.Snapshot, "materialize")
     if log is not None:
         recorder.watch(log, "install")
         recorder.watch(log, "sync")
@@ -458,7 +439,6 @@ def watch_all_steps(recorder: CrashRecorder, *, log: object = None) -> None:
 def test_crash_while_creating_a_snapshot_leaves_a_complete_one_or_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At each step: what is listed is whole, and what is not whole is gone after the start."""
     path, copies = tmp_path / "d", tmp_path / "pictures"
     seen = set()
     with opened(path) as directory:
@@ -485,7 +465,6 @@ def test_crash_while_creating_a_snapshot_leaves_a_complete_one_or_none(
 def test_crash_while_installing_leaves_either_all_old_or_all_new_data(
     source: Snapshot, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At each step: state and log fit each other, and nothing else is left over."""
     path, copies = tmp_path / "d", tmp_path / "pictures"
     seen = set()
     with opened(path) as directory:
@@ -514,7 +493,6 @@ def test_crash_while_installing_leaves_either_all_old_or_all_new_data(
 def test_full_disk_is_reported_as_such_during_creation_and_deletion(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
-    """Before anything is made as well as while old ones are removed: the node waits for room."""
 
     def full(*_: object, **__: object) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

@@ -1,4 +1,4 @@
-"""The state on disk."""
+"""The state's RocksDB database."""
 
 from __future__ import annotations
 
@@ -27,21 +27,19 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def state(tmp_path: Path) -> Iterator[RocksState]:
-    """Give an empty state."""
+    """Yield an empty state."""
     state = RocksState(tmp_path / "state", create=True)
     yield state
     state.close()
 
 
 def test_write_applies_puts_and_deletions_together(state: RocksState) -> None:
-    """Writes and deletions, of what was there or not."""
     state.write({b"a": b"1", b"b": b"", b"c": b"3"})
     state.write({b"a": None, b"d": None, b"c": b"4"})
     assert [state.get(key) for key in (b"a", b"b", b"c", b"d")] == [None, b"", b"4", None]
 
 
 def test_get_many_matches_get_in_request_order(state: RocksState) -> None:
-    """In the order they were asked for, whether there or not, in memory or on the disk."""
     state.write({b"a": b"1", b"b": b"", b"c": b"3"})
     state.flush()
     state.write({b"c": None, b"d": b"4"})
@@ -51,7 +49,6 @@ def test_get_many_matches_get_in_request_order(state: RocksState) -> None:
 
 
 def test_iteration_is_in_order_and_ends_with_the_prefix(state: RocksState) -> None:
-    """Keys are bytes, of any length and value."""
     keys = [b"k", b"k\x00", b"kk", b"k\xff\xff"]
     state.write({key: key for key in [*keys, b"j", b"l"]})
     assert list(state.iterate(b"k")) == [(key, key) for key in keys]
@@ -60,7 +57,6 @@ def test_iteration_is_in_order_and_ends_with_the_prefix(state: RocksState) -> No
 
 
 def test_crash_rolls_data_and_applied_index_back_to_the_last_flush(tmp_path: Path) -> None:
-    """Data and applied index go back together, never one without the other."""
     state = RocksState(tmp_path / "state", create=True)
     machine = StateMachine(state)
     for index in range(1, 20):
@@ -85,7 +81,6 @@ def test_crash_rolls_data_and_applied_index_back_to_the_last_flush(tmp_path: Pat
 def test_checkpoint_holds_the_flushed_data_and_is_independent(
     state: RocksState, tmp_path: Path
 ) -> None:
-    """It holds what was flushed, and does not follow the original."""
     state.write({b"k": b"1"})
     state.flush()
     state.checkpoint(tmp_path / "checkpoint", table_linker())
@@ -103,7 +98,6 @@ def test_checkpoint_is_complete_despite_concurrent_flushes_and_compactions(
     tmp_path: Path,
     copying: bool,  # noqa: FBT001 - a parameter of the test
 ) -> None:
-    """Flushes and compactions replace its tables while they get their links, or are copied."""
     stop = threading.Event()
 
     def write() -> None:
@@ -138,7 +132,6 @@ def test_checkpoint_is_complete_despite_concurrent_flushes_and_compactions(
 def test_checkpoint_retries_if_a_table_was_replaced_and_names_a_lost_one(
     state: RocksState, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A compaction has replaced it; what is missing for good is named."""
     for value in (b"1", b"2"):
         state.write({b"a": value, b"b": value})
         state.flush()
@@ -164,7 +157,6 @@ def test_checkpoint_retries_if_a_table_was_replaced_and_names_a_lost_one(
 
 
 def test_reopened_state_still_writes_bloom_filters(tmp_path: Path) -> None:
-    """The tables that it writes have filters, as before."""
     for tables_written, create in enumerate((True, False), start=1):
         state = RocksState(tmp_path / "state", create=create)
         state.write({b"new" if create else b"again": b"1"})
@@ -179,7 +171,7 @@ def test_reopened_state_still_writes_bloom_filters(tmp_path: Path) -> None:
 
 
 def test_filters_stay_in_memory_outside_the_block_cache(state: RocksState) -> None:
-    """Ten bits a key: a lookup need not find them among the data, which would push them out."""
+    """They take ten bits per key."""
     state.write({b"%d" % number: b"" for number in range(10_000)})
     state.flush()
     held_bytes = state.family().property_int_value("rocksdb.estimate-table-readers-mem")
@@ -188,7 +180,6 @@ def test_filters_stay_in_memory_outside_the_block_cache(state: RocksState) -> No
 
 
 def test_missing_state_is_not_created_by_opening(tmp_path: Path) -> None:
-    """Only a creation creates."""
     with pytest.raises(StorageError):
         RocksState(tmp_path / "state")
     assert not (tmp_path / "state" / "CURRENT").exists()
@@ -197,7 +188,6 @@ def test_missing_state_is_not_created_by_opening(tmp_path: Path) -> None:
 def test_cache_capacity_follows_the_record_count_and_not_their_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not for their size: a few large ones, read again and again, would take gigabytes."""
     monkeypatch.setattr(cache, "_MIN_BYTES", 1000)
     state = RocksState(tmp_path / "state", create=True)
     assert _cache_capacity(state) == 1000
@@ -216,7 +206,6 @@ def test_cache_capacity_follows_the_record_count_and_not_their_size(
 def test_cache_is_limited_to_a_sixteenth_of_the_containers_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str | None, cached_mib: int
 ) -> None:
-    """Of that of its container, where there is one; however many records it has."""
     pages = {"SC_PAGE_SIZE": 4096, "SC_PHYS_PAGES": 64 << 18}
     monkeypatch.setattr("os.sysconf", pages.__getitem__)
     monkeypatch.setattr(cgroup_limits, "_GROUPS", tmp_path)
@@ -237,9 +226,9 @@ def _cache_capacity(state: RocksState) -> int | None:
 def test_tables_with_many_tombstones_are_compacted(
     state: RocksState, keys_at_once: int, *, is_queue: bool
 ) -> None:
-    """Else whoever lists the keys that are left would pass over them, each time anew.
+    """Otherwise every listing would have to skip them.
 
-    Though the past has records of each, and whether the keys were there for long or not.
+    This must work although each deletion adds a history record, for both old and short-lived keys.
     """
     machine = StateMachine(state)
     keys = [b"job%06d" % number for number in range(1000)]
@@ -247,7 +236,7 @@ def test_tables_with_many_tombstones_are_compacted(
     writes = [[Write(key, b"1") for key in group] for group in groups]
     deletions = [[Write(key, None) for key in group] for group in groups]
     interleaved = [commands for both in zip(writes, deletions, strict=True) for commands in both]
-    half = len(interleaved) // 2  # alone, the first table would stay as it is
+    half = len(interleaved) // 2  # a single table would not be compacted
     for entries in (interleaved[:half], interleaved[half:]) if is_queue else (writes, deletions):
         for commands in entries:
             machine.apply([entry_of(machine.applied_index + 1, *commands, has_revisions=True)])
@@ -263,7 +252,6 @@ def test_tables_with_many_tombstones_are_compacted(
 
 
 def test_slices_cover_all_keys_and_have_about_the_requested_size(state: RocksState) -> None:
-    """Compacted one after the other they give back what a deletion frees anywhere."""
     for part in range(8):  # 8 tables, one after the other
         state.write({b"%d-%d" % (part, number): os.urandom(1000) for number in range(100)})
         state.flush()
