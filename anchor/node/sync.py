@@ -67,7 +67,7 @@ class Timer:
         """Start the timer unless it is running."""
         if not self._timer.active:
             # Not ``start``: a timer that has fired before would fire immediately.
-            self._timer.repeated(self._fire)
+            self._timer.again(self._fire)
 
     def _fire(self) -> None:
         self._timer.stop()
