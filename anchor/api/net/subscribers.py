@@ -7,7 +7,6 @@ its slot until its timeout.
 from __future__ import annotations
 
 import select
-import socket
 import time
 from typing import TYPE_CHECKING, Any, Self
 
@@ -16,12 +15,14 @@ from gevent.monkey import get_original
 from anchor.api.http.responses import Problem
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Mapping
 
     from anchor.node.events import Event, Events
 
 MAX_SUBSCRIBERS = 1000
 DISCONNECT_POLL_SECONDS = 2.0  # how often to check whether a client is still connected
+_PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Linux only; elsewhere this relies on POLLHUP
 
 
 class Subscribers:
@@ -73,12 +74,12 @@ class Subscriber:
 
 
 def has_hung_up(sock: socket.socket | None) -> bool:
-    """Return whether the client has disconnected, without consuming any pipelined request."""
+    """Return whether the client has closed the connection, or its sending half.
+
+    This only polls. A TLS stream cannot peek, so any read could consume a pipelined request.
+    """
     if sock is None:
         return False
     poll = get_original("select", "poll")()
-    poll.register(sock.fileno(), select.POLLIN)
-    try:
-        return bool(poll.poll(0)) and not sock.recv(1, socket.MSG_PEEK)
-    except OSError:
-        return True
+    poll.register(sock.fileno(), select.POLLIN | _PEER_CLOSED)
+    return any(events != select.POLLIN for _, events in poll.poll(0))

@@ -14,6 +14,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
+from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS
 from tests.api.serving import Client, Server, say_no_more, serving
 from tests.debian import require_packages
 from tests.security.pki import create_pki
@@ -75,6 +76,21 @@ def test_fast_path_and_gunicorn_requests_share_a_tls_connection(
         assert client.read().body == b"hello"
         assert client.ask(b"GET /livez HTTP/1.0\r\n\r\n").status == 200
         assert client.at_end()
+
+
+@pytest.mark.parametrize("target", [b"/kv/none?", b"/events?"])
+def test_a_request_pipelined_behind_a_long_poll_is_served(
+    server: Server, directory: Path, target: bytes
+) -> None:
+    """The server checks for a disconnect while it waits, which must not consume the request."""
+    with connect(server, client_context(directory)) as client:
+        client.send(
+            b"GET %bwait=%f HTTP/1.1\r\nHost: h\r\n\r\n" % (target, DISCONNECT_POLL_SECONDS + 0.3)
+        )
+        time.sleep(0.3)  # so that the next request is still in the socket during the check
+        client.send(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")
+        client.read()
+        assert client.read().body == b"OK"
 
 
 def test_plain_http_gets_the_https_url_and_is_closed(server: Server) -> None:
