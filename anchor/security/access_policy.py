@@ -4,9 +4,9 @@ A caller is identified by its token, or else by the user in its certificate, or 
 Its permissions are looked up again whenever the access records change, so a revocation applies to
 the next request and to requests that are waiting.
 
-:data:`ROUTE_REQUIREMENTS` lists the requirement of each route, and unlisted routes are denied. Most routes only
-require a known user. The keys that they touch are checked by the store that handlers are given
-(:mod:`anchor.api.auth.authorized_store`), so that no handler can omit the check.
+:data:`ROUTE_REQUIREMENTS` lists the requirement of each route, and unlisted routes are denied. Most
+routes only require a known user. The keys that they touch are checked by the store that handlers
+are given (:mod:`anchor.api.auth.authorized_store`), so that no handler can omit the check.
 """
 
 from __future__ import annotations

@@ -256,8 +256,8 @@ def _check_chain_dates(files: CredentialFiles, ca_pem: str, expiring: ChainCerti
         if expiring.file != files.ca and expiring.expires_at <= time.time():
             _reject(
                 expiring.file,
-                f"its CA certificate ({expiring.subject}) expired on {_format_date(expiring.expires_at)}; "
-                "get a current chain from the issuer",
+                f"its CA certificate ({expiring.subject}) expired on "
+                f"{_format_date(expiring.expires_at)}; get a current chain from the issuer",
             )
         raise
 

@@ -1,6 +1,6 @@
 """Read and write permissions on key ranges. This module is pure.
 
-A grant is a key range (:data:`anchor.fsm.TimeBudget`): a single key or a prefix. Adjacent grants are
+A grant is a key range (:data:`anchor.fsm.KeyRange`): a single key or a prefix. Adjacent grants are
 merged, so a user who may read ``a`` to ``m`` and ``m`` to ``z`` may list ``a`` to ``z``. A
 requested range must lie entirely within the grants; it is never trimmed to fit.
 """

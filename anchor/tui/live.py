@@ -16,7 +16,6 @@ from anchor.tui.model.watcher import KeysChanged, KeyWatch
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-    from types import TracebackType
 
 
 @frozen
@@ -54,12 +53,7 @@ class LiveDashboard:
         self._update_pollers()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._pollers.stop()
         self._key_watch.stop()
         self.queue.close()

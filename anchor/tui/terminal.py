@@ -25,7 +25,6 @@ from anchor.tui.widgets.themes import theme_of, to_ascii
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
-    from types import TracebackType
 
     from anchor.tui.widgets.canvas import Canvas, Cell
 
@@ -76,12 +75,7 @@ class Terminal:
         self._open()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._screen.close()
         with contextlib.suppress(termios.error):  # the terminal may have been closed
             termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._modes)

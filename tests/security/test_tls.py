@@ -32,7 +32,7 @@ def native_socket(sock: green.socket) -> socket.socket:
     return native
 
 
-@pytest.fixture(scope="module", name="loaded")
+@pytest.fixture(scope="module", name="contexts")
 def credentials_of_node1(tmp_path_factory: pytest.TempPathFactory) -> TlsContexts:
     """Create the credentials once per module."""
     directory: Path = tmp_path_factory.mktemp("secure") / "s"
@@ -40,14 +40,14 @@ def credentials_of_node1(tmp_path_factory: pytest.TempPathFactory) -> TlsContext
 
 
 @pytest.fixture(params=["TLSv1.2", "TLSv1.3"])
-def pair(loaded: TlsContexts, request: pytest.FixtureRequest) -> Iterator[Pair]:
+def pair(contexts: TlsContexts, request: pytest.FixtureRequest) -> Iterator[Pair]:
     """Yield a ``TlsStream`` connected to a blocking ``ssl.SSLSocket``."""
     ours, theirs = green.socketpair()
-    context = loaded.to_nodes
+    context = contexts.to_nodes
     context.maximum_version = getattr(ssl.TLSVersion, request.param.replace(".", "_"))
 
     def serve() -> TlsStream:
-        handshake = run_handshake(ours, loaded.for_nodes, ours.recv(RECORD_BYTES))
+        handshake = run_handshake(ours, contexts.for_nodes, ours.recv(RECORD_BYTES))
         return handshake.into_stream(native_socket(ours))[0]
 
     serving = gevent.spawn(serve)

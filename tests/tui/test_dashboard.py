@@ -292,8 +292,8 @@ def test_arrow_keys_recall_earlier_commands() -> None:
         (":member remove nobody", "there is no such member"),
     ],
 )
-def test_an_invalid_command_shows_an_error(typed: str, answer: str) -> None:
-    assert answer in FakeDashboard().type(typed, "enter").text()
+def test_an_invalid_command_shows_an_error(typed: str, message: str) -> None:
+    assert message in FakeDashboard().type(typed, "enter").text()
 
 
 def test_errors_from_the_node_are_shown() -> None:

@@ -199,10 +199,10 @@ def test_an_exception_restores_the_terminal_and_is_readable() -> None:
         ("nonsense", "try TERM=xterm-256color"),
     ],
 )
-def test_an_unsupported_terminal_gets_a_one_line_error_with_a_hint(name: str, why: str) -> None:
+def test_an_unsupported_terminal_gets_a_one_line_error_with_a_hint(name: str, reason: str) -> None:
     with Terminal("dashboard", TERM=name, size=(150, 30)) as terminal:
         assert terminal.end() == 1
-        assert why in terminal.text
+        assert reason in terminal.text
         assert "Try the verbs status and members." in terminal.text
         assert len(terminal.text.split()) < 20
 

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import enum
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from anchor.client import Compacted
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
-    from anchor.client import Entry
-    from anchor.tui.model.client import DashboardClient
+    from anchor.client import Entry, KeyPage
 
 PAGE_VERSIONS, PAGE_BYTES = 10, 1 << 20
 """The limits of one page, because values may be large and there may be thousands of versions."""
@@ -65,7 +64,15 @@ class HistoryPage:
     end: PageEnd
 
 
-def read_back(client: DashboardClient, key: bytes, changed_at: int, known: int = 0) -> HistoryPage:
+class VersionReader(Protocol):
+    """The client calls that reading a history needs."""
+
+    def read_version(self, key: bytes, revision: int) -> KeyVersion: ...
+
+    def keys(self, prefix: bytes, *, limit: int) -> KeyPage: ...
+
+
+def read_back(client: VersionReader, key: bytes, changed_at: int, known: int = 0) -> HistoryPage:
     """Read the versions before ``changed_at`` and after ``known``; raises ClientError."""
     versions: list[KeyVersion] = []
     read_bytes = 0
@@ -85,7 +92,7 @@ def read_back(client: DashboardClient, key: bytes, changed_at: int, known: int =
 
 
 def read_from_now(
-    client: DashboardClient, key: bytes, now: KeyVersion | None, known: KeyVersion | None
+    client: VersionReader, key: bytes, now: KeyVersion | None, known: KeyVersion | None
 ) -> HistoryPage:
     """Read the current version and earlier ones, back to ``known``; raises ClientError.
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from anchor.tui.views.event_list import draw_events
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.cursor import Cursor
-from anchor.tui.widgets.line_input import LineInput
+from anchor.tui.widgets.line_input import FilterInput
 from anchor.tui.widgets.text import format_count
 
 if TYPE_CHECKING:
@@ -33,15 +33,14 @@ class EventsView:
         self._context = context
         self._cursor = Cursor()
         self._at_end = True
-        self._filter = LineInput()
-        self._is_typing = False
+        self._filter = FilterInput()
 
     def draw(self, canvas: Canvas) -> None:
         events = self._filtered()
         if self._at_end:
             self._cursor.row = len(events) - 1
         x = canvas.put(0, 0, "EVENTS", Style.FAINT) + 2
-        if self._is_typing:
+        if self._filter.is_typing:
             self._filter.draw(canvas.part(x, 0, canvas.width - x, 1), 0, "/")
         elif self._filter.text:
             x = canvas.put(x, 0, f"/{self._filter.text}", Style.STRONG) + 2
@@ -67,28 +66,15 @@ class EventsView:
         return [event for event in self._context.model.events if _matches(event, words)]
 
     def press(self, key: str) -> bool:
-        if self._is_typing:
-            self._type(key)
-            return True
-        if key == "/":
-            self._is_typing = True
-            return True
-        if key == "esc" and self._filter.text:
-            self._filter.replace("")
+        was_typing = self._filter.is_typing
+        if self._filter.press(key):
+            self._at_end |= was_typing
             return True
         count_now = len(self._filtered())
         if not self._cursor.press(key, count_now):
             return False
         self._at_end = self._cursor.row >= count_now - 1
         return True
-
-    def _type(self, key: str) -> None:
-        if key in {"esc", "enter"}:
-            self._is_typing = False
-        if key == "esc":
-            self._filter.replace("")
-        self._filter.press(key)
-        self._at_end = True
 
     def click(self, _x: int, y: int) -> None:
         """Move the cursor to the clicked event."""
@@ -97,6 +83,6 @@ class EventsView:
             self._at_end = self._cursor.row >= len(self._filtered()) - 1
 
     def hints(self) -> list[Hint]:
-        if self._is_typing:
+        if self._filter.is_typing:
             return [("↵", "keep"), ("Esc", "all events")]
         return [("/", "filter"), ("G", "newest"), ("j k", "move")]

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.cursor import Cursor
-from anchor.tui.widgets.line_input import LineInput
+from anchor.tui.widgets.line_input import FilterInput
 from anchor.tui.widgets.table import Column, draw_table
 from anchor.tui.widgets.text import UNKNOWN, clip, format_count, format_duration
 
@@ -36,8 +36,7 @@ class LocksView:
         self._has_more = False
         self._message = "reading…"
         self._cursor = Cursor()
-        self._filter = LineInput()
-        self._is_typing = False
+        self._filter = FilterInput()
         self._is_reading = False
         self._read_at = 0.0
         self._next_poll_at = 0.0
@@ -91,25 +90,13 @@ class LocksView:
     # ----------------------------------------------------------------- input
 
     def press(self, key: str) -> bool:
-        if self._is_typing:
-            self._type(key)
-        elif key == "/":
-            self._is_typing = True
-        elif key == "esc" and self._filter.text:
-            self._type(key)
+        if self._filter.press(key):
+            self.refresh()
         elif key in {"enter", "right", "l"}:
             self._open()
         else:
             return self._cursor.press(key, len(self._entries))
         return True
-
-    def _type(self, key: str) -> None:
-        if key in {"esc", "enter"}:
-            self._is_typing = False
-        if key == "esc":
-            self._filter.replace("")
-        self._filter.press(key)
-        self.refresh()
 
     def _open(self) -> None:
         """Show the entry's key. Deleting that key removes the entry from the lock's queue."""
@@ -126,7 +113,7 @@ class LocksView:
         self._cursor.row = index
 
     def hints(self) -> list[Hint]:
-        if self._is_typing:
+        if self._filter.is_typing:
             return [("↵", "keep"), ("Esc", "all locks")]
         return [("↵", "its key"), ("/", "find"), ("j k", "move")]
 
@@ -137,7 +124,7 @@ class LocksView:
         if not self._context.model.is_paused:
             self._poll(self._context.model.now)
         x = canvas.put(0, 0, "LOCKS", Style.FAINT) + 2
-        if self._is_typing:
+        if self._filter.is_typing:
             self._filter.draw(canvas.part(x, 0, canvas.width - x, 1))
         else:
             canvas.put(x, 0, clip(self._filter.text, canvas.width - x), Style.STRONG)

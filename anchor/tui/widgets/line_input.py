@@ -66,3 +66,22 @@ class LineInput:
         end = canvas.put(cursor_x, y, text[self.cursor : self.cursor + 1] or " ")
         canvas.put(end, y, text[self.cursor + 1 :])
         canvas.mark(cursor_x, y, end - cursor_x)
+
+
+class FilterInput(LineInput):
+    """The filter of a list: ``/`` starts typing, Enter keeps the text and Esc clears it."""
+
+    is_typing = False
+
+    def press(self, key: str) -> bool:
+        """Handle a key press; return False if it is meant for the list."""
+        if key == "esc" and (self.is_typing or self.text):
+            self.replace("")
+            self.is_typing = False
+        elif self.is_typing:
+            super().press(key)
+            self.is_typing = key != "enter"
+        else:
+            self.is_typing = key == "/"
+            return self.is_typing
+        return True

@@ -15,11 +15,11 @@ from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import (
     ListQuery,
+    Put,
     Transaction,
     encode_command,
     encode_put,
 )
-from anchor.fsm import Put as Put
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Forbidden, PermissionsChanged

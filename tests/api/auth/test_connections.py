@@ -32,28 +32,28 @@ def status_as(
 
 @pytest.mark.parametrize("via_falcon", [False, True])
 def test_each_request_on_a_connection_is_authorized_by_its_own_token(
-    client: Client, *, odd: bool
+    client: Client, *, via_falcon: bool
 ) -> None:
     """A proxy sends the requests of many users on one connection."""
     for user, other in (("ann", "bob"), ("bob", "ann"), ("ann", "bob")):
-        assert status_as(client, user, f"PUT /kv/{user}/k", "x", via_falcon=odd) == 200
-        assert status_as(client, user, f"GET /kv/{user}/k", via_falcon=odd) == 200
-        assert status_as(client, user, f"GET /kv/{other}/k", via_falcon=odd) == 403
-        assert status_as(client, user, f"PUT /kv/{other}/k", "x", via_falcon=odd) == 403
-        assert status_as(client, "", f"GET /kv/{user}/k", via_falcon=odd) == 401
-        assert status_as(client, user + "x", f"GET /kv/{user}/k", via_falcon=odd) == 401
-        assert status_as(client, "", "GET /livez", via_falcon=odd) == 200
+        assert status_as(client, user, f"PUT /kv/{user}/k", "x", via_falcon=via_falcon) == 200
+        assert status_as(client, user, f"GET /kv/{user}/k", via_falcon=via_falcon) == 200
+        assert status_as(client, user, f"GET /kv/{other}/k", via_falcon=via_falcon) == 403
+        assert status_as(client, user, f"PUT /kv/{other}/k", "x", via_falcon=via_falcon) == 403
+        assert status_as(client, "", f"GET /kv/{user}/k", via_falcon=via_falcon) == 401
+        assert status_as(client, user + "x", f"GET /kv/{user}/k", via_falcon=via_falcon) == 401
+        assert status_as(client, "", "GET /livez", via_falcon=via_falcon) == 200
 
 
 @pytest.mark.parametrize("via_falcon", [False, True])
 def test_etcd_clients_are_denied_with_etcd_errors_on_both_paths(
-    client: Client, *, odd: bool
+    client: Client, *, via_falcon: bool
 ) -> None:
     """They match the text, and decide on retries by the code."""
     for user, code, text in (("", 3, "user name is empty"), ("x", 16, "invalid auth token")):
         lines = ["POST /v3/kv/range HTTP/1.1", "Host: h", "Content-Length: 2"]
         lines += [f"Authorization: {user}"] if user else []
-        lines += ["TE: trailers"] if odd else []
+        lines += ["TE: trailers"] if via_falcon else []
         response = client.ask("\r\n".join([*lines, "", "{}"]).encode())
         message = f"etcdserver: {text}"
         assert response.problem == {"error": message, "message": message, "code": code}

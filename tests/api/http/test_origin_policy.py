@@ -75,8 +75,10 @@ def store() -> FakeStore:
 def node(store: FakeStore) -> TestClient:
     """Return a client of a node with one configured host name and one allowed origin."""
     origin_policy = OriginPolicy(
-        ["Node1.lan", "0.0.0.0"], [TOOLS], lambda: {"a.example", "*.svc.local"}
-    )  # noqa: S104
+        ["Node1.lan", "0.0.0.0"],  # noqa: S104 - only a name
+        [TOOLS],
+        lambda: {"a.example", "*.svc.local"},
+    )
     return TestClient(create_app(store, origin_policy=origin_policy))
 
 

@@ -241,13 +241,13 @@ def test_lines_are_batched_into_entries_of_bounded_size(
     ],
 )
 def test_an_import_stops_at_the_first_invalid_line_and_names_it(
-    store: FakeStore, bad: str, code: str, said: str
+    store: FakeStore, bad: str, code: str, detail: str
 ) -> None:
     client = TestClient(create_app(store, Limits(max_value_bytes=1000)))
     response = import_lines(client, line("1"), line("2"), bad, *(line("3") for _ in range(3000)))
     error = response.json
     assert (error["code"], error["lines_done"]) == (code, 2)
-    assert error["detail"].startswith(said)
+    assert error["detail"].startswith(detail)
     assert set(store.values) == {b"1", b"2"}
 
 

@@ -81,11 +81,11 @@ def test_boms_and_windows_line_endings_are_accepted(body: bytes) -> None:
         (b"app/a\n1\n", 'a line is written {"key": "a", "value": "1"}'),
     ],
 )
-def test_invalid_input_gets_a_hint(body: bytes, said: str) -> None:
+def test_invalid_input_gets_a_hint(body: bytes, hint: str) -> None:
     status, detail = import_body(body)
     assert status == 400
     assert detail.startswith("line 1: it is not ")
-    assert f"; {said}" in detail
+    assert f"; {hint}" in detail
 
 
 @pytest.mark.skipif(not shutil.which("jq"), reason="needs jq")

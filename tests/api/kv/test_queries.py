@@ -136,8 +136,8 @@ def test_since_reports_changes_made_before_the_request(client: TestClient) -> No
 @pytest.mark.parametrize("known", [True, False])
 @pytest.mark.parametrize("happens", ["made", "changed", "deleted", "others change", "the end"])
 def test_a_long_poll_returns_when_its_key_is_created_changed_or_deleted(
-    known: bool, happens: str
-) -> None:  # noqa: FBT001
+    *, known: bool, happens: str
+) -> None:
     """Changes to other keys do not end it."""
     store = FakeStore()
     write = partial(store.write, key=b"k", timeout_seconds=1.0)

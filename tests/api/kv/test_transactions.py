@@ -137,13 +137,13 @@ def test_a_transaction_with_an_idempotency_key_is_applied_once(client: TestClien
     ],
 )
 def test_an_invalid_transaction_is_rejected_with_the_position_of_the_error(
-    client: TestClient, store: FakeStore, fields: dict[str, object], place: str
+    client: TestClient, store: FakeStore, fields: dict[str, object], position: str
 ) -> None:
     client.simulate_put("/kv/a", body=b"before")
     before = store.content()
     response = transact(client, **fields)
     assert response.status_code in {400, 413}
-    assert place in response.json["detail"]
+    assert position in response.json["detail"]
     assert store.content() == before
 
 

@@ -132,10 +132,12 @@ def test_an_invalid_ttl_is_rejected_with_the_valid_range(client: TestClient, ttl
         ("ttl=5s&ttl=6s", "twice"),
     ],
 )
-def test_invalid_expiry_parameters_are_rejected(client: TestClient, query: str, said: str) -> None:
+def test_invalid_expiry_parameters_are_rejected(
+    client: TestClient, query: str, detail: str
+) -> None:
     response = put(client, query)
     assert response.status_code == 400
-    assert said in response.json["detail"]
+    assert detail in response.json["detail"]
     assert client.simulate_get("/kv/k").status_code == 404
 
 

@@ -47,10 +47,10 @@ def samples_with_unreachable(node_id: str, seconds: float, error: str) -> list[S
     ],
 )
 def test_health_and_fault_tolerance(
-    leader_id: str | None, down: dict[str, float], verdict: Health, spare: int
+    leader_id: str | None, down: dict[str, float], health: Health, tolerance: int
 ) -> None:
     cluster = cluster_with(leader_id, **down)
-    assert (cluster.health, cluster.fault_tolerance) == (verdict, spare)
+    assert (cluster.health, cluster.fault_tolerance) == (health, tolerance)
 
 
 def test_a_dead_leader_is_not_shown_as_leader_although_peers_still_name_it() -> None:
@@ -125,8 +125,8 @@ def test_another_node_at_a_members_address_is_not_mistaken_for_it() -> None:
 @pytest.mark.parametrize(
     "response", [{}, {"peers": 7, "disk": [], "term": "x"}, {"peers": [3, {}]}]
 )
-def test_a_status_with_missing_or_mistyped_fields_is_tolerated(answer: dict[str, Any]) -> None:
-    build_cluster([Sample("x", parse_status(answer), NOW)], NOW)
+def test_a_status_with_missing_or_mistyped_fields_is_tolerated(response: dict[str, Any]) -> None:
+    build_cluster([Sample("x", parse_status(response), NOW)], NOW)
 
 
 def test_names_are_sorted_naturally() -> None:

@@ -98,11 +98,11 @@ def test_a_watch_restarts_after_compaction(*, is_at_once: bool) -> None:
     "rejection", [problem(404, "not_found"), problem(503, "upgrade_in_progress")]
 )
 def test_a_node_without_watches_is_retried_after_the_long_delay(
-    refusal: Reply, monkeypatch: pytest.MonkeyPatch
+    rejection: Reply, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watcher, "RETRY_SECONDS", 1000.0)
     monkeypatch.setattr(watcher, "NO_WATCH_SECONDS", 0.001)
-    with watching(refusal, refusal, stream(revision=7)) as (_, log):
+    with watching(rejection, rejection, stream(revision=7)) as (_, log):
         assert log.next() == (None, 7)
 
 

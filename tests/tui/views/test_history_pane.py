@@ -126,6 +126,5 @@ def test_a_revision_has_an_age_only_if_its_creation_was_observed() -> None:
     revision_times = RevisionTimes()
     for revision, now in ((10, 100.0), (10, 105.0), (12, 107.0), (13, 107.5), (50, 300.0)):
         revision_times.record(revision, now)
-    assert [revision_times.age(revision, 310.0) for revision in (9, 10, 11, 12, 13, 20, 50, 51)] == [
-        None, None, 203.0, 203.0, 203.0, None, None, None,
-    ]  # fmt: skip
+    ages = [revision_times.age(revision, 310.0) for revision in (9, 10, 11, 12, 13, 20, 50, 51)]
+    assert ages == [None, None, 203.0, 203.0, 203.0, None, None, None]
