@@ -22,7 +22,7 @@ class NodeError(Exception):
     details: Mapping[str, object] = MappingProxyType({})  # extra fields for the error response
 
 
-class NoLeader(NodeError):  # noqa: N818 - named for what it is
+class NoLeader(NodeError):  # noqa: N818 - named after the condition
     """No leader was known or reachable before the timeout. The request had no effect."""
 
     code = "no_leader"
@@ -30,7 +30,7 @@ class NoLeader(NodeError):  # noqa: N818 - named for what it is
     retryable = True
 
 
-class RequestTimeout(NodeError):  # noqa: N818 - named for what it is
+class RequestTimeout(NodeError):  # noqa: N818 - named after the condition
     """A read or a membership change timed out."""
 
     code = "timeout"
@@ -38,14 +38,14 @@ class RequestTimeout(NodeError):  # noqa: N818 - named for what it is
     retryable = True
 
 
-class CommitUnknown(NodeError):  # noqa: N818 - named for what it is
+class CommitUnknown(NodeError):  # noqa: N818 - named after the condition
     """A write was sent to a leader and its outcome is unknown: it may still be committed."""
 
     code = "commit_unknown"
     status = 504
 
 
-class Overloaded(NodeError):  # noqa: N818 - named for what it is
+class Overloaded(NodeError):  # noqa: N818 - named after the condition
     """The node's queues are full. The request had no effect."""
 
     code = "overloaded"
@@ -53,7 +53,7 @@ class Overloaded(NodeError):  # noqa: N818 - named for what it is
     retryable = True
 
 
-class Stalled(NodeError):  # noqa: N818 - named for what it is
+class Stalled(NodeError):  # noqa: N818 - named after the condition
     """This node cannot apply committed entries, so the client should use another node.
 
     It shares the code of Overloaded, on which every released client tries the next node.
@@ -68,7 +68,7 @@ class StalledWrite(Stalled):
     """A stalled node rejected a write before any leader received it. Nothing was done."""
 
 
-class DiskFull(NodeError):  # noqa: N818 - named for what it is
+class DiskFull(NodeError):  # noqa: N818 - named after the condition
     """This node, or too many members, lack the disk space for a write. It had no effect."""
 
     code = "disk_full"
@@ -76,14 +76,14 @@ class DiskFull(NodeError):  # noqa: N818 - named for what it is
     retryable = True
 
 
-class QuotaExceeded(NodeError):  # noqa: N818 - named for what it is
+class QuotaExceeded(NodeError):  # noqa: N818 - named after the condition
     """The data exceeds the quota. Writes are rejected until keys are deleted."""
 
     code = "quota_exceeded"
     status = 507
 
 
-class Stopping(NodeError):  # noqa: N818 - named for what it is
+class Stopping(NodeError):  # noqa: N818 - named after the condition
     """The node is shutting down. The request had no effect."""
 
     code = "stopping"
@@ -91,14 +91,14 @@ class Stopping(NodeError):  # noqa: N818 - named for what it is
     retryable = True
 
 
-class Removed(NodeError):  # noqa: N818 - named for what it is
+class Removed(NodeError):  # noqa: N818 - named after the condition
     """This node was removed from its cluster, and its data is no longer current."""
 
     code = "removed"
     status = 410
 
 
-class WrongCluster(NodeError):  # noqa: N818 - named for what it is
+class WrongCluster(NodeError):  # noqa: N818 - named after the condition
     """This single node seems to belong to another cluster. The request had no effect.
 
     The condition lasts until an operator acts. It is retryable so that clients try another node.
@@ -109,7 +109,7 @@ class WrongCluster(NodeError):  # noqa: N818 - named for what it is
     retryable = True
 
 
-class Compacted(NodeError):  # noqa: N818 - named for what it is
+class Compacted(NodeError):  # noqa: N818 - named after the condition
     """The requested revision has been compacted."""
 
     code = "compacted"
@@ -120,14 +120,14 @@ class Compacted(NodeError):  # noqa: N818 - named for what it is
         self.details = {"oldest_revision": oldest_revision}
 
 
-class FutureRevision(NodeError):  # noqa: N818 - named for what it is
+class FutureRevision(NodeError):  # noqa: N818 - named after the condition
     """The requested revision does not exist yet."""
 
     code = "future_revision"
     status = 400
 
 
-class PartialBatchError(NodeError):  # noqa: N818 - named for what it is
+class PartialBatchError(NodeError):
     """The command at ``index`` of a batch failed with code ``reason``; others were applied."""
 
     def __init__(self, index: int, reason: int) -> None:
@@ -136,14 +136,14 @@ class PartialBatchError(NodeError):  # noqa: N818 - named for what it is
         self.reason = reason
 
 
-class Unauthenticated(NodeError):  # noqa: N818 - named for what it is
+class Unauthenticated(NodeError):  # noqa: N818 - named after the condition
     """The caller could not be authenticated; the cause is not disclosed. Nothing was done."""
 
     code = "unauthenticated"
     status = 401
 
 
-class Forbidden(NodeError):  # noqa: N818 - named for what it is
+class Forbidden(NodeError):  # noqa: N818 - named after the condition
     """The caller lacks permission. The request had no effect."""
 
     code = "forbidden"
@@ -160,7 +160,7 @@ class ForeignSession(Forbidden):
     code = "session_foreign"
 
 
-class PermissionsChanged(NodeError):  # noqa: N818 - named for what it is
+class PermissionsChanged(NodeError):  # noqa: N818 - named after the condition
     """Permissions changed while the request was queued. It had no effect; authorize it again."""
 
     code = "rights_changed"
@@ -168,7 +168,7 @@ class PermissionsChanged(NodeError):  # noqa: N818 - named for what it is
     retryable = True
 
 
-class UpgradeInProgress(NodeError):  # noqa: N818 - named for what it is
+class UpgradeInProgress(NodeError):  # noqa: N818 - named after the condition
     """Not all members support this feature yet. The request had no effect."""
 
     code = "upgrade_in_progress"

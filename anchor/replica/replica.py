@@ -393,7 +393,7 @@ class Replica:
                 self._dispatch_queued()  # its proposals are sent with the next Ready
             if not self.raft.has_ready():
                 if not is_leader:
-                    self._dispatch_queued()  # last, because the leader is waiting for the responses above
+                    self._dispatch_queued()  # last: the leader is waiting for the responses above
                 if is_spent or (self._is_unfinished and not back_pressure.is_full):
                     return True
                 if self._last_appended:

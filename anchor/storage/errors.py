@@ -41,7 +41,7 @@ class NoLocksError(StorageError):
 
     def __init__(self, path: Path, reason: str) -> None:
         super().__init__(
-            f"{path}: cannot be locked ({reason}), and two nodes in one directory would destroy it; "
+            f"{path}: cannot be locked ({reason}), and two nodes would destroy the directory; "
             "mount its file system with locks, or use another --dir"
         )
 

@@ -57,7 +57,7 @@ class TableLinker:
     def _warn(self, reason: str) -> None:
         if not self.is_copying:
             self._warnings.append(
-                f"{reason}: each snapshot is a copy, which is slow and needs as much space as the data"
+                f"{reason}: each snapshot is a copy, which is slow and as large as the data"
             )
         self.is_copying = True
 

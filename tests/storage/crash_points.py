@@ -1,4 +1,4 @@
-"""Kills a child at every file change: ``python -m tests.storage.crash_points SCENARIO DIRECTORY EVERY``.
+"""Kills a child at each file change. The arguments are SCENARIO, DIRECTORY and EVERY.
 
 It needs ``tests/cluster/dies_at.c`` preloaded. A child runs the scenario and is killed just before
 its nth file change. Another child then opens the directory and checks that everything known to be

@@ -86,7 +86,8 @@ class BackupListing:
 
 def backup_name(cluster_id: str, node_id: str, started_at: datetime) -> str:
     """Return the file name of a backup."""
-    return f"anchor-{cluster_id[:CLUSTER_PREFIX_LENGTH]}-{started_at.strftime(_TIME_FORMAT)}-{node_id}.backup"
+    cluster = cluster_id[:CLUSTER_PREFIX_LENGTH]
+    return f"anchor-{cluster}-{started_at.strftime(_TIME_FORMAT)}-{node_id}.backup"
 
 
 def marker_name(name: str) -> str:

@@ -21,6 +21,7 @@ from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
     from anchor.node.backups.directory import BackupFile
     from anchor.node.dependencies import NodeDependencies
@@ -37,12 +38,12 @@ MAX_CLOCK_SKEW_SECONDS = 600.0  # between nodes that share a directory
 class BackupScheduler:
     """Takes scheduled backups if a directory is configured. Start ``run`` in its own greenlet."""
 
-    def __init__(self, node: Node, parts: NodeDependencies) -> None:
-        self.options = options = parts.backups
-        self.failures = BackupFailures(parts.events, options.directory)
+    def __init__(self, node: Node, deps: NodeDependencies) -> None:
+        self.options = options = deps.backups
+        self.failures = BackupFailures(deps.events, options.directory)
         self._node = node
-        self._parts = parts
-        self._assignment = BackupAssignment(node, parts.transport, options.interval_seconds)
+        self._deps = deps
+        self._assignment = BackupAssignment(node, deps.transport, options.interval_seconds)
         self._launcher = BackupLauncher()
         self._pending_listing: Any = None  # the listing that is running in a native thread
         self._listing = BackupListing()
@@ -103,9 +104,7 @@ class BackupScheduler:
         node, directory = self._node, self.options.directory
         assert directory is not None  # noqa: S101 - ``run`` has checked it
         if self._pending_listing is None:
-            call = partial(
-                _result_or_error, list_backups, directory, node.cluster_id, node.member_id
-            )
+            call = partial(_list_or_error, directory, node.cluster_id, node.member_id)
             self._pending_listing = gevent.get_hub().threadpool.spawn(call)
         self._pending_listing.wait(LIST_TIMEOUT_SECONDS)
         self._next_listing_at = time.monotonic() + min(
@@ -121,7 +120,7 @@ class BackupScheduler:
             return False
         self._store_listing(listing)
         if self.failures.record_success("folder"):
-            self._parts.events.emit("snapshot", f"the backup directory {directory} is usable again")
+            self._deps.events.emit("snapshot", f"the backup directory {directory} is usable again")
         return True
 
     def _store_listing(self, listing: BackupListing) -> None:
@@ -134,7 +133,7 @@ class BackupScheduler:
                 f"found backups that are dated in the future ({len(new)}, up to {max(new)}); they "
                 "count as the oldest and are deleted first. Check the clocks of all nodes"
             )
-            self._parts.events.emit("snapshot", warning, logging.WARNING)
+            self._deps.events.emit("snapshot", warning, logging.WARNING)
 
     # ----------------------------------------------------------------- running tasks
 
@@ -163,8 +162,8 @@ class BackupScheduler:
                 cluster_id=node.cluster_id,
                 node_id=node.member_id,
                 created=now.strftime("%Y-%m-%dT%H:%M:%SZ"),
-                version=self._parts.version,
-                data_directory=str(self._parts.directory.path),
+                version=self._deps.version,
+                data_directory=str(self._deps.directory.path),
                 reserve_bytes=2 * node.space.reserve_bytes,
                 leftovers=self._listing.leftovers,
                 expired=tuple(expired),
@@ -182,7 +181,7 @@ class BackupScheduler:
     def _on_backup_written(self, task: Task, seconds: float, size_bytes: int, index: int) -> None:
         self.failures.record_success("backup")
         message = f"backed up all data as of entry {index} to {task.path} in {seconds:.1f} s"
-        self._parts.events.emit("snapshot", message, backup=str(task.path), size_bytes=size_bytes)
+        self._deps.events.emit("snapshot", message, backup=str(task.path), size_bytes=size_bytes)
 
     def _run_command(self, newest: BackupFile) -> None:
         """Retry the post-backup command for the newest backup. Raises BackupError."""
@@ -197,14 +196,12 @@ class BackupScheduler:
         )
         self._launcher.run(task, lambda _facts: None)
         self.failures.record_success("command")
-        self._parts.events.emit("snapshot", f"ran {options.command[0]} after {newest.path}")
+        self._deps.events.emit("snapshot", f"ran {options.command[0]} after {newest.path}")
 
 
-def _result_or_error(
-    list_directory: Callable[..., BackupListing], *arguments: Any
-) -> BackupListing | OSError:  # noqa: ANN401
+def _list_or_error(directory: Path, cluster_id: str, node_id: str) -> BackupListing | OSError:
     """Return an OSError instead of raising it, because gevent's thread pool would print it."""
     try:
-        return list_directory(*arguments, time.time())
+        return list_backups(directory, cluster_id, node_id, time.time())
     except OSError as error:
         return error

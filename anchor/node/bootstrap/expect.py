@@ -128,18 +128,18 @@ class ExpectBootstrap:
 
     def __init__(
         self,
-        parts: NodeDependencies,
+        deps: NodeDependencies,
         resolve: Callable[[str], Sequence[Sequence[str]]] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._parts = parts
-        self._expect = parts.join_options.bootstrap_expect
+        self._deps = deps
+        self._expect = deps.join_options.bootstrap_expect
         self._resolve = resolve or resolve_peer
         self._clock = clock
         self._logged: set[str] = set()
         self._obstacle, self._obstacle_since = "", 0.0
         self.view: tuple[str, ...] = ()
-        self.others: tuple[str, ...] = tuple(parts.peers)
+        self.others: tuple[str, ...] = tuple(deps.peers)
 
     @property
     def reason(self) -> str:
@@ -148,9 +148,9 @@ class ExpectBootstrap:
 
     def discover(self) -> bool:
         """Run one discovery round; return True if a cluster exists now."""
-        resolved = {peer: self._resolve(peer) for peer in self._parts.peers}
+        resolved = {peer: self._resolve(peer) for peer in self._deps.peers}
         responses = self._identify_all(list(resolved.values()))
-        result = evaluate_round(self._parts.local_member, self._expect, responses)
+        result = evaluate_round(self._deps.local_member, self._expect, responses)
         self.view, self.others = result.view, result.others
         others = [
             identity for address in result.others if (identity := responses[address]) is not None
@@ -181,40 +181,40 @@ class ExpectBootstrap:
 
     def _bootstrap_with(self, others: Sequence[Identification]) -> None:
         """Create the cluster with all these nodes as voters, and start its first election."""
-        parts = self._parts
-        members = {parts.local_member.id: parts.local_member} | {
+        deps = self._deps
+        members = {deps.local_member.id: deps.local_member} | {
             each.member_id: Member(
                 each.member_id, each.address, each.http_address, each.incarnation
             )
             for each in others
         }
-        protocol = min([parts.max_protocol, *(each.newest_protocol for each in others)])
+        protocol = min([deps.max_protocol, *(each.newest_protocol for each in others)])
         initial = Configuration(members, frozenset(members), protocol_version=protocol)
-        cluster_id = write_initial_configuration(parts, initial)
+        cluster_id = write_initial_configuration(deps, initial)
         voters = ", ".join(sorted(members))
-        parts.events.emit("membership", f"bootstrapped cluster {cluster_id} with voters {voters}")
+        deps.events.emit("membership", f"bootstrapped cluster {cluster_id} with voters {voters}")
         # Nodes reject vote requests until they have the cluster id. If one takes longer than this,
         # the election timers take over.
-        deadline = self._clock() + parts.election_timeout_seconds
+        deadline = self._clock() + deps.election_timeout_seconds
         addresses = [other.address for other in others]
-        while parts.raft.term == 1 and self._clock() < deadline:
+        while deps.raft.term == 1 and self._clock() < deadline:
             responses = self._identify_all([[addresses]]).values()
             if all(identity is not None and identity.cluster_id for identity in responses):
                 break
             gevent.sleep(JOINED_POLL_SECONDS)
-        if parts.raft.term == 1:
-            parts.raft.campaign()
+        if deps.raft.term == 1:
+            deps.raft.campaign()
 
     def _copy_initial_configuration(self, others: Iterable[Identification]) -> None:
         """Enter the cluster if another node reports an initial configuration with this node."""
-        parts = self._parts
+        deps = self._deps
         for other in others:
             initial = initial_configuration_of(other)
             if initial is not None and initial.has_incarnation(
-                parts.local_member.id, parts.local_member.incarnation
+                deps.local_member.id, deps.local_member.incarnation
             ):
-                cluster_id = write_initial_configuration(parts, initial)
-                parts.events.emit("membership", f"joined cluster {cluster_id} as an initial voter")
+                cluster_id = write_initial_configuration(deps, initial)
+                deps.events.emit("membership", f"joined cluster {cluster_id} as an initial voter")
                 return
 
     def _log_obstacle(self, obstacle: str) -> None:
@@ -239,32 +239,32 @@ class ExpectBootstrap:
 
     def _identify(self, address: str) -> Identification | None:
         try:
-            return self._parts.transport.identify(address, RPC_TIMEOUT_SECONDS)
+            return self._deps.transport.identify(address, RPC_TIMEOUT_SECONDS)
         except TransportError:
             return None
 
 
-def bootstrap_single_node(parts: NodeDependencies, detail: str) -> None:
+def bootstrap_single_node(deps: NodeDependencies, detail: str) -> None:
     """Bootstrap a cluster with this node as its only member. ``detail`` is added to the event."""
-    local = parts.local_member
+    local = deps.local_member
     configuration = Configuration(
         members={local.id: local},
         voters=frozenset({local.id}),
-        protocol_version=parts.max_protocol,
+        protocol_version=deps.max_protocol,
     )
-    cluster_id = write_initial_configuration(parts, configuration)
-    parts.raft.campaign()
-    parts.events.emit("membership", f"bootstrapped cluster {cluster_id}; {detail}")
+    cluster_id = write_initial_configuration(deps, configuration)
+    deps.raft.campaign()
+    deps.events.emit("membership", f"bootstrapped cluster {cluster_id}; {detail}")
 
 
-def write_initial_configuration(parts: NodeDependencies, initial: Configuration) -> str:
+def write_initial_configuration(deps: NodeDependencies, initial: Configuration) -> str:
     """Make log entry 1 durable and then the cluster id, which is returned."""
-    last_index = parts.raft.bootstrap(initial).last_index
-    while parts.raft.log.persisted_index < last_index:
+    last_index = deps.raft.bootstrap(initial).last_index
+    while deps.raft.log.persisted_index < last_index:
         gevent.sleep(PERSIST_POLL_SECONDS)
     cluster_id = cluster_id_of(initial)
-    gevent.get_hub().threadpool.apply(parts.directory.set_cluster_id, (cluster_id,))
-    parts.transport.set_cluster_id(cluster_id)
+    gevent.get_hub().threadpool.apply(deps.directory.set_cluster_id, (cluster_id,))
+    deps.transport.set_cluster_id(cluster_id)
     return cluster_id
 
 

@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 class BootstrapState:
     """The state of this node's bootstrap, derived from its configuration and its directory."""
 
-    def __init__(self, parts: NodeDependencies, joiner: Joiner) -> None:
-        self._raft = parts.raft
-        self._directory = parts.directory
-        self._expect = parts.join_options.bootstrap_expect
+    def __init__(self, deps: NodeDependencies, joiner: Joiner) -> None:
+        self._raft = deps.raft
+        self._directory = deps.directory
+        self._expect = deps.join_options.bootstrap_expect
         self._joiner = joiner
 
     @property

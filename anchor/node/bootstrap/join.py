@@ -37,25 +37,25 @@ class JoinOptions:
 class Joiner:
     """Sends join requests to the peers. A peer that is not the leader forwards them."""
 
-    def __init__(self, parts: NodeDependencies) -> None:
+    def __init__(self, deps: NodeDependencies) -> None:
         self.reason = ""  # why this node has not been added yet
-        self._parts = parts
-        self._raft = parts.raft
-        self._transport = parts.transport
-        self._directory = parts.directory
-        self._peers = parts.peers
-        local = parts.local_member
+        self._deps = deps
+        self._raft = deps.raft
+        self._transport = deps.transport
+        self._directory = deps.directory
+        self._peers = deps.peers
+        local = deps.local_member
         self._request = JoinRequest(
             local.id,
             local.address,
             local.http_address,
             local.incarnation,
-            voter=not parts.join_options.learner,
-            replace=parts.join_options.replace,
-            replace_lost=parts.join_options.replace_lost,
+            voter=not deps.join_options.learner,
+            replace=deps.join_options.replace,
+            replace_lost=deps.join_options.replace_lost,
         )
         self._expect_bootstrap = (
-            ExpectBootstrap(parts) if parts.join_options.bootstrap_expect else None
+            ExpectBootstrap(deps) if deps.join_options.bootstrap_expect else None
         )
 
     @property
@@ -133,7 +133,7 @@ class Joiner:
                 continue
             if not response.error_code:
                 if not self._directory.identity.cluster_id:
-                    adopt_cluster_id(self._parts, response.cluster_id, response.leader_id)
+                    adopt_cluster_id(self._deps, response.cluster_id, response.leader_id)
                 self.reason = ""
                 return {}
             detail = response.error_detail
@@ -142,8 +142,8 @@ class Joiner:
         return rejections | failures
 
 
-def adopt_cluster_id(parts: NodeDependencies, cluster_id: str, via: str) -> None:
+def adopt_cluster_id(deps: NodeDependencies, cluster_id: str, via: str) -> None:
     """Persist the id of the cluster that has accepted this node."""
-    gevent.get_hub().threadpool.apply(parts.directory.set_cluster_id, (cluster_id,))
-    parts.transport.set_cluster_id(cluster_id)
-    parts.events.emit("membership", f"joined cluster {cluster_id} through {via}")
+    gevent.get_hub().threadpool.apply(deps.directory.set_cluster_id, (cluster_id,))
+    deps.transport.set_cluster_id(cluster_id)
+    deps.events.emit("membership", f"joined cluster {cluster_id} through {via}")

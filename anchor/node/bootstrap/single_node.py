@@ -80,16 +80,14 @@ class ClusterConflict(NamedTuple):
 class SingleNodeGuard:
     """Bootstraps a node without peers, and detects conflicts with another cluster."""
 
-    def __init__(
-        self, parts: NodeDependencies, clock: Callable[[], float] = time.monotonic
-    ) -> None:
-        self._parts = parts
-        self._raft = parts.raft
-        self._transport = parts.transport
-        self._directory = parts.directory
+    def __init__(self, deps: NodeDependencies, clock: Callable[[], float] = time.monotonic) -> None:
+        self._deps = deps
+        self._raft = deps.raft
+        self._transport = deps.transport
+        self._directory = deps.directory
         self._clock = clock
         self._claim_ttl_seconds = max(
-            CLAIM_TTL_SECONDS, CLAIM_TTL_TIMEOUTS * parts.election_timeout_seconds
+            CLAIM_TTL_SECONDS, CLAIM_TTL_TIMEOUTS * deps.election_timeout_seconds
         )
         self._peer_conflict: ClusterConflict | None = None  # set while a peer is in another cluster
         self._logged = ("", False)  # the cluster id and ``is_silent`` of the last warning
@@ -101,7 +99,7 @@ class SingleNodeGuard:
     def may_bootstrap(self) -> bool:
         """Whether this node has neither data nor peers."""
         has_data = self._directory.identity.cluster_id or self._raft.last_log_index
-        return not (self._parts.peers or has_data)
+        return not (self._deps.peers or has_data)
 
     def run(self) -> None:
         """Bootstrap, unless an existing cluster makes contact; then wait to be added to it."""
@@ -109,15 +107,15 @@ class SingleNodeGuard:
             "no peers configured; bootstrapping a new cluster unless an existing one contacts "
             "this node"
         )
-        parts, listen_until = self._parts, self._clock() + LISTEN_SECONDS
+        deps, listen_until = self._deps, self._clock() + LISTEN_SECONDS
         while True:
             claim, has_listened = self._transport.claim, self._clock() >= listen_until
-            step = next_step(claim, parts.local_member.incarnation, has_listened=has_listened)
+            step = next_step(claim, deps.local_member.incarnation, has_listened=has_listened)
             if step is Step.BOOTSTRAP:
-                bootstrap_single_node(parts, f"{parts.local_member.id} is its only member")
+                bootstrap_single_node(deps, f"{deps.local_member.id} is its only member")
                 return
             if step is Step.JOIN and claim is not None:
-                adopt_cluster_id(parts, claim.cluster_id, claim.sender)
+                adopt_cluster_id(deps, claim.cluster_id, claim.sender)
                 return
             gevent.sleep(POLL_SECONDS)
 
@@ -147,7 +145,7 @@ class SingleNodeGuard:
         return bool(self._raft.configuration.members.keys() - {self._raft.id})
 
     def _holds_keys(self) -> bool:
-        self._parts.machine.flush()
+        self._deps.machine.flush()
         return next(list_keys(self._directory.state, ListQuery()), None) is not None
 
     def poll(self) -> None:
@@ -156,10 +154,10 @@ class SingleNodeGuard:
         self.reason = "" if conflict is None or conflict.may_serve else conflict.message
         current = ("", False) if conflict is None else (conflict.cluster_id, conflict.is_silent)
         if conflict is not None and current != self._logged:
-            self._parts.events.emit("membership", conflict.message, logging.WARNING)
+            self._deps.events.emit("membership", conflict.message, logging.WARNING)
         elif self._logged[0] not in {current[0], self._directory.identity.cluster_id}:
             resolved = f"serving clients: the conflict with cluster {self._logged[0]} has ended"
-            self._parts.events.emit("membership", resolved)
+            self._deps.events.emit("membership", resolved)
         self._logged = current
 
     def _find_conflict(self) -> ClusterConflict | None:
@@ -171,7 +169,7 @@ class SingleNodeGuard:
             )
         identity, claim = self._directory.identity, self._transport.claim
         if not identity.cluster_id:
-            if claim is None or self._parts.peers or claim.incarnation == identity.incarnation:
+            if claim is None or self._deps.peers or claim.incarnation == identity.incarnation:
                 return None  # the cluster may be about to add this node
             is_silent = not self._is_fresh(claim)
             message = self._describe_empty_disk(claim, is_silent=is_silent)
@@ -208,10 +206,10 @@ class SingleNodeGuard:
     def _describe_claim(self, claim: Claim) -> str:
         return (
             f"{claim.sender} of cluster {claim.cluster_id} expects {self._raft.id} here, and "
-            f"{self._describe_directory()}: serving only stale reads. To keep this cluster, start this node "
-            f"with another --port, or run `member remove {self._raft.id}` in the other cluster; to "
-            "rejoin the other cluster, move that directory away and start this node once with "
-            f"--replace --peers and the address of {claim.sender}"
+            f"{self._describe_directory()}: serving only stale reads. To keep this cluster, start "
+            f"this node with another --port, or run `member remove {self._raft.id}` in the other "
+            "cluster; to rejoin the other cluster, move that directory away and start this node "
+            f"once with --replace --peers and the address of {claim.sender}"
         )
 
     def _describe_foreign_peer(self, foreign_peer: Identification, *, may_serve: bool) -> str:
@@ -224,8 +222,9 @@ class SingleNodeGuard:
             return f"{prefix}{path} belongs to cluster {cluster_id}: one is in the wrong cluster"
         restriction = "" if may_serve else ": serving only stale reads"
         return (
-            f"{prefix}{self._describe_directory()}{restriction}. To join the others, move that directory away and start "
-            "this node again; to keep this cluster, start it without those --peers"
+            f"{prefix}{self._describe_directory()}{restriction}. To join the others, move that "
+            "directory away and start this node again; to keep this cluster, start it without "
+            "those --peers"
         )
 
     def _describe_directory(self) -> str:

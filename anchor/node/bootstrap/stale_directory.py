@@ -88,16 +88,16 @@ class StaleDirectoryMonitor:
 
     def __init__(
         self,
-        parts: NodeDependencies,
+        deps: NodeDependencies,
         die: Callable[[str], None],
         on_responses: Callable[[list[Identification]], None] = lambda _responses: None,
     ) -> None:
         """``on_responses`` receives the peers' responses of each round."""
-        self._raft = parts.raft
-        self._transport = parts.transport
-        self._directory = parts.directory
-        self._local = parts.local_member
-        self._peers = parts.peers
+        self._raft = deps.raft
+        self._transport = deps.transport
+        self._directory = deps.directory
+        self._local = deps.local_member
+        self._peers = deps.peers
         self._die = die
         self._on_responses = on_responses
 
@@ -207,7 +207,7 @@ def find_duplicate(
 def duplicate_member_message(duplicate: Identification, address: str) -> str:
     """Return the error message for a member that is running twice."""
     return (
-        f"{duplicate.member_id} is already running at {duplicate.address}, and this data directory is a "
-        f"copy of that node's. A member must not run twice: stop that node first, or start "
-        f"{address} with an empty --dir and another --id"
+        f"{duplicate.member_id} is already running at {duplicate.address}, and this data "
+        "directory is a copy of that node's. A member must not run twice: stop that node first, "
+        f"or start {address} with an empty --dir and another --id"
     )

@@ -30,26 +30,26 @@ class DiskSpaceManager:
 
     def __init__(
         self,
-        parts: NodeDependencies,
+        deps: NodeDependencies,
         writes: WriteQueue,
         snapshots: SnapshotManager,
         leader_transfer: LeaderTransfer,
         spawn: Callable[[Callable[[], None]], object],
     ) -> None:
         """``spawn`` runs a slow function in a new greenlet."""
-        machine = parts.machine
+        machine = deps.machine
         self.space = DiskSpaceMonitor(
-            parts.directory, parts.quota_bytes, parts.events, history_bytes=machine.history_bytes
+            deps.directory, deps.quota_bytes, deps.events, history_bytes=machine.history_bytes
         )
         self._machine = machine
-        self._raft = parts.raft
+        self._raft = deps.raft
         self._writes = writes
         self._leader_transfer = leader_transfer
         self._spawn = spawn
-        self._grace_seconds = parts.election_timeout_seconds
+        self._grace_seconds = deps.election_timeout_seconds
         self._history_trimmer = HistoryTrimmer(machine, self.space, writes)
-        self._compactor = StateCompactor(parts.directory, self.space, snapshots, machine)
-        self._reclaimer = SpaceReclaimer(parts.directory, snapshots, self._compactor, machine)
+        self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
+        self._reclaimer = SpaceReclaimer(deps.directory, snapshots, self._compactor, machine)
         self._is_transferring = False
         self._is_cleaning_up = False
         self._snapshots = snapshots

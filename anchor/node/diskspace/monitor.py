@@ -181,12 +181,14 @@ class DiskSpaceMonitor:
         if self.level is FreeSpace.PLENTY:
             self._record_event(f"the disk has enough free space again: {free}")
         elif self.level is FreeSpace.LOW:
-            required_bytes = _mib(self._required_bytes(FreeSpace.PLENTY))
-            message = f"the disk is full: {free}; accepting only deletions until {required_bytes} are free"
+            needed = _mib(self._required_bytes(FreeSpace.PLENTY))
+            message = f"the disk is full: {free}; accepting only deletions until {needed} are free"
             self._record_event(message, logging.WARNING)
         elif self.level is FreeSpace.VOTES_ONLY:
-            required_bytes = _mib(self._required_bytes(FreeSpace.LOW))
-            message = f"the disk is critically full: {free}; rejecting writes until {required_bytes} are free"
+            needed = _mib(self._required_bytes(FreeSpace.LOW))
+            message = (
+                f"the disk is critically full: {free}; rejecting writes until {needed} are free"
+            )
             self._record_event(message, logging.WARNING)
         else:
             message = (

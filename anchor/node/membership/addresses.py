@@ -107,7 +107,7 @@ class AddressAnnouncer:
 
     def __init__(
         self,
-        parts: NodeDependencies,
+        deps: NodeDependencies,
         coordinator: ChangeCoordinator,
         adder: MemberAdder,
         on_override: Callable[[], None],
@@ -116,10 +116,10 @@ class AddressAnnouncer:
         """``on_override`` is called when a member was reached at a new address."""
         self.overrides = AddressOverrides()
         self.reason = ""  # why no peer has reached this node yet, if none has
-        self._parts = parts
-        self._raft = parts.raft
-        self._transport = parts.transport
-        self._local = parts.local_member
+        self._deps = deps
+        self._raft = deps.raft
+        self._transport = deps.transport
+        self._local = deps.local_member
         self._coordinator = coordinator
         self._adder = adder
         self._on_override = on_override
@@ -134,7 +134,7 @@ class AddressAnnouncer:
         if not raft.is_member_of(raft.configuration):
             return  # the join request carries the address
         raft.set_reachable(not self._must_be_found)
-        leaderless_seconds = LEADERLESS_TIMEOUTS * self._parts.election_timeout_seconds
+        leaderless_seconds = LEADERLESS_TIMEOUTS * self._deps.election_timeout_seconds
         started_at = time.monotonic()
         pause_seconds, max_pause_seconds = PAUSE_SECONDS
         while not (self._is_committed() and raft.leader_id) and not raft.is_removed:
@@ -181,7 +181,7 @@ class AddressAnnouncer:
             self.reason = self._describe_failure(results)
             if self.reason not in self._logged:
                 self._logged.add(self.reason)
-                self._parts.events.emit("membership", self.reason, logging.WARNING)
+                self._deps.events.emit("membership", self.reason, logging.WARNING)
 
     def _has_remote_leader(self) -> bool:
         """Return whether another node is the leader and reaches this node."""
@@ -194,7 +194,7 @@ class AddressAnnouncer:
         }
         peers = {
             address
-            for peer in self._parts.peers
+            for peer in self._deps.peers
             for family in resolve_peer(peer)
             for address in family
         }
@@ -219,8 +219,8 @@ class AddressAnnouncer:
         prefix = f"the cluster knows {local.id} at {known}, not at {local.address}, and "
         if not results:
             return (
-                f"{prefix}no node responds at {', '.join(self._peer_addresses())}: start this node with "
-                "--peers set to the members' current addresses"
+                f"{prefix}no node responds at {', '.join(self._peer_addresses())}: start this "
+                "node with --peers set to the members' current addresses"
             )
         if any(result.code == _UNSUPPORTED_CODE for result in results.values()):
             return (

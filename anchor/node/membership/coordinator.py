@@ -47,12 +47,12 @@ RETRY_SECONDS = 0.02  # poll interval while a change is in progress
 class ChangeCoordinator:
     """Makes a change as leader or forwards it to the leader, and waits until it is committed."""
 
-    def __init__(self, node: Node, parts: NodeDependencies) -> None:
+    def __init__(self, node: Node, deps: NodeDependencies) -> None:
         self._node = node
-        self._directory = parts.directory
-        self.raft = parts.raft
-        self.transport = parts.transport
-        self.events = parts.events
+        self._directory = deps.directory
+        self.raft = deps.raft
+        self.transport = deps.transport
+        self.events = deps.events
         self._exclusive = ""  # describes the running change that excludes all others
 
     # ----------------------------------------------------------------- finding the leader

@@ -96,21 +96,21 @@ class DeadMemberRemover:
 
     def __init__(
         self,
-        parts: NodeDependencies,
+        deps: NodeDependencies,
         remover: MemberRemover,
         locate: Callable[[Member], Member],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """``locate`` returns a member with the address to dial."""
         self.removed_count = 0  # by this node
-        self._raft = parts.raft
-        self._transport = parts.transport
-        self._directory = parts.directory
-        self._events = parts.events
+        self._raft = deps.raft
+        self._transport = deps.transport
+        self._directory = deps.directory
+        self._events = deps.events
         self._remover = remover
         self._locate = locate
         self._clock = clock
-        self._after_seconds = parts.remove_dead_after_seconds
+        self._after_seconds = deps.remove_dead_after_seconds
         shortest, longest = POLL_SECONDS_RANGE
         self._poll_seconds = min(longest, max(shortest, self._after_seconds / POLLS_PER_PERIOD))
         self._silence = SilenceTracker(MAX_STEP_POLLS * self._poll_seconds)
@@ -193,7 +193,8 @@ class DeadMemberRemover:
             self._warn_once(f"{member_id} is dead, but removing it failed: {error}")
             return
         self.removed_count += 1
-        message = f"removed dead member {member_id}: no contact for {format_duration(self._after_seconds)}"
+        period = format_duration(self._after_seconds)
+        message = f"removed dead member {member_id}: no contact for {period}"
         self._events.emit("membership", message, logging.WARNING, removed=member_id)
 
     def _warn_once(self, message: str) -> None:

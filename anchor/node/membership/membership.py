@@ -58,44 +58,42 @@ REMOVED_LINGER_SECONDS = 30.0  # how long the transport keeps sending to a remov
 class Membership:
     """Serves membership queries, and delegates each kind of change to its component."""
 
-    def __init__(self, node: Node, parts: NodeDependencies) -> None:
+    def __init__(self, node: Node, deps: NodeDependencies) -> None:
         self._node = node
-        self._raft = parts.raft
-        self._transport = parts.transport
-        self._directory = parts.directory
-        self._events = parts.events
-        self.local = parts.local_member
-        self.corruption_check = CorruptionCheck(
-            parts.raft, parts.machine, parts.transport, node.die
-        )
+        self._raft = deps.raft
+        self._transport = deps.transport
+        self._directory = deps.directory
+        self._events = deps.events
+        self.local = deps.local_member
+        self.corruption_check = CorruptionCheck(deps.raft, deps.machine, deps.transport, node.die)
         self._protocol = ProtocolNegotiator(
-            parts.raft, parts.transport, parts.events, parts.max_protocol
+            deps.raft, deps.transport, deps.events, deps.max_protocol
         )
-        self.joiner = Joiner(parts)
-        self.bootstrap = BootstrapState(parts, self.joiner)
-        self.single_node = SingleNodeGuard(parts)
+        self.joiner = Joiner(deps)
+        self.bootstrap = BootstrapState(deps, self.joiner)
+        self.single_node = SingleNodeGuard(deps)
         self.removal_check = RemovalCheck(
-            parts.raft,
-            parts.transport,
-            parts.local_member,
+            deps.raft,
+            deps.transport,
+            deps.local_member,
             lambda: self.cluster_id,
-            parts.election_timeout_seconds,
-            parts.events,
-            parts.peers,
+            deps.election_timeout_seconds,
+            deps.events,
+            deps.peers,
         )
-        self._election_timeout_seconds = parts.election_timeout_seconds
-        self._coordinator = ChangeCoordinator(node, parts)
-        self.leader_transfer = LeaderTransfer(self._coordinator, parts.election_timeout_seconds)
+        self._election_timeout_seconds = deps.election_timeout_seconds
+        self._coordinator = ChangeCoordinator(node, deps)
+        self.leader_transfer = LeaderTransfer(self._coordinator, deps.election_timeout_seconds)
         coordinator = self._coordinator
         self._remover = MemberRemover(coordinator, self.leader_transfer)
-        replace_check = AutoReplaceCheck(coordinator, parts.election_timeout_seconds)
+        replace_check = AutoReplaceCheck(coordinator, deps.election_timeout_seconds)
         self._adder = MemberAdder(
             coordinator, self._remover, replace_check, lambda: self.cluster_id
         )
         self.addresses = AddressAnnouncer(
-            parts, coordinator, self._adder, self._update_transport, node.die
+            deps, coordinator, self._adder, self._update_transport, node.die
         )
-        self.dead_members = DeadMemberRemover(parts, self._remover, self.addresses.overrides.apply)
+        self.dead_members = DeadMemberRemover(deps, self._remover, self.addresses.overrides.apply)
         self._joint_change = JointChange(
             coordinator, self._adder, self._remover, self.leader_transfer
         )

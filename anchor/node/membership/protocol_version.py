@@ -67,8 +67,9 @@ class ProtocolNegotiator:
         version = configuration.protocol_version
         if version > max(self._pinned_version, self._seen_version):
             message = (
-                f"cannot stay at protocol {self._pinned_version}: the cluster already uses protocol "
-                f"{version}, permanently; versions of anchor that do not support it cannot rejoin"
+                f"cannot stay at protocol {self._pinned_version}: the cluster already uses "
+                f"protocol {version}, permanently; versions of anchor that do not support it "
+                "cannot rejoin"
             )
             self._events.emit("membership", message, logging.WARNING)
         self._seen_version = version
@@ -121,9 +122,9 @@ def check_joiner_protocol(identity: Identification, configuration: Configuration
     """Raise MembershipError if the joining node does not support the cluster's protocol."""
     if identity.newest_protocol < configuration.protocol_version:
         raise MembershipError(
-            f"{identity.member_id} supports protocol {identity.newest_protocol}, but the cluster uses "
-            f"protocol {configuration.protocol_version}: start it with a newer version of anchor "
-            "or without --stay-at-protocol",
+            f"{identity.member_id} supports protocol {identity.newest_protocol}, but the cluster "
+            f"uses protocol {configuration.protocol_version}: start it with a newer version of "
+            "anchor or without --stay-at-protocol",
             UNSUPPORTED_PROTOCOL,
         )
 

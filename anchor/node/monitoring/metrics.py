@@ -40,13 +40,13 @@ def family(name: str, samples: Value | Mapping[Any, Value]) -> Family:
     )
 
 
-def figures_of(node: Node, parts: NodeDependencies) -> list[Family]:
+def figures_of(node: Node, deps: NodeDependencies) -> list[Family]:
     """Read the current value of every node metric, in a few tens of µs."""
     return [
         *_consensus(node),
-        *_requests(node, parts.machine),
-        *_members(node, parts.transport),
-        *_disk(node, parts.directory.log),
+        *_requests(node, deps.machine),
+        *_members(node, deps.transport),
+        *_disk(node, deps.directory.log),
         *_snapshots(node),
         *_backups(node),
     ]

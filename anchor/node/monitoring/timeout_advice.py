@@ -78,7 +78,8 @@ class TimeoutAdvisor:
         return self._warn_once(
             advised,
             f"{slowest} takes {round_trips_ms[slowest]:.0f}ms to respond, too long for an "
-            f"--election-timeout of {_format_duration(self._own_ms)}: set it to {advised} on all members",
+            f"--election-timeout of {_format_duration(self._own_ms)}: set it to {advised} on all "
+            "members",
         )
 
     def _check_peer_timeouts(self, different: Mapping[str, int]) -> str:
@@ -90,8 +91,8 @@ class TimeoutAdvisor:
         )
         return self._warn_once(
             peer_timeouts,
-            f"the --election-timeout is {peer_timeouts} and {_format_duration(self._own_ms)} here: set the same "
-            "value on all members",
+            f"the --election-timeout is {peer_timeouts} and {_format_duration(self._own_ms)} "
+            "here: set the same value on all members",
         )
 
     def _warn_once(self, key: str, advice: str) -> str:

@@ -88,8 +88,8 @@ class BackupReader:
             raise self._error(_NOT_A_BACKUP)
         if format_version != BACKUP_FORMAT:
             raise self._error(
-                f"is a backup of format {format_version}, this version of anchor supports {BACKUP_FORMAT}; "
-                "use the version that made it, or a newer one"
+                f"is a backup of format {format_version}, this version of anchor supports "
+                f"{BACKUP_FORMAT}; use the version that made it, or a newer one"
             )
 
     def _part(self) -> tuple[bytes, bytes]:

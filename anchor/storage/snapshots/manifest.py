@@ -66,7 +66,8 @@ def decode_manifest(path: Path, encoded: bytes) -> SnapshotManifest:
         format_version = int(fields["format"])
         if format_version > SNAPSHOT_FORMAT:
             raise UnsupportedFormatError(
-                f"{path}: has format {format_version}, but this version of anchor supports {SNAPSHOT_FORMAT}"
+                f"{path}: has format {format_version}, but this version of anchor supports "
+                f"{SNAPSHOT_FORMAT}"
             )
         if fields.pop("checksum") != _checksum(fields):
             raise CorruptionError(path, "is damaged: checksum mismatch")

@@ -143,7 +143,7 @@ def test_hung_directory_is_listed_once_and_used_when_it_responds(
 ) -> None:
     harness, responds, calls = make_harness(), threading.Event(), []
 
-    def list_slowly(*arguments: Any) -> BackupListing:  # noqa: ANN401
+    def list_slowly(*arguments: Any) -> BackupListing:
         calls.append(arguments)
         responds.wait()
         return folder.list_backups(*arguments)

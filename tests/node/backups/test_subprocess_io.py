@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.backups import subprocess_io as subprocess_io
+from anchor.node.backups import subprocess_io
 from anchor.node.backups.subprocess_io import ChildProcess
 
 if TYPE_CHECKING:

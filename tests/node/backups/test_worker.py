@@ -45,7 +45,7 @@ def task(tmp_path: Path, state: Path) -> Task:
     )  # fmt: skip
 
 
-def run_and_collect(task: Task, **changes: Any) -> list[dict[str, Any]]:  # noqa: ANN401
+def run_and_collect(task: Task, **changes: Any) -> list[dict[str, Any]]:
     """Run the task with these changes; return its reports, except for the heartbeats."""
     reports: list[dict[str, Any]] = []
     run_task(

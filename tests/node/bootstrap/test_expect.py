@@ -239,7 +239,7 @@ def bootstrap_of(network: Network) -> tuple[ExpectBootstrap, Raft, Disk]:
     """Return the bootstrap of n1, whose one peer name resolves to all nodes."""
     raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
     disk = Disk(raft)
-    parts = SimpleNamespace(
+    deps = SimpleNamespace(
         peers=("anchor:7001",),
         local=N1,
         raft=raft,
@@ -250,7 +250,7 @@ def bootstrap_of(network: Network) -> tuple[ExpectBootstrap, Raft, Disk]:
         max_protocol=NEWEST_PROTOCOL,
         election_timeout_seconds=0.0,
     )
-    return ExpectBootstrap(parts, lambda _peer: NAME), raft, disk  # type: ignore[arg-type]
+    return ExpectBootstrap(deps, lambda _peer: NAME), raft, disk  # type: ignore[arg-type]
 
 
 def persist_forever(raft: Raft) -> None:
@@ -299,7 +299,7 @@ def test_changing_obstacles_are_logged_only_if_they_persist(
     resolutions = iter([[["anchor:7001"]], NAME] * 5 + [NAME])  # that name has no address at first
     bootstrap, _, _ = bootstrap_of(Network({}))
     now = 0.0
-    bootstrap = ExpectBootstrap(bootstrap._parts, lambda _peer: next(resolutions), lambda: now)
+    bootstrap = ExpectBootstrap(bootstrap._deps, lambda _peer: next(resolutions), lambda: now)
     with caplog.at_level("INFO"):
         for _ in range(10):
             assert not bootstrap.discover()

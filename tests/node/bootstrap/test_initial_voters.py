@@ -31,9 +31,9 @@ def directory(tmp_path: Path) -> Iterator[DataDirectory]:
 def bootstrap_of(raft: Raft, directory: DataDirectory, expect: int = 3) -> BootstrapState:
     """Return the bootstrap state of a node that was just started."""
     joining = JoinOptions(bootstrap_expect=expect)
-    parts: Any = SimpleNamespace(raft=raft, directory=directory, join_options=joining)
+    deps: Any = SimpleNamespace(raft=raft, directory=directory, join_options=joining)
     joiner: Any = SimpleNamespace(reason="")
-    bootstrap = BootstrapState(parts, joiner)
+    bootstrap = BootstrapState(deps, joiner)
     bootstrap.configuration_changed()
     return bootstrap
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, cast
 
 import gevent
 
-from anchor.node.bootstrap import join as join
+from anchor.node.bootstrap import join
 from anchor.node.bootstrap.join import Joiner, JoinOptions
 from anchor.node.events import Events
 from anchor.raft import Member
@@ -47,7 +47,7 @@ def test_each_obstacle_is_logged_once_and_reported_until_the_join_succeeds(
         is_removed=False,
         is_in=lambda _configuration: peers.rejections < 0,
     )
-    parts = SimpleNamespace(
+    deps = SimpleNamespace(
         raft=raft,
         transport=peers,
         directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", forgotten="")),
@@ -56,7 +56,7 @@ def test_each_obstacle_is_logged_once_and_reported_until_the_join_succeeds(
         join_options=JoinOptions(replace_lost=True),
         events=Events(),
     )
-    joiner = Joiner(cast("NodeDependencies", parts))
+    joiner = Joiner(cast("NodeDependencies", deps))
     reasons: list[str] = []
     monkeypatch.setattr(join, "WARN_AFTER_SECONDS", -1.0)
     monkeypatch.setattr(gevent, "sleep", lambda _seconds: reasons.append(joiner.reason))

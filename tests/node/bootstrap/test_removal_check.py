@@ -57,7 +57,10 @@ def test_quorum_of_a_committed_configuration_without_the_node_proves_removal() -
         [],
         [report("n1", WITHOUT, 9, committed=True)],
         [report("n1", WITHOUT, 9, committed=False), report("n2", WITHOUT, 9, committed=False)],
-        [report("n1", WITHOUT, 9, committed=True), report("n2", config("n2", "n3"), 12, committed=False)],
+        [
+            report("n1", WITHOUT, 9, committed=True),
+            report("n2", config("n2", "n3"), 12, committed=False),
+        ],
         [report("n1", WITHOUT, 9, committed=True), report("n2", WITHOUT, 7, committed=True)],
         [report("n1", WITHOUT, 9, committed=True), report("n5", WITHOUT, 9, committed=True)],
         [
@@ -165,7 +168,7 @@ class Network:
 
 
 class FakeRaft:
-    """The parts of the Raft core that the check uses."""
+    """The deps of the Raft core that the check uses."""
 
     def __init__(self, configuration: Configuration) -> None:
         self.configuration = self.committed_configuration = configuration

@@ -39,7 +39,7 @@ class World:
         self.events = Events()
         self.machine = TimedMachine(directory.state)
         self.local = Member("n1", "n1:1", incarnation=directory.identity.incarnation)
-        parts: Any = SimpleNamespace(
+        deps: Any = SimpleNamespace(
             raft=self.raft,
             transport=self.transport,
             directory=directory,
@@ -50,7 +50,7 @@ class World:
             election_timeout_seconds=1.0,
             max_protocol=NEWEST_PROTOCOL,
         )
-        self.guard = SingleNodeGuard(parts, self.clock)
+        self.guard = SingleNodeGuard(deps, self.clock)
 
     def clock(self) -> float:
         self.now += 0.5

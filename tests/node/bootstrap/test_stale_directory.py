@@ -146,7 +146,7 @@ def test_running_node_stops_when_a_returning_peer_proves_it_stale(
         raft = SimpleNamespace(
             id="n1", term=TERM, last_log_index=LAST_INDEX, configuration=members(incarnation)
         )
-        parts = SimpleNamespace(
+        deps = SimpleNamespace(
             raft=raft,
             transport=others,
             directory=directory,
@@ -154,7 +154,7 @@ def test_running_node_stops_when_a_returning_peer_proves_it_stale(
             peers=(),
         )
         monitor = StaleDirectoryMonitor(
-            parts, lambda message: deaths.append((message, directory.identity))
+            deps, lambda message: deaths.append((message, directory.identity))
         )  # type: ignore[arg-type]
         running = gevent.spawn(monitor.run)
         with gevent.Timeout(5):

@@ -15,7 +15,7 @@ from anchor.fsm import (
     encode_put,
     revisions_suffix,
 )
-from anchor.node.diskspace import reclaim as reclaim
+from anchor.node.diskspace import reclaim
 from anchor.node.diskspace.compactor import StateCompactor
 from anchor.node.diskspace.reclaim import CHECK_SECONDS, MAX_WAIT_SECONDS, SpaceReclaimer
 from anchor.node.snapshots import snapshots as snapshots_module

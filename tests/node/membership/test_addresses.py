@@ -60,7 +60,7 @@ class Cluster:
         identity = SimpleNamespace(
             cluster_id="c", succeeds="", incarnation=local.incarnation, restored=False
         )
-        parts: Any = SimpleNamespace(
+        deps: Any = SimpleNamespace(
             raft=replica.raft,
             machine=replica.machine,
             transport=FakeTransport(self),
@@ -76,7 +76,7 @@ class Cluster:
         node: Any = SimpleNamespace(
             wake=lambda: None, die=self.fatal_errors.append, check_cluster=lambda: None
         )
-        membership = self.at[address] = Membership(node, parts)
+        membership = self.at[address] = Membership(node, deps)
         membership.configuration_changed(replica.raft.configuration)
         return membership
 

@@ -51,7 +51,7 @@ class Harness:
         transport = membership._transport
         transport.identify = self._identify  # type: ignore[method-assign]
         transport.seconds_since_contact = {}.get  # type: ignore[method-assign,assignment]
-        parts = SimpleNamespace(
+        deps = SimpleNamespace(
             raft=self.leader.raft,
             transport=transport,
             directory=SimpleNamespace(log=self.world.logs["n1"]),
@@ -59,7 +59,7 @@ class Harness:
             remove_dead_after_seconds=DEAD_SECONDS,
         )
         self.remover = DeadMemberRemover(
-            cast("NodeDependencies", parts),
+            cast("NodeDependencies", deps),
             membership._remover,
             lambda member: member,
             lambda: self.now,

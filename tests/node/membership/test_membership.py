@@ -76,7 +76,7 @@ class FakeTransport:
 def membership_of(world: World, member_id: str) -> Membership:
     """Return the ``Membership`` of one replica, with minimal fakes around it."""
     replica = world.replicas[member_id]
-    parts = SimpleNamespace(
+    deps = SimpleNamespace(
         raft=replica.raft,
         machine=replica.machine,
         transport=FakeTransport(world),
@@ -90,7 +90,7 @@ def membership_of(world: World, member_id: str) -> Membership:
         max_protocol=NEWEST_PROTOCOL,
     )
     node = SimpleNamespace(wake=lambda: None, die=print, check_cluster=lambda: None)
-    return Membership(node, parts)  # type: ignore[arg-type]  # see above
+    return Membership(node, deps)  # type: ignore[arg-type]  # see above
 
 
 def join_request(address: str = NEW.address, incarnation: int = 0) -> JoinRequest:

@@ -14,8 +14,7 @@ from anchor.node.membership.protocol_version import (
     check_joiner_protocol,
     unsupported_protocol_message,
 )
-from anchor.raft import Configuration, Member
-from anchor.raft import FreeSpace as FreeSpace
+from anchor.raft import Configuration, FreeSpace, Member
 from anchor.replica.errors import MembershipError
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport import Identification, Unreachable
