@@ -42,7 +42,7 @@ def main(endpoints: str, key: str = "visits", times: str = "100") -> int:
         except CommitUnknown as error:  # no quorum before the deadline
             print(f"the outcome of an increment is unknown: {error}", file=sys.stderr)
             return 1
-    print(f"{key}: we added {len(counts)}, the last of them made it {max(counts)}")
+    print(f"{key}: added {len(counts)}, highest count {max(counts)}")
     return 0
 
 

@@ -52,7 +52,7 @@ async def print_all(endpoints: str, services: list[str]) -> None:
 
     async def print_one(service: str) -> None:
         async for addresses in follow(client, service):
-            print(f"{service}: {', '.join(sorted(addresses)) or 'nobody'}", flush=True)
+            print(f"{service}: {', '.join(sorted(addresses)) or 'none'}", flush=True)
 
     async with aio.Client(endpoints) as client, asyncio.TaskGroup() as tasks:
         for service in services:

@@ -38,7 +38,7 @@ def changes(client: Client, key: str) -> Iterator[Entry | None]:
 
 def report_outage(error: ClientError) -> None:
     """Report why updates are interrupted."""
-    print(f"going on with what we have: {error}", file=sys.stderr, flush=True)
+    print(f"keeping the current configuration: {error}", file=sys.stderr, flush=True)
 
 
 def main(endpoints: str, key: str) -> None:
@@ -51,7 +51,7 @@ def main(endpoints: str, key: str) -> None:
             try:
                 configuration = json.loads(entry.value)
             except ValueError as error:
-                print(f"version {entry.version} is no JSON, ignored: {error}", flush=True)
+                print(f"version {entry.version} is not valid JSON, ignored: {error}", flush=True)
             else:
                 print(f"version {entry.version}: {configuration}", flush=True)
 

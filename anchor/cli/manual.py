@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 DIRECTORY = Path(__file__).parent.parent / "manual"
+FORMER_NAMES = {"packages": "architecture", "promises": "guarantees"}  # `help` still accepts them
 WIDTH = 80
 _MAX_INDENT = 38  # maximum indent of a table's wrapped last column
 

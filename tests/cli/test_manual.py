@@ -72,19 +72,36 @@ def test_every_page_fits_a_terminal(name: str) -> None:
         assert "](" not in line, line
 
 
+# The page names that existed before version 0.3.0.
+EARLIER_PAGES = (
+    "backups", "client", "containers", "errors", "etcd", "flags", "history", "http", "kubernetes",
+    "locks", "membership", "monitoring", "operating", "overload", "packages", "performance",
+    "promises", "security", "systemd",
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("name", EARLIER_PAGES)
+def test_every_earlier_page_name_still_works(name: str) -> None:
+    shown = plan(f"help {name}")
+    assert isinstance(shown, Show)
+    assert shown.is_page
+
+
 def test_help_lists_the_pages_after_the_subcommands() -> None:
     shown = plan("help")
     assert isinstance(shown, Show)
     assert not shown.is_page
-    _, subcommands, pages = re.split(r"^(?:Verbs|Manual), .*\n", shown.text, flags=re.MULTILINE)
+    _, subcommands, pages = re.split(
+        r"^(?:Subcommands|Manual) \(.*\n", shown.text, flags=re.MULTILINE
+    )
     assert "\n  put KEY " in subcommands
     for name, about in manual.pages().items():
         assert re.search(rf"^  {name} +{re.escape(about)}$", pages, re.MULTILINE)
 
 
-@pytest.mark.parametrize("verb", ["get", "member add", "dashboard", "snapshot", "recover"])
-def test_help_subcommand_equals_subcommand_help(verb: str) -> None:
-    assert plan(f"help {verb}") == plan(f"{verb} --help")
+@pytest.mark.parametrize("subcommand", ["get", "member add", "dashboard", "snapshot", "recover"])
+def test_help_subcommand_equals_subcommand_help(subcommand: str) -> None:
+    assert plan(f"help {subcommand}") == plan(f"{subcommand} --help")
 
 
 @pytest.mark.parametrize("name", ["nonsense", "../cli/manual", "member"])
@@ -92,7 +109,7 @@ def test_an_unknown_page_gives_a_one_line_list_of_pages(name: str) -> None:
     error = plan(f"help {name}")
     assert isinstance(error, UsageErrors)
     (line,) = error.lines
-    assert line.startswith(f"help: {name}: is neither a page nor a verb")
+    assert line.startswith(f"help: {name}: unknown page or subcommand")
     assert line.endswith(f"; the pages are {', '.join(manual.pages())}")
 
 
@@ -115,12 +132,12 @@ def on_a_terminal(*arguments: str, **environ: str) -> str:
 
 
 def test_the_pager_is_used_only_on_a_terminal() -> None:
-    shown = on_a_terminal("help", "promises", MANPAGER="", PAGER="sed s/^/paged:/")
-    assert shown.startswith("paged:# Promises")
-    elsewhere = run("help", "promises", MANPAGER="", PAGER="sed s/^/paged:/").stdout.decode()
-    assert elsewhere == f"{manual.page('promises')}\n"
+    shown = on_a_terminal("help", "guarantees", MANPAGER="", PAGER="sed s/^/paged:/")
+    assert shown.startswith("paged:# Guarantees")
+    elsewhere = run("help", "guarantees", MANPAGER="", PAGER="sed s/^/paged:/").stdout.decode()
+    assert elsewhere == f"{manual.page('guarantees')}\n"
 
 
 def test_a_missing_pager_is_skipped() -> None:
-    shown = on_a_terminal("help", "promises", MANPAGER="no-such-pager", PAGER="sed s/^/paged:/")
-    assert shown.startswith("paged:# Promises")
+    shown = on_a_terminal("help", "guarantees", MANPAGER="no-such-pager", PAGER="sed s/^/paged:/")
+    assert shown.startswith("paged:# Guarantees")

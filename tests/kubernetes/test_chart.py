@@ -84,13 +84,13 @@ def rendered() -> dict[str, Release]:
     return releases(CASES)
 
 
-def one(manifests: list[Manifest], kind: str, name: str = "anchor") -> Any:  # noqa: ANN401 - YAML
+def one(manifests: list[Manifest], kind: str, name: str = "anchor") -> Any:
     """Return the only manifest with this kind and name."""
     (found,) = [each for each in manifests if title(each) == f"{kind} {name}"]
     return found
 
 
-def command(manifests: list[Manifest], container: Manifest, pod: str = "anchor-0") -> Any:  # noqa: ANN401
+def command(manifests: list[Manifest], container: Manifest, pod: str = "anchor-0") -> Any:
     """Parse a container's arguments and environment with anchor's own parser."""
     environ = {"POD_NAME": pod, "POD_NAMESPACE": "default"}
     for variable in container.get("env", ()):

@@ -91,7 +91,7 @@ def title(manifest: Manifest) -> str:
     return f"{manifest['kind']} {manifest['metadata']['name']}"
 
 
-def _references(value: Any) -> Iterator[str]:  # noqa: ANN401 - JSON
+def _references(value: Any) -> Iterator[str]:
     """Yield the title of every ConfigMap, Secret and claim that a pod refers to."""
     if isinstance(value, list):
         for each in value:

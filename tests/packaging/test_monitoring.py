@@ -34,7 +34,7 @@ def run_promtool(*arguments: str | Path) -> None:
     assert result.returncode == 0, result.stdout + result.stderr
 
 
-def queries_in(value: Any) -> Iterator[str]:  # noqa: ANN401 - JSON
+def queries_in(value: Any) -> Iterator[str]:
     """Yield all queries of a dashboard, at any depth."""
     if isinstance(value, dict):
         if isinstance(value.get("expr"), str):

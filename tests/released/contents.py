@@ -41,7 +41,7 @@ def contents(directory: DataDirectory) -> Iterator[tuple[object, ...]]:
             yield from records("of the snapshot", state)
     machine = StateMachine(directory.state)
     machine.apply([entry for entry in entries if entry.index > machine.applied_index])
-    machine.write_out()
+    getattr(machine, "flush" if hasattr(machine, "flush") else "write_out")()  # renamed in 0.3.0
     yield from records("of the state", directory.state)
 
 

@@ -32,7 +32,7 @@ def _encoded(text: str) -> str:
     return b64encode(text.encode()).decode()
 
 
-def _post(routes: RouteRecorder, node: NodeProcess, target: str, **content: object) -> Any:  # noqa: ANN401
+def _post(routes: RouteRecorder, node: NodeProcess, target: str, **content: object) -> Any:
     return routes.request(node, "POST", target, json.dumps(content).encode())[1]
 
 

@@ -6,24 +6,33 @@ set of command lines. Later versions may add to it but not remove from it.
 
 from __future__ import annotations
 
+import importlib
 import inspect
 import json
 import re
 import tempfile
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from typing import Any
 
 import anchor.client
 
-# Each version keeps the command-line parser in a different module.
-try:
-    from anchor.cli.parse import plan_for
-except ModuleNotFoundError:
-    try:
-        from anchor.cli.plan import plan_for  # type: ignore[import-not-found,no-redef]
-    except ModuleNotFoundError:
-        from anchor.plan import plan_for  # type: ignore[import-not-found,no-redef]
+# The module and the name of the command-line parser, from the newest version to the oldest.
+PARSERS = (
+    ("anchor.cli.parse", "parse_command_line"),
+    ("anchor.cli.plan", "plan_for"),
+    ("anchor.plan", "plan_for"),
+)
+
+# The names that the releases use for the parser's internal classes and fields.
+RELEASED_NAMES = {
+    "RunSubcommand": "RunVerb",
+    "UsageErrors": "Mistakes",
+    "background": "behind",
+    "connect_timeout_ms": "patience_ms",
+    "subcommand": "verb",
+}
 
 SUBCOMMANDS = (
     "get", "put", "del", "ls", "import", "export", "status", "members", "leader", "dashboard",
@@ -61,7 +70,7 @@ COMMAND_LINES = (
 )  # fmt: skip
 
 
-def signature(function: Any) -> dict[str, object]:  # noqa: ANN401 - any callable
+def signature(function: Any) -> dict[str, object]:
     """Describe the positional parameters, the required ones and the defaults."""
     parameters = [
         each
@@ -100,21 +109,30 @@ HUMAN_READABLE_FIELDS = {"text", "lines", "hint", "warnings"}
 def to_json(value: object) -> object:
     """Convert a plan, or a value inside one, to a JSON type."""
     if is_dataclass(value):
-        fields_ = {each.name: getattr(value, each.name) for each in fields(value)}
-        return {name: value for name, value in fields_.items() if name not in HUMAN_READABLE_FIELDS}
+        names = (each.name for each in fields(value) if each.name not in HUMAN_READABLE_FIELDS)
+        return {RELEASED_NAMES.get(name, name): getattr(value, name) for name in names}
     return dict(value) if isinstance(value, Mapping) else str(value)
 
 
-def parse_command_line(arguments: list[str], environ: Mapping[str, str]) -> dict[str, object]:
+def plan_for(arguments: list[str], environ: Mapping[str, str]) -> object:
+    """Parse a command line with the running version's parser."""
+    for module, name in PARSERS:
+        with suppress(ModuleNotFoundError):
+            return getattr(importlib.import_module(module), name)(arguments, environ, "anchor")
+    raise AssertionError("add this version's parser to PARSERS")
+
+
+def describe_plan(arguments: list[str], environ: Mapping[str, str]) -> dict[str, object]:
     """Return the plan that a command line parses to."""
-    plan = plan_for(arguments, environ, "anchor")
-    return {"kind": type(plan).__name__, "plan": plan}
+    plan = plan_for(arguments, environ)
+    kind = type(plan).__name__
+    return {"kind": RELEASED_NAMES.get(kind, kind), "plan": plan}
 
 
 def flags_in_help() -> set[str]:
     """Return every flag that appears in a help text."""
     plans = [
-        plan_for([*subcommand, "--help"], {}, "anchor")
+        plan_for([*subcommand, "--help"], {})
         for subcommand in ([], *([each] for each in SUBCOMMANDS))
     ]
     return {flag for plan in plans for flag in re.findall(r"--[a-z][a-z-]+", str(plan))}
@@ -127,14 +145,14 @@ def main() -> None:
         file.write(toml)
         file.flush()
         lines = {
-            "all flags": parse_command_line(
+            "all flags": describe_plan(
                 [w for n, v in NODE_FLAGS.items() for w in (f"--{n}", v)], {}
             ),
-            "all variables": parse_command_line(
+            "all variables": describe_plan(
                 [], {f"ANCHOR_{n.upper().replace('-', '_')}": v for n, v in NODE_FLAGS.items()}
             ),
-            "a file": parse_command_line(["--config", file.name], {}),
-            **{line: parse_command_line(line.split(), {}) for line in COMMAND_LINES},
+            "a file": describe_plan(["--config", file.name], {}),
+            **{line: describe_plan(line.split(), {}) for line in COMMAND_LINES},
         }
     names = {name: describe_class(getattr(anchor.client, name)) for name in anchor.client.__all__}
     flags = dict.fromkeys(sorted(flags_in_help()), True)

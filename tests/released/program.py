@@ -49,7 +49,7 @@ class RecordingClient:
     def __getattr__(self, name: str) -> Callable[..., Any]:
         method = getattr(self._client, name)
 
-        def call(*arguments: object, **named: object) -> Any:  # noqa: ANN401 - any result
+        def call(*arguments: object, **named: object) -> Any:
             given = inspect.signature(method).bind(*arguments, **named).arguments
             used.update((name, each) for each in ("", *given))
             result = outcome_of(lambda: method(*arguments, **named))

@@ -85,7 +85,7 @@ class RouteRecorder:
         return headers, body
 
 
-def parse_body(headers: dict[str, str], body: bytes) -> Any:  # noqa: ANN401 - any JSON
+def parse_body(headers: dict[str, str], body: bytes) -> Any:
     """Parse a body as a program would, ignoring human-readable sentences."""
     content_type, text = headers.get("Content-Type", ""), body.decode("latin-1")
     if JSON_LINES in content_type:

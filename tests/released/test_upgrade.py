@@ -45,7 +45,8 @@ def test_rolling_upgrade_and_downgrade_under_load(
                 (three, old, replace),
                 (two, old, restart), (one, old, restart),
                 (one, new, restart), (two, new, restart),
-                (three, new, partial(restart_pinned, released)), (two, old, restart), (two, new, restart),
+                (three, new, partial(restart_pinned, released)),
+                (two, old, restart), (two, new, restart),
             ):  # fmt: skip
                 action(node, version)
                 cluster.wait_until_healthy()

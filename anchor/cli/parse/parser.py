@@ -102,6 +102,7 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
         return _parse_subcommand(subcommand, [*subcommand.split(), "--help"], environ, program)
     pages = manual.pages()
     name = " ".join(words).lower()
+    name = manual.FORMER_NAMES.get(name, name)
     if name in pages:
         return Show(manual.page(name), is_page=True)
     error = f"help: {printable(name, 60)}: unknown page or subcommand{_suggestion(name)}"

@@ -1,0 +1,93 @@
+"""The README's commands work as typed, with the default ports, also after the leader is killed."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.cluster.processes import eventually
+from tests.docs.test_documents import README
+from tests.etcd.real import program
+from tests.packaging.conftest import pyz
+from tests.packaging.containers import OFFLINE
+from tests.tui.terminal import Terminal
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+__all__ = ["pyz"]
+
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root"),
+    pytest.mark.skipif(not shutil.which("curl"), reason="needs curl"),
+]
+
+
+def commands(heading: str) -> list[str]:
+    """Return the shell commands below a heading of the README."""
+    section = README.read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
+    blocks = re.findall(r"^```sh\n(.*?)\n```$", section, re.MULTILINE | re.DOTALL)
+    assert blocks, heading
+    return "\n".join(blocks).splitlines()
+
+
+@pytest.fixture
+def shell(pyz: Path, tmp_path: Path) -> Iterator[list[str]]:
+    """Start the README's cluster in its own network, and return the prefix to run a line there."""
+    build, start = commands("Quick start")[0].split(" && ")
+    assert build == "python3 build_zipapp.py"  # the fixture has done that
+    shutil.copy(pyz, tmp_path / "anchor.pyz")
+    programs = Path(program("etcdctl")).parent
+    environment = [
+        *("env", "--ignore-environment", f"--chdir={tmp_path}", f"HOME={tmp_path}"),
+        *(f"PATH={os.environ['PATH']}:{programs}", "TERM=xterm-256color", "LANG=C.UTF-8"),
+    ]
+    log_path = tmp_path / "cluster.log"
+    with log_path.open("wb") as log:
+        command = [*OFFLINE, *environment, "sh", "-c", f"exec {start}"]
+        cluster = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+    try:
+        eventually("the nodes are ready", lambda: "nodes are ready" in log_path.read_text())
+        yield ["nsenter", f"--target={cluster.pid}", "--net", *environment, "sh", "-c"]
+    finally:
+        cluster.send_signal(signal.SIGINT)
+        cluster.wait(60)
+        print(log_path.read_text())
+
+
+def run_all(shell: list[str], heading: str) -> list[str]:
+    """Run each command of a section in a new shell, and return their outputs."""
+    outputs = []
+    for line in commands(heading):
+        result = subprocess.run([*shell, line], capture_output=True, text=True, check=False)
+        assert result.returncode == 0, (line, result.stdout, result.stderr)
+        outputs.append(result.stdout.strip())
+    return outputs
+
+
+def check_usage(shell: list[str], voters_up: int) -> None:
+    """Run the commands that must work both before and after the failover."""
+    expected = ["OK", "myvalue", "OK", "hello", "greeting\nhello", "locked"]
+    assert run_all(shell, "Read and write keys") == expected
+    (line,) = commands("Open the dashboard")
+    with Terminal(f"exec {line}", command=shell) as terminal:
+        terminal.shows(f"{voters_up} of 3 voters up")
+        terminal.type("q")
+        assert terminal.end() == 0
+
+
+def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[str]) -> None:
+    check_usage(shell, voters_up=3)
+    transferred, _, value, members = run_all(shell, "Kill the leader")
+    assert "node3" in transferred
+    assert value == "myvalue"
+    assert re.search(r"^node[12] +leader ", members, re.MULTILINE), members
+    check_usage(shell, voters_up=2)
