@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 SYSTEM_DIRECTORIES = (
     "tests/benchmarks",
     "tests/etcd/patroni",
+    "tests/fuzzing",
     "tests/kubernetes",
     "tests/mutants",
     "tests/packaging",
