@@ -1,15 +1,67 @@
-"""Fixtures for the real-cluster tests."""
+"""Fixtures for the real-cluster tests, and the choice of running them with or without frontends.
+
+Production nodes have front-end processes from four cores on and none below, so both modes need
+testing. Half of the test modules run with frontends, chosen by a checksum of the file name.
+``TEST_FRONTENDS=all`` or ``none`` forces one mode. A test's own ``--workers`` flag still wins.
+"""
 
 from __future__ import annotations
 
+import os
+import sys
+import zlib
 from typing import TYPE_CHECKING
 
 import pytest
 
+from tests import detours
 from tests.cluster.processes import Cluster, running_cluster
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Generator, Iterator
+    from pathlib import Path
+
+MODE_VARIABLE = "TEST_FRONTENDS"
+
+
+def _frontend_count(module: Path) -> int:
+    """Return the number of frontends per node for the tests of a module."""
+    configured = int(os.environ["ANCHOR_WORKERS"])  # tests/conftest.py sets the default, 0
+    is_chosen = sys.platform == "linux" and zlib.crc32(module.name.encode()) % 2 == 0
+    match os.environ.get(MODE_VARIABLE, ""):
+        case "":
+            return configured or 2 * is_chosen
+        case "all":
+            return configured or 2
+        case "none":
+            return 0
+        case mode:
+            pytest.exit(f"{MODE_VARIABLE} must be 'all' or 'none', not {mode!r}")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def frontend_mode(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Set the mode per module, because the tests of a module can share a cluster."""
+    count = _frontend_count(request.path)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("ANCHOR_WORKERS", str(count))
+        if count:
+            patch.setenv(detours.VARIABLE, "1")  # or the main process would serve a lone client
+        yield
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item,
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add the mode, and the way to try the other one, to the report of a failure."""
+    report = yield
+    if report.failed:
+        count = _frontend_count(item.path)
+        other = "none" if count else "all"
+        text = f"ran with ANCHOR_WORKERS={count}; compare with {MODE_VARIABLE}={other}"
+        report.sections.append(("front-end processes", text))
+    return report
 
 
 @pytest.fixture(scope="module")

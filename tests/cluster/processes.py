@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+ROOT = Path(__file__).resolve().parents[2]
+
 # Timeouts that only a hang exceeds, however busy the machine is.
 READY_SECONDS = 240.0
 RESPONSE_SECONDS = 60.0

@@ -9,15 +9,14 @@ import shlex
 import shutil
 import subprocess
 import textwrap
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import Cluster, command, eventually, running_cluster
+from tests.cluster.processes import ROOT, Cluster, command, eventually, running_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 KEYS = 50
 
 

@@ -8,7 +8,7 @@ import os
 import pty
 import subprocess
 import threading
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -18,6 +18,7 @@ from anchor.storage.backup.file_format import BackupError
 from anchor.storage.backup.reader import BackupReader
 from tests.cluster.processes import (
     READY_SECONDS,
+    ROOT,
     Cluster,
     NodeProcess,
     command,
@@ -26,7 +27,9 @@ from tests.cluster.processes import (
 )
 from tests.ports import free_ports
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+if TYPE_CHECKING:
+    from pathlib import Path
+
 PAIRS = 20
 
 

@@ -21,7 +21,7 @@ from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.writers import PAUSE_SECONDS
-from tests.cluster.processes import READY_SECONDS, eventually
+from tests.cluster.processes import READY_SECONDS, ROOT, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]
-
-ROOT = Path(__file__).resolve().parent.parent.parent
 
 
 def endpoints(cluster: Cluster) -> str:

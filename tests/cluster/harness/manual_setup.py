@@ -8,16 +8,14 @@ import shlex
 import shutil
 import subprocess
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import Cluster, command
+from tests.cluster.processes import ROOT, Cluster, command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-ROOT = Path(__file__).resolve().parent.parent.parent
+    from pathlib import Path
 
 
 @contextmanager

@@ -7,12 +7,12 @@ import json
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.system import failpoints
 from tests.cluster.processes import (
     READY_SECONDS,
+    ROOT,
     Cluster,
     NodeProcess,
     command,
@@ -22,8 +22,8 @@ from tests.cluster.processes import (
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
 FLAGS = ("--replace-lost", "--request-timeout=1s")
 
 

@@ -586,6 +586,7 @@ class Node(Machine):
         raft = self.raft
         return (
             f"{self.id}: {'paused ' if self._pause_count else ''}{raft.role.value} "
-            f"in term {raft.term} of {raft.leader_id}, log {self.disk.first_index()}-{raft.last_log_index}, "
+            f"in term {raft.term} of {raft.leader_id}, "
+            f"log {self.disk.first_index()}-{raft.last_log_index}, "
             f"committed {raft.commit_index}, applied {self.replica.machine.applied_index}"
         )
