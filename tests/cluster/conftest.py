@@ -22,10 +22,15 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MODE_VARIABLE = "TEST_FRONTENDS"
+ALWAYS_WITH_FRONTENDS = "test_frontends.py"
+# These need no privileges or tools, and kill a leader both with and without frontends.
+DEFAULT_TIER = {"test_http_api.py", "test_node_failures.py", ALWAYS_WITH_FRONTENDS}
 
 
 def _frontend_count(module: Path) -> int:
     """Return the number of frontends per node for the tests of a module."""
+    if module.name == ALWAYS_WITH_FRONTENDS:
+        return 2
     configured = int(os.environ["ANCHOR_WORKERS"])  # tests/conftest.py sets the default, 0
     is_chosen = sys.platform == "linux" and zlib.crc32(module.name.encode()) % 2 == 0
     match os.environ.get(MODE_VARIABLE, ""):
@@ -48,6 +53,12 @@ def frontend_mode(request: pytest.FixtureRequest) -> Iterator[None]:
         if count:
             patch.setenv(detours.VARIABLE, "1")  # or the main process would serve a lone client
         yield
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Put all but a few short modules into the system tier."""
+    if item.path.name not in DEFAULT_TIER:
+        item.add_marker("system")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -10,33 +10,42 @@ import argparse
 import random
 import subprocess
 import sys
-from importlib import import_module
 from pathlib import Path
 
 from gevent import monkey
+
+from tests.fuzzing.targets import load_target
 
 TARGETS = {
     "backups": "backup files and their restore",
     "batches": "command batches, forwarded or in the log",
     "calls": "peer messages at a real port",
-    "door": "HTTP/2 and gRPC from etcd clients, at a real server",
+    "credentials": "certificates, tokens, access records and TLS hellos",
     "files": "data directories with one damaged file",
-    "foreign": "files of other tools, for import",
-    "fronts": "HTTP requests to nodes with and without frontends",
-    "hellos": "the first bytes of a connection, with or without TLS",
+    "frontends": "HTTP requests to nodes with and without frontends",
+    "grpc_api": "HTTP/2 and gRPC from etcd clients, at a real server",
+    "handshakes": "the first bytes of a connection, with or without TLS",
+    "imports": "files of other tools, for import",
     "member": "one Raft member that receives faulty messages",
-    "papers": "certificates, tokens, access records and TLS hellos",
     "peers": "HTTP/2 at the peer port, and in responses from peers",
     "records": "stored records that a node reads back",
     "replies": "responses that the Python clients receive",
     "requests": "raw HTTP/1 requests at a real server",
-    "snapshots": "damaged snapshots with valid checksums",
     "routes": "the contents of well-formed HTTP requests",
     "settings": "command lines, environment variables and configuration files",
-    "slander": "stale and foreign Raft messages in a whole cluster",
+    "snapshots": "damaged snapshots with valid checksums",
+    "stale_messages": "stale and foreign Raft messages in a whole cluster",
     "wire": "peer messages, through the codec into the Raft core",
 }
-ON_GEVENT = {"calls", "hellos", "peers"}  # these use the real transport
+ALIASES = {
+    "door": "grpc_api",
+    "foreign": "imports",
+    "fronts": "frontends",
+    "hellos": "handshakes",
+    "papers": "credentials",
+    "slander": "stale_messages",
+}  # former target names, which still work
+ON_GEVENT = {"calls", "handshakes", "peers"}  # these use the real transport
 CACHE_DIRECTORY = Path(__file__).parents[2] / ".cache" / "fuzzing"
 
 
@@ -45,7 +54,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.fuzzing",
         description=__doc__,
-        epilog="\n".join(f"{name:10}{description}" for name, description in TARGETS.items()),
+        epilog="\n".join(f"{name:16}{description}" for name, description in TARGETS.items()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("targets", nargs="*", metavar="TARGET", help="see below; default: all")
@@ -57,11 +66,11 @@ def main() -> int:
         "--alone", action="store_true", help="do not record seeds from a real cluster"
     )
     arguments = parser.parse_args()
-    names = arguments.targets or list(TARGETS)
+    names = [ALIASES.get(name, name) for name in arguments.targets] or list(TARGETS)
     if unknown := set(names) - TARGETS.keys():
         parser.error(f"no such target: {', '.join(sorted(unknown))}")
     if len(names) > 1:  # one process per target
-        options = [option for option in sys.argv[1:] if option not in TARGETS]
+        options = [option for option in sys.argv[1:] if option not in TARGETS | ALIASES]
         return max(run(name, *options) for name in names)
     if ON_GEVENT.intersection(names):
         monkey.patch_all()
@@ -89,7 +98,7 @@ def fuzz(name: str, recorded: Path | None, arguments: argparse.Namespace) -> int
     """Run a campaign or replay one input. Return 1 if any input failed."""
     from tests.fuzzing.campaign import Campaign  # noqa: PLC0415 - after gevent's monkey patching
 
-    with import_module(f"tests.fuzzing.{name}").opened(recorded) as target:
+    with load_target(name, recorded) as target:
         if arguments.replay:
             print(*sorted(target.fuzz(arguments.replay.read_bytes())), sep="\n")
             return 0

@@ -83,7 +83,8 @@ class Campaign:
         self.failures[signature] = path
         print("".join(traceback.format_exception(error)))
         print(
-            f"*** {self.name}: {signature}\n    python -m tests.fuzzing {self.name} --replay {path}\n"
+            f"*** {self.name}: {signature}\n"
+            f"    python -m tests.fuzzing {self.name} --replay {path}\n"
         )
 
     def _shrink(self, data: bytes, signature: str) -> bytes:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 import pytest
@@ -12,7 +11,7 @@ from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 
 from tests.fuzzing.mutators.mutator import Mutator
-from tests.fuzzing.targets import member
+from tests.fuzzing.targets import load_target, member
 
 if TYPE_CHECKING:
     import random
@@ -21,26 +20,26 @@ if TYPE_CHECKING:
 INPUTS = {
     "backups": 200,
     "batches": 1000,
-    "door": 200,
+    "credentials": 300,
     "files": 40,
-    "foreign": 500,
-    "fronts": 100,
+    "frontends": 100,
+    "grpc_api": 200,
+    "imports": 500,
     "member": 200,
-    "papers": 300,
     "records": 1000,
     "replies": 500,
     "requests": 300,
     "routes": 500,
     "settings": 200,
-    "slander": 8,
     "snapshots": 20,
+    "stale_messages": 8,
     "wire": 1000,
 }
 
 
 @pytest.mark.parametrize("name", INPUTS)
 def test_target_raises_only_declared_errors(name: str) -> None:
-    with import_module(f"tests.fuzzing.{name}").opened() as target:
+    with load_target(name) as target:
         mutator = Mutator(target)
 
         @settings(
@@ -69,7 +68,7 @@ def test_entry_truncated_before_its_sync_may_be_acknowledged() -> None:
     assert "follower, AppendEntries: follower" in member.fuzz(scenario)
 
 
-@pytest.mark.parametrize("name", ["calls", "hellos", "peers"])
+@pytest.mark.parametrize("name", ["calls", "handshakes", "peers"])
 def test_port_target_raises_only_declared_errors(name: str) -> None:
     """These need gevent's monkey patching, so they run in a separate process."""
     command = [sys.executable, "-m", "tests.fuzzing", name, "--alone", "--inputs", "600"]

@@ -15,6 +15,7 @@ from tests.simulation.report.shrinking import failure_of
 from tests.simulation.simulation import Simulation
 
 SEEDS = 400
+QUICK_SEEDS = 20  # for the default tier
 SEEDS_PER_TEST = 25
 COVERAGE_SEEDS = 50  # the first seeds are run by the coverage test
 
@@ -62,12 +63,19 @@ def check_seed(seed: int) -> Counter[str]:
     return simulation.counts
 
 
+def test_first_random_runs_violate_no_invariant() -> None:
+    for seed in range(QUICK_SEEDS):
+        check_seed(seed)
+
+
+@pytest.mark.system
 @pytest.mark.parametrize("first", range(COVERAGE_SEEDS, SEEDS, SEEDS_PER_TEST))
 def test_random_runs_violate_no_invariant(first: int) -> None:
     for seed in range(first, first + SEEDS_PER_TEST):
         check_seed(seed)
 
 
+@pytest.mark.system
 @pytest.mark.long
 def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
     counts: Counter[str] = Counter()
@@ -82,10 +90,10 @@ def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
 def test_seed_gives_the_same_run_in_any_process() -> None:
     """No run depends on set order, object addresses or the global random generator."""
     script = (
-        "from tests.simulation.plan import draw\n"
+        "from tests.simulation.plan import generate_plan\n"
         "from tests.simulation.simulation import Simulation\n"
         "for seed in range(8):\n"
-        "    cluster = Simulation(draw(seed)).run().cluster\n"
+        "    cluster = Simulation(generate_plan(seed)).run().cluster\n"
         "    digests = [node.replica.machine.digest for node in cluster.nodes.values()]\n"
         "    print(cluster.trace.checksum, *digests)\n"
     )

@@ -92,7 +92,8 @@ def test_no_lost_write_or_stale_read_with_one_fault_at_a_time(hosts: Hosts, name
     finished = run_round(hosts, name, *(BY_NAME[each] for each in FAULTS[name]))
     assert_passed(finished, hosts)
     if left_out := set(FAULTS[name]) - {fault.name for fault in finished.injected}:
-        pytest.skip(f"passed, but cannot inject: {', '.join(sorted(left_out))}")
+        reasons = {each: BY_NAME[each].kind.unavailable_reason() for each in sorted(left_out)}
+        pytest.skip(f"passed, but could not inject these faults: {reasons}")
 
 
 def test_no_lost_write_or_stale_read_with_concurrent_faults(hosts: Hosts) -> None:
@@ -141,9 +142,9 @@ def test_disks_that_skip_syncs_are_detected(tmp_path: Path) -> None:
 
 TRUSTING_HOLDER = """
 import sys
-from anchor.client import holding
+from anchor.client.core import lock_protocol
 from tests.soak.workloads.lock_holder import main
-holding.SAFE_SHARE = 5.0
+lock_protocol.SAFE_FRACTION = 5.0
 main(*sys.argv[1:])
 """
 

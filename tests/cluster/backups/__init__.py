@@ -1,1 +1,1 @@
-"""Tests of ``anchor.cluster.backups``."""
+"""Backups, restores and disaster recovery."""

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.cluster.clients``."""
+"""What clients see: the HTTP API, the Python clients, locks, large reads and frontends."""

@@ -1,4 +1,7 @@
-"""Clusters with front-end processes behave like clusters without them."""
+"""Clusters with front-end processes behave like clusters without them.
+
+``conftest.py`` always enables frontends for this module, so the imported tests run again with them.
+"""
 
 from __future__ import annotations
 
@@ -17,39 +20,23 @@ from tests.cluster.clients.test_http_api import (  # noqa: F401
     test_status_reports_the_leader_and_replication_progress,
     test_write_through_any_node_is_readable_on_every_other,
 )
-
-# These run here once more, on the cluster below.
 from tests.cluster.failover.test_exactly_once import (  # noqa: F401
     test_write_with_a_lost_response_can_be_retried,
 )
+from tests.cluster.failover.test_node_failures import (  # noqa: F401
+    test_killing_the_leader_or_all_nodes_loses_nothing,
+)
 from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import Cluster, children_of, eventually, running_cluster
-from tests.detours import VARIABLE
+from tests.cluster.processes import Cluster, children_of, eventually
 from tests.kubernetes.clients import Clients
 from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
 
     from tests.cluster.processes import NodeProcess
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="front-end processes require Linux")
-
-
-@pytest.fixture(scope="module", autouse=True)
-def detours() -> Iterator[None]:
-    """Make the front-end processes serve every connection, even with a single client."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv(VARIABLE, "1")
-        yield
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with two front-end processes each."""
-    with running_cluster(tmp_path_factory.mktemp("cluster"), 3, "--workers", "2") as running:
-        yield running
 
 
 def kill_frontend(node: NodeProcess) -> None:
@@ -83,7 +70,7 @@ def test_history_is_linearizable_while_frontends_die_and_leadership_moves(cluste
 
 def test_revoked_token_is_rejected_immediately_by_all_processes(tmp_path: Path) -> None:
     certificates = create_pki(tmp_path / "secure", "node1", "node2", "node3")
-    with running_secure_cluster(certificates, 3, "--workers", "2") as cluster:
+    with running_secure_cluster(certificates, 3) as cluster:
         node, other, _ = cluster.nodes
         created = new_token(node, "bob", "app/")
         by_token = {"Authorization": f"Bearer {created['token']}"}

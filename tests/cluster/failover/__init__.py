@@ -1,1 +1,1 @@
-"""Tests of ``anchor.cluster.failover``."""
+"""Node failures, slow links and clock skew: durability, retries and expiry."""

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.cluster.harness``."""
+"""Load generators, checkers and fault injection for real clusters."""

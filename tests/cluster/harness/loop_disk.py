@@ -14,6 +14,7 @@ from functools import cache
 from pathlib import Path
 
 from tests.cluster.processes import eventually
+from tests.tiers import UNSUPPORTED
 
 # linux/ext4.h: EXT4_IOC_SHUTDOWN, _IOR('X', 125, __u32), and EXT4_GOING_FLAGS_NOLOGFLUSH.
 SHUTDOWN = 2 << 30 | 4 << 16 | ord("X") << 8 | 125
@@ -104,7 +105,7 @@ def unavailable_reason() -> str | None:
         try:
             Disk(Path(directory) / "disk", 4).remove()
         except subprocess.CalledProcessError as error:
-            return f"cannot mount a disk: {error.stderr.strip()}"
+            return f"{UNSUPPORTED}cannot mount a disk: {error.stderr.strip()}"
     return None
 
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Self
 
 from tests.debian import NotFoundError
 from tests.nftables import RulesRejectedError, nft
+from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -98,7 +99,7 @@ def unavailable_reason() -> str | None:
             raise
         return str(error)
     except RulesRejectedError:
-        return "no permission to change the packet filter"
+        return f"{UNSUPPORTED}no permission to change the packet filter"
     return None
 
 

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.cluster.members``."""
+"""Bootstrap, membership changes, and detection of wiped, moved or rolled-back members."""

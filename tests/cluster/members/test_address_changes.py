@@ -44,7 +44,7 @@ def test_all_members_change_addresses_at_once(tmp_path: Path) -> None:
         for node in cluster.nodes:
             eventually(
                 "addresses are updated", lambda node=node: addresses_known_to(node) == expected
-            )  # type: ignore[misc]
+            )
             assert node.request("GET", "/kv/k")[2] == b"v"
 
 

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.cluster.operations``."""
+"""Metrics and systemd integration."""

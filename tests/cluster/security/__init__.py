@@ -1,1 +1,1 @@
-"""Tests of ``anchor.cluster.security``."""
+"""TLS, permissions and session ownership."""

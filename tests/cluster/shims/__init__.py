@@ -12,14 +12,17 @@ from pathlib import Path
 
 import pytest
 
+from tests.tiers import UNSUPPORTED, require_system_tier
+
 
 def compile_shim(name: str, directory: Path) -> Path:
     """Compile ``<name>.c`` and return the library. Skip the test if that is not possible."""
+    require_system_tier("a C compiler")
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
         pytest.skip("no C compiler is installed")
     if sys.platform != "linux":
-        pytest.skip("the shims require Linux")
+        pytest.skip(f"{UNSUPPORTED}the shims require Linux")
     library = directory / f"{name}.so"
     source = Path(__file__).with_name(f"{name}.c")
     subprocess.run([compiler, "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.cluster.storage``."""
+"""Full, failing and hung disks, corruption, snapshots and space reclamation."""

@@ -17,6 +17,7 @@ from anchor.storage.disk_space import BALLAST_FILE, MINIMUM_BYTES
 from tests.cluster.crash import FLAGS, CrashCampaign
 from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually, running_cluster
 from tests.cluster.shims import compile_shim
+from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,7 +32,7 @@ def mounted(path: Path, *options: str) -> Iterator[None]:
     path.mkdir()
     mount = ["mount", *options, str(path)]
     if shutil.which("mount") is None or subprocess.run(mount, check=False).returncode:
-        pytest.skip("no permission to mount a file system")
+        pytest.skip(f"{UNSUPPORTED}cannot mount a file system")
     try:
         yield
     finally:

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.fuzzing.mutators``."""
+"""Generators of new inputs: byte-level, format-aware, and Raft messages."""

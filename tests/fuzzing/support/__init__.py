@@ -1,1 +1,1 @@
-"""Tests of ``anchor.fuzzing.support``."""
+"""Seeds, helper processes and parsers that the targets share."""

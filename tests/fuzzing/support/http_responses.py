@@ -16,7 +16,7 @@ _PATH_SPECIFIC_HEADERS = {"date", "server", "connection", "transfer-encoding"}
 # If a request head has several errors, Gunicorn reports the one that it received first.
 _VARYING = re.compile(rb"[0-9a-f]{32}|[0-9]+|(?<= is malformed: )(?:[^\"\\]|\\.)*")
 
-ERRORS = (Path(__file__).parents[2] / "anchor/manual/errors.md").read_text()
+ERRORS = (Path(__file__).parents[3] / "anchor/manual/errors.md").read_text()
 # The first column of the table has the statuses, the second the codes.
 CODES = {
     code

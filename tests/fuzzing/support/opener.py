@@ -15,7 +15,7 @@ from tests.fuzzing.target import Finding
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 TIMEOUT_SECONDS = 50
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 FLAGS = ("--snapshot-entries", "60", "--election-timeout", "600ms")
-RECORDING_NODE = Path(__file__).with_name("eavesdropper.py")
+RECORDING_NODE = Path(__file__).with_name("recording_node.py")
 
 
 def record(directory: Path) -> None:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from unittest import mock
 
 # replace this directory, whose modules could shadow others
-sys.path[0] = str(Path(__file__).parents[2])
+sys.path[0] = str(Path(__file__).parents[3])
 
 from anchor.__main__ import main
 from anchor.api.server import application as server

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.linearizability.report``."""
+"""Renders violations as text, SVG and HTML."""

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.simulation.faults``."""
+"""The faults and administrative operations that a plan can schedule."""

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.simulation.report``."""
+"""Shrinks a failing plan and renders its last events as text and SVG diagrams."""

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.simulation.scenarios``."""
+"""Scripted runs for known hazards. ``scenario.py`` explains how to write one."""

@@ -1,6 +1,6 @@
 """Regression tests for product bugs that the simulation found, each with its minimal plan.
 
-The plans are spelled out because the plan for a seed changes whenever ``tests/simulation/plan.py`` does.
+The plans are spelled out because the plan for a seed changes with the plan generator.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.simulation.workloads``."""
+"""Simulated clients: key-value, etcd, watch, TTL, lease and lock clients."""

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.simulation.world``."""
+"""The simulated cluster: scheduler, machines, disks, network, nodes and the event trace."""

@@ -63,7 +63,7 @@ class RollbackDetector:
             progress = other.rollback_detector.progress_of(self._node)
             self._node.after(
                 RESPONSE_DELAY_MS, lambda progress=progress: self._on_response(progress)
-            )  # type: ignore[misc]
+            )
         if self._node.raft.role is Role.LEADER:
             self._digests.compare(self._node.raft.configuration.voters)
 

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.soak.checks``."""
+"""Checks of watch events, write counts and lock guarantees at the end of a round."""

@@ -32,7 +32,8 @@ def check_token_order(writes: Iterable[ResourceWrite]) -> list[str]:
             last = highest.setdefault(write.lock, write)
             if write.token < last.token:
                 failures.append(
-                    f"{write.acquisition} wrote with {write.token} after {last.acquisition}: {last.token}"
+                    f"{write.acquisition} wrote with {write.token} "
+                    f"after {last.acquisition}: {last.token}"
                 )
             else:
                 highest[write.lock] = write
@@ -43,12 +44,10 @@ def check_unique_tokens(acquisitions: Iterable[Acquisition]) -> list[str]:
     """Report tokens that were granted twice."""
     failures = []
     owners: dict[tuple[str, int], Acquisition] = {}
-    for acquisition in acquisitions:
-        owner = owners.setdefault((acquisition.lock, acquisition.token), acquisition)
-        if owner is not acquisition:
-            failures.append(
-                f"{owner.name} and {acquisition.name} both had {acquisition.lock} with {acquisition.token}"
-            )
+    for each in acquisitions:
+        owner = owners.setdefault((each.lock, each.token), each)
+        if owner is not each:
+            failures.append(f"{owner.name} and {each.name} both had {each.lock} with {each.token}")
     return failures
 
 
@@ -59,15 +58,15 @@ def check_mutual_exclusion(acquisitions: Iterable[Acquisition]) -> list[str]:
     """
     failures = []
     last: dict[str, Acquisition] = {}
-    for acquisition in sorted(acquisitions, key=lambda acquisition: acquisition.began):
-        before = last.get(acquisition.lock)
-        if before is not None and acquisition.began < before.ended:
-            seconds = before.ended - acquisition.began
+    for each in sorted(acquisitions, key=lambda each: each.began):
+        before = last.get(each.lock)
+        if before is not None and each.began < before.ended:
+            seconds = before.ended - each.began
             failures.append(
-                f"{acquisition.name} had {acquisition.lock} {seconds:.3f} s before {before.name} lost it"
+                f"{each.name} had {each.lock} {seconds:.3f} s before {before.name} lost it"
             )
-        if before is None or acquisition.ended > before.ended:
-            last[acquisition.lock] = acquisition
+        if before is None or each.ended > before.ended:
+            last[each.lock] = each
     return failures
 
 
@@ -75,7 +74,7 @@ def check_holders_accepted(
     acquisitions: Iterable[Acquisition], writes: Iterable[ResourceWrite]
 ) -> list[str]:
     """Report writes that were fenced off while the writer still held the lock."""
-    ended_at = {acquisition.name: acquisition.ended for acquisition in acquisitions}
+    ended_at = {each.name: each.ended for each in acquisitions}
     return [
         f"{write.acquisition} was fenced off with {write.token}, though it had {write.lock}"
         for write in writes
@@ -88,6 +87,6 @@ def check_progress(
 ) -> list[str]:
     """Report locks that no client acquired after ``since``."""
     latest: dict[str, float] = defaultdict(float)
-    for acquisition in acquisitions:
-        latest[acquisition.lock] = max(latest[acquisition.lock], acquisition.began)
+    for each in acquisitions:
+        latest[each.lock] = max(latest[each.lock], each.began)
     return [f"{lock} was not acquired" for lock in locks if latest[lock] <= since]

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.soak.faults``."""
+"""Fault injection. ``catalog.py`` lists the faults, and ``lanes.py`` injects them."""

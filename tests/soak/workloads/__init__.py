@@ -1,1 +1,1 @@
-"""Tests of ``anchor.soak.workloads``."""
+"""The native workloads: key-value clients, watchers, lock holders and TTL services."""

@@ -1,6 +1,6 @@
 """Manages the lock client processes. Each has its own address, so it can be isolated.
 
-:mod:`tests.soak.workloads.lock_holder` is their program, and :mod:`tests.soak.checks.fencing` checks the results.
+:mod:`.lock_holder` is their program, and :mod:`tests.soak.checks.fencing` checks the results.
 """
 
 from __future__ import annotations

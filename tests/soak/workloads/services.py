@@ -45,8 +45,8 @@ class Registration(NamedTuple):
 def check_early_expiry(registrations: Iterable[Registration]) -> list[str]:
     """Report keys that expired before their TTL."""
     return [
-        f"{registration.key} was gone {registration.gone_at - registration.renewed_at:.3f} s after it was written for "
-        f"{registration.ttl_seconds} s"
+        f"{registration.key} was gone {registration.gone_at - registration.renewed_at:.3f} s "
+        f"after it was written for {registration.ttl_seconds} s"
         for registration in registrations
         if registration.gone_at < registration.renewed_at + registration.ttl_seconds
     ]
