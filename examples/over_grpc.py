@@ -51,7 +51,7 @@ def main(address: str) -> None:
         is_free = Compare(key=owner, target=Compare.CREATE, create_revision=0)
         take = RequestOp(request_put=PutRequest(key=owner, value=b"worker 3", lease=lease.ID))
         response = keys.Txn(TxnRequest(compare=[is_free], success=[take]))
-        print("the job is", "ours" if response.succeeded else "somebody else's")
+        print("the job is", "ours" if response.succeeded else "taken")
 
         leases.LeaseRevoke(LeaseRevokeRequest(ID=lease.ID))
 

@@ -87,7 +87,7 @@ class RequestBuffer:
 class Round(NamedTuple):
     """One round of one kind. Unlike the rate, CPU time does not depend on other load."""
 
-    figures: LoadResult
+    load: LoadResult
     cpu_seconds: float  # summed over the three nodes
 
 
@@ -102,12 +102,12 @@ class Total(NamedTuple):
     @classmethod
     def of(cls, turns: list[Round]) -> Total:
         """Sum the rounds. The latencies are the medians over the rounds."""
-        figures = [turn.figures for turn in turns]
-        requests = sum(each.requests for each in figures)
+        loads = [turn.load for turn in turns]
+        requests = sum(each.requests for each in loads)
         return cls(
-            requests / sum(each.requests / each.rate for each in figures),
-            median(each.p50_ms for each in figures),
-            median(each.p99_ms for each in figures),
+            requests / sum(each.requests / each.rate for each in loads),
+            median(each.p50_ms for each in loads),
+            median(each.p99_ms for each in loads),
             1e6 * sum(turn.cpu_seconds for turn in turns) / requests,
         )
 
@@ -129,8 +129,8 @@ def measure(store: Anchor, arguments: argparse.Namespace) -> dict[str, tuple[Tot
         for each in requests[kind]:
             each.fill(int(PREBUILT_PER_SECOND * arguments.seconds))
         before = sum(map(cpu_seconds, store.node_processes()))
-        figures = clients.run(requests[kind], arguments.seconds)
-        return Round(figures, sum(map(cpu_seconds, store.node_processes())) - before)
+        load = clients.run(requests[kind], arguments.seconds)
+        return Round(load, sum(map(cpu_seconds, store.node_processes())) - before)
 
     found = {}
     for kind in KINDS:

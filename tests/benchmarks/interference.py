@@ -134,7 +134,8 @@ def main() -> int:
                     seconds, latencies_ms = measure(cluster.nodes[0].http_port, job)
                     print(
                         f"{job.name:42} {version:6} {seconds:6.2f} s; a write "
-                        f"waits {statistics.median(latencies_ms):6.1f} ms, {max(latencies_ms):6.1f} at most",
+                        f"takes {statistics.median(latencies_ms):6.1f} ms, "
+                        f"{max(latencies_ms):6.1f} at most",
                         flush=True,
                     )
         finally:

@@ -126,9 +126,8 @@ def main() -> int:
     available = {name: result for name in JOBS if (result := stored.get(name))}
     if arguments.list:
         for name in jobs:
-            print(
-                f"{name:20} {f'{available[name].seconds:.0f} s' if name in available else 'missing'}"
-            )
+            duration = f"{available[name].seconds:.0f} s" if name in available else "missing"
+            print(f"{name:20} {duration}")
         return 0
     failed = 0
     for name in jobs:

@@ -14,6 +14,7 @@ from tests.benchmarks.tracing import (
     median_timeline,
     parse_events,
 )
+from tests.tiers import UNSUPPORTED
 
 NODES = {7: "node1", 8: "node1", 9: "node2"}
 FILES = {7: {5: CLIENT, 6: "node2"}, 8: {}, 9: {4: "a peer"}}
@@ -24,7 +25,9 @@ def call(thread: int, microseconds: float, way: str, what: str) -> str:
     return f" {thread} {microseconds / 1e6:.6f}: raw_syscalls:sys_{way}: NR {what}"
 
 
-@pytest.mark.skipif(platform.machine() != "x86_64", reason="the numbers are those of x86_64")
+@pytest.mark.skipif(
+    platform.machine() != "x86_64", reason=f"{UNSUPPORTED}x86_64 system call numbers"
+)
 def test_only_system_calls_that_belong_to_a_write_are_kept() -> None:
     """Failed calls and calls on unrelated files are ignored."""
     lines = [

@@ -28,12 +28,7 @@ def main() -> int:
         command = [str(python), "-m", "tests.kubernetes", *sys.argv[1:]]
         return subprocess.run(command, cwd=ROOT, check=False).returncode
     # These modules need the test environment's packages.
-    from tests.kubernetes import (
-        plain,  # noqa: PLC0415
-        rendering,  # noqa: PLC0415
-        running,  # noqa: PLC0415
-        validation,  # noqa: PLC0415
-    )
+    from tests.kubernetes import plain, rendering, running, validation  # noqa: PLC0415
 
     if arguments.render:
         plain.write(Path(arguments.render))

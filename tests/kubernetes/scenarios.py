@@ -33,9 +33,9 @@ def short(deployment: Deployment) -> str:
     with deployment.clients() as clients:
         deployment.pod(1).delete(0)
         clients.wait_for_progress()
-        deployment.kubernetes.wait_until_ready()  # a rolling update would not wait for lower ordinals
+        deployment.kubernetes.wait_until_ready()  # an update would not wait for lower ordinals
         rolled = deployment.upgrade(settings={"log-level": "debug"})
-    return f"three pods start in {started:.1f} s, are recreated in {rolled:.1f} s; {deployment.summary}"
+    return f"started in {started:.1f} s, recreated in {rolled:.1f} s; {deployment.summary}"
 
 
 @SCENARIOS.add
@@ -47,7 +47,7 @@ def late_dns(deployment: Deployment) -> str:
     logs = [deployment.pod(ordinal).log_path for ordinal in range(3)]
 
     def lines(log: Path) -> int:
-        return log.read_text().count("no address is known yet")
+        return log.read_text().count("cannot resolve")
 
     eventually("every pod logs it", lambda: all(map(lines, logs)), TIMEOUT_SECONDS)
     time.sleep(5)  # the message must not repeat during this time
@@ -177,7 +177,7 @@ def secure(deployment: Deployment) -> str:
         before = deployment.kubernetes.find("Secret", f"{SET}-secure")
         rolled = deployment.upgrade(secure=True, settings={"log-level": "debug"})
         assert deployment.kubernetes.find("Secret", f"{SET}-secure") != before
-    return f"certificates and three pods in {started:.1f} s, recreated in {rolled:.1f} s; {deployment.summary}"
+    return f"started in {started:.1f} s, recreated in {rolled:.1f} s; {deployment.summary}"
 
 
 @SCENARIOS.add

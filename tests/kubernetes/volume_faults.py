@@ -34,7 +34,9 @@ def volume_full(deployment: Deployment) -> str:
     claim = deployment.kubernetes.volumes.claim(VOLUME)
     claim.limit(VOLUME_BYTES)
     filling = claim.directory / "filling"
-    return with_volume_fault(deployment, lambda: fill(filling), filling.unlink, "left on the disk")
+    return with_volume_fault(
+        deployment, lambda: fill(filling), filling.unlink, "the disk is critically full"
+    )
 
 
 @SCENARIOS.add

@@ -174,10 +174,10 @@ def check_subcommands(pyz: Path, port: int) -> None:
         return subprocess.run(command, capture_output=True, text=True, check=False)
 
     for words, status in [
-        (("put", "by-verb", "value"), 0),
-        (("get", "by-verb"), 0),
-        (("del", "by-verb"), 0),
-        (("get", "by-verb"), 3),
+        (("put", "from-cli", "value"), 0),
+        (("get", "from-cli"), 0),
+        (("del", "from-cli"), 0),
+        (("get", "from-cli"), 3),
         (("status",), 0),
         (("members",), 0),
     ]:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from tests.cluster.processes import children_of, eventually
+from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -70,7 +71,7 @@ def why_unavailable() -> str | None:
     if not SYSTEMD.exists():
         return "needs systemd (Debian's package systemd)"
     if not any((path / "cgroup.procs").exists() for path in CGROUPS):
-        return "needs cgroups of version 2"
+        return f"{UNSUPPORTED}cgroup v2"
     return None
 
 

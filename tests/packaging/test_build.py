@@ -47,7 +47,9 @@ def test_an_unwritable_output_is_rejected_before_building(
 
 def test_a_full_disk_is_reported_without_a_traceback() -> None:
     full = "import errno, os; raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))"
-    with pytest.raises(build_zipapp.BuildError, match=r"^the disk is full: make room, or .*$"):
+    with pytest.raises(
+        build_zipapp.BuildError, match=r"^the disk is full: free some space, or .*$"
+    ):
         build_zipapp.run([sys.executable, "-c", full])
 
 

@@ -12,14 +12,16 @@ from pathlib import Path
 import pytest
 
 import build_zipapp
+from tests.conda import require_package
 from tests.packaging.conftest import ROOT, build, serve
 
 SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
+RUNNING = f"3.{sys.version_info.minor}"  # the other tests cover this one
 OLD = ("3.6", "3.7", "3.8", "3.9", "3.10")
 
 
 def find_python(version: str) -> Path:
-    """Find this version on the PATH or in pyenv, or skip the test."""
+    """Find this version on the PATH or in pyenv, or fetch it from conda-forge."""
     name = f"python{version}"
     found = [shutil.which(name)]
     if shutil.which("pyenv"):
@@ -28,14 +30,12 @@ def find_python(version: str) -> Path:
     for python in filter(None, found):
         if subprocess.run([python, "-c", ""], capture_output=True, check=False).returncode == 0:
             return Path(python)
-    pytest.skip(f"there is no Python {version} here")
+    return require_package(f"python={version}") / name
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", SUPPORTED)
+@pytest.mark.parametrize("version", [each for each in SUPPORTED if each != RUNNING])
 def test_a_file_built_with_any_supported_python_serves(version: str, tmp_path: Path) -> None:
-    if version == f"3.{sys.version_info.minor}":
-        pytest.skip("the other tests cover this version")
     python = find_python(version)
     build(ROOT, tmp_path / "anchor.pyz", python)
     serve(python, tmp_path / "anchor.pyz", directory=tmp_path)

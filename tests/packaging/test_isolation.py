@@ -49,7 +49,7 @@ def polluted_interpreter(traps: Path, tmp_path_factory: pytest.TempPathFactory) 
         yield environment / "bin" / "python3"
 
 
-@pytest.mark.parametrize("started", ["by its interpreter", "by itself"])
+@pytest.mark.parametrize("started", ["by its interpreter", "directly"])
 def test_nodes_and_their_children_see_only_the_file(
     pyz: Path, python: Path, traps: Path, tmp_path: Path, started: str
 ) -> None:

@@ -16,7 +16,7 @@ import build_zipapp
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-HINT = "check the network, or set PIP_INDEX_URL to one that answers"
+HINT = "check the network, or set PIP_INDEX_URL to a reachable index"
 
 
 @pytest.fixture(name="index")
@@ -48,9 +48,9 @@ def test_an_unreachable_index_fails_the_build(
     monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 600)  # pip may be slow to start
     url = f"http://me:****@127.0.0.1:{index.getsockname()[1]}/simple"
     index.close()
-    assert install(tmp_path) == f"the package index {url} does not answer: {HINT}"
+    assert install(tmp_path) == f"the package index {url} does not respond: {HINT}"
     messages = capfd.readouterr().err
-    assert messages == f"still waiting for the package index {url}; if in vain, {HINT} …\n"
+    assert messages == f"still waiting for the package index {url}; if this continues, {HINT} …\n"
 
 
 def test_a_hanging_index_is_reported_before_pip_times_out(

@@ -92,7 +92,7 @@ def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
         == "anchor: uninstall: needs root: sudo /usr/local/bin/anchor.pyz uninstall\n"
     )
     failed = machine.run("anchor.pyz", "install", "--id=node2")
-    assert "does not start, and goes on trying: " in failed.stderr
+    assert "failed to start and will keep retrying: " in failed.stderr
     assert "node1" in failed.stderr  # the owner of the data
     run_checked(machine, "anchor.pyz", "install", "--id=node1")
 

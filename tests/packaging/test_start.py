@@ -15,6 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.tiers import UNSUPPORTED
+
 MAX_COLD_SECONDS = 2.0
 MAX_WARM_SECONDS = 0.5
 
@@ -133,7 +135,7 @@ def test_a_noexec_directory_is_skipped(
     mounted.mkdir()
     options = ["-t", "tmpfs", "-o", "noexec,size=100m,mode=700", "none", str(mounted)]
     if subprocess.run(["mount", *options], capture_output=True, check=False).returncode != 0:
-        pytest.skip("mounting a file system is not allowed here")
+        pytest.skip(f"{UNSUPPORTED}mounting a file system")
     try:
         version(pyz, {**bare_environment, "XDG_CACHE_HOME": str(mounted)})
         assert unpacked(mounted / "anchor") == []
@@ -147,7 +149,7 @@ def test_a_full_disk_is_skipped(pyz: Path, bare_environment: Environment, tmp_pa
     mounted.mkdir()
     options = ["-t", "tmpfs", "-o", "size=1m,mode=700", "none", str(mounted)]
     if subprocess.run(["mount", *options], capture_output=True, check=False).returncode != 0:
-        pytest.skip("mounting a file system is not allowed here")
+        pytest.skip(f"{UNSUPPORTED}mounting a file system")
     try:
         version(pyz, {**bare_environment, "XDG_CACHE_HOME": str(mounted)})
     finally:

@@ -1,7 +1,7 @@
 """Deliberate differences from the released versions, each with its reason.
 
-Only corrections of wrong behaviour belong here. Any other change that a program could notice breaks
-compatibility. Additions, such as a new field or flag, need no entry.
+Only corrections of wrong behaviour and reworded messages belong here. Any other change that a
+program could notice breaks compatibility. Additions, such as a new field or flag, need no entry.
 """
 
 from __future__ import annotations
@@ -58,6 +58,13 @@ INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
 }
 """Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
 
+_REWORDED = tuple(
+    Correction(request, "A human-readable message was reworded.", where)
+    for request, where in (
+        ("client.made", "/2"),  # the text of PreconditionFailed
+        ("recover --members one=127.0.0.1:9001 --yes --dir <files>/restored", "/words"),
+    )
+)
 RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": (
         Correction(
@@ -66,7 +73,12 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         ),
         Correction("node2: GET /", "The root was a 404 and now lists the routes."),
         Correction("node2: DELETE /kv", "The route now deletes keys by prefix."),
-    )
+        *_REWORDED,
+    ),
+    "48be48a": (
+        Correction("node2: GET /", "The human-readable index was reworded.", "/body"),
+        *_REWORDED,
+    ),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 

@@ -64,10 +64,12 @@ def test_a_rolled_back_directory_cannot_rejoin_by_downgrading(
             cluster.wait_until_healthy()
             write(leader, b"new")
             cluster.wait_until_caught_up()
-        assert "an older copy that was put back" in refuses_to_start(victim)
+        assert "was rolled back to an older copy" in refuses_to_start(victim)
         victim.sources = sources
         victim.start()
-        eventually("it is out", lambda: "takes part no more" in victim.log_path.read_text())
+        eventually(
+            "the release is rejected", lambda: "takes part no more" in victim.log_path.read_text()
+        )
         victim.kill()
         victim.sources, victim._flags = None, ("--replace",)
         victim.start()

@@ -81,7 +81,7 @@ def test_admin_requests_are_forwarded_between_versions(tmp_path: Path, sources: 
             assert cluster.leader() is other
         new._flags = (secure,)
         restart(new, None)
-        for node, message in (old, "start this node with --secure"), (new, "it does not encrypt"):
+        for node, message in (old, "start this node with --secure"), (new, "does not use TLS"):
             eventually("it logs why", lambda: message in node.log_path.read_text())  # noqa: B023
 
 

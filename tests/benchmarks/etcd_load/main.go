@@ -96,7 +96,7 @@ func connect(count int) []*clientv3.Client {
 	return made
 }
 
-type figures struct {
+type result struct {
 	Requests int64   `json:"requests"`
 	Seconds  float64 `json:"seconds"`
 	Errors   int64   `json:"errors"`
@@ -104,14 +104,14 @@ type figures struct {
 	P99      float64 `json:"p99_ms"`
 }
 
-func report(found figures) {
+func report(found result) {
 	if err := json.NewEncoder(os.Stdout).Encode(found); err != nil {
 		log.Fatal(err)
 	}
 }
 
 // load runs requests on all clients until the deadline.
-func load(all []*clientv3.Client, does request) figures {
+func load(all []*clientv3.Client, does request) result {
 	took := make([][]time.Duration, len(all))
 	var failed int64
 	var running sync.WaitGroup
@@ -135,7 +135,7 @@ func load(all []*clientv3.Client, does request) figures {
 	return summary(took, seconds, failed)
 }
 
-func summary(took [][]time.Duration, seconds float64, failed int64) figures {
+func summary(took [][]time.Duration, seconds float64, failed int64) result {
 	var all []time.Duration
 	for _, each := range took {
 		all = append(all, each...)
@@ -144,12 +144,12 @@ func summary(took [][]time.Duration, seconds float64, failed int64) figures {
 	at := func(share float64) float64 {
 		return all[int(share*float64(len(all)-1))].Seconds() * 1000
 	}
-	return figures{int64(len(all)), seconds, failed, at(0.5), at(0.99)}
+	return result{int64(len(all)), seconds, failed, at(0.5), at(0.99)}
 }
 
 // watch runs writers and counts the events that watchers of all keys receive. The latency is the
 // time from the start of a write to its event.
-func watch() figures {
+func watch() result {
 	watchers, writers := connect(*clients), connect(writersOfWatched)
 	ctx, cancel := context.WithCancel(context.Background())
 	took := make([][]time.Duration, len(watchers))

@@ -121,7 +121,7 @@ class Results:
     def measure(self, name: str) -> Result:
         """Run a job and store its result."""
         job, command = JOBS[name], self._command(name)
-        data = self._directory / f"{name}.figures"
+        data = self._directory / f"{name}.data"
         if job.writes_json:
             command += ["--json", str(data)]
         began = time.monotonic()
