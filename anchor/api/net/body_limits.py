@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import weakref
 from typing import TYPE_CHECKING, Protocol
 
 from gunicorn.http import errors as refused
@@ -40,9 +41,8 @@ class ParserSource:
     def __init__(self, connection: Connection, received: bytes) -> None:
         self._connection = connection
         self._received = received
-        self.head_bytes_left: int | None = connection.connections.limits.max_head_bytes - len(
-            received
-        )
+        limits = connection.connections.limits
+        self.head_bytes_left: int | None = limits.max_head_bytes - len(received)
 
     def recv(self, size: int) -> bytes:
         """Receive up to ``size`` bytes, like ``socket.recv``."""
@@ -67,7 +67,7 @@ class LimitedBody:
 
     def __init__(self, request: Request, connection: Connection) -> None:
         self._inner: _Stream = request.body
-        self._request = request
+        self._request = weakref.proxy(request)  # which refers to this object as its body
         self.connection = connection
         self._limits = connection.connections.limits
         self._expects_continue: bool = request._expected_100_continue  # noqa: SLF001

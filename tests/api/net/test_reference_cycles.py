@@ -1,0 +1,47 @@
+"""Finished requests and closed connections are freed by reference counting.
+
+Cyclic garbage waits for a collection, which stalls the event loop.
+"""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.api.net.test_sockets import get, put, request
+from tests.api.serving import Server, eventually, serving
+
+REQUESTS = {
+    "fast path": get(),
+    "falcon": request("GET", "/livez"),
+    "falcon with a body": put("k", b"v", "TE: trailers"),
+    "error": request("GET", "/nothing"),
+    "long poll": get("k?wait=10ms"),
+    "watch": request("GET", "/watch"),
+    "export": request("GET", "/kv", "Accept: application/x-ndjson"),
+}
+
+
+class GarbageServer(Server):
+    program = "tests.api.net.garbage_server"
+
+
+@pytest.fixture(scope="module")
+def server():
+    with serving(kind=GarbageServer) as running:
+        yield running
+
+
+@pytest.mark.parametrize("name", REQUESTS)
+def test_a_request_and_its_connection_leave_no_cyclic_garbage(server, client, name):
+    def garbage_after_request():
+        with server.client() as other:
+            other.send(REQUESTS[name])
+            assert other.sock.recv(1 << 16)
+        metrics = request("GET", "/metrics")
+        assert eventually(lambda: b"\nanchor_http_connections 1.0" in client.ask(metrics).body)
+        return json.loads(client.ask(request("GET", "/status")).body)
+
+    garbage_after_request()  # the first request imports modules and fills caches
+    assert garbage_after_request() == {}
