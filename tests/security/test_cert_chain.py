@@ -12,8 +12,11 @@ import pytest
 from anchor.security.cert_chain import preload_chain
 from anchor.security.certificates import CertificateAuthority
 from tests.security.pki import intermediate_ca
+from tests.tiers import UNSUPPORTED
 
-pytestmark = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="needs memfd_create")
+pytestmark = pytest.mark.skipif(
+    not hasattr(os, "memfd_create"), reason=f"{UNSUPPORTED}no memfd_create"
+)
 
 
 class RecordingContext(ssl.SSLContext):

@@ -144,7 +144,7 @@ def test_a_world_readable_key_is_rejected(directory: Path) -> None:
 
 
 def test_missing_and_malformed_files_are_named(directory: Path) -> None:
-    for name in ("certificate", "key", "authority"):
+    for name in ("certificate", "key", "ca"):
         files = files_in(directory / "node1")
         path: Path = getattr(files, name)
         content = path.read_bytes()

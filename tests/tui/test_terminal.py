@@ -203,7 +203,7 @@ def test_an_unsupported_terminal_gets_a_one_line_error_with_a_hint(name: str, re
     with Terminal("dashboard", TERM=name, size=(150, 30)) as terminal:
         assert terminal.end() == 1
         assert reason in terminal.text
-        assert "Try the verbs status and members." in terminal.text
+        assert "Use the status and members subcommands instead." in terminal.text
         assert len(terminal.text.split()) < 20
 
 
@@ -211,7 +211,8 @@ def test_running_without_a_terminal_gets_a_one_line_error() -> None:
     result = run("dashboard")
     assert result.returncode == 1
     assert result.stderr.decode() == (
-        "anchor: dashboard: this is not a terminal. Try the verbs status and members.\n"
+        "anchor: dashboard: this is not a terminal. "
+        "Use the status and members subcommands instead.\n"
     )
 
 

@@ -90,7 +90,7 @@ class AuthorizedWatches:
         return self._watches.has_changes_after(revision)
 
     def changes_after(self, revision: int, scope: WatchScope) -> tuple[list[Change], int]:
-        """Read history for a caller that ``follow`` has just authorized."""
+        """Read history for a caller that ``subscribe`` has just authorized."""
         if current_caller.get() is NO_CALLER:
             raise Unauthenticated("the caller is not authenticated")
         return self._watches.changes_after(revision, scope)

@@ -161,7 +161,7 @@ _NULL_FORMAT = _NullFormat()
 
 
 class _ChangeWaiter:
-    """A :class:`anchor.node.watch.fan_out.Follower` that waits for the next change to a key."""
+    """A :class:`anchor.node.watch.fan_out.Subscriber` that waits for the next change to a key."""
 
     def __init__(self, store: Store, key: bytes, revision: int) -> None:
         self._watches = store.watches

@@ -26,7 +26,7 @@ def enable_tcp_keepalive(sock: socket.socket) -> None:
 
 
 class GrpcSocket:
-    """An :class:`anchor.etcd.grpc.Line`."""
+    """An :class:`anchor.etcd.grpc.socket_protocol.ClientSocket`."""
 
     __slots__ = ("_connection", "_connections", "flush_soon", "host", "socket", "user")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 from typing import TYPE_CHECKING
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.api.serving import eventually
@@ -72,6 +73,7 @@ def test_open_connections_and_event_subscribers_are_counted(server: Server, clie
         assert eventually(lambda: all(scrape(client)[name,] == before[name,] + 1 for name in names))
 
 
+@pytest.mark.system
 def test_promtool_accepts_the_metrics(client: Client) -> None:
     text = client.ask(GET % b"/metrics").body
     result = subprocess.run(

@@ -88,6 +88,7 @@ def test_invalid_input_gets_a_hint(body: bytes, hint: str) -> None:
     assert f"; {hint}" in detail
 
 
+@pytest.mark.system
 @pytest.mark.skipif(not shutil.which("jq"), reason="needs jq")
 @pytest.mark.parametrize(
     "body",

@@ -125,6 +125,7 @@ def test_old_versions_and_weak_ciphers_are_rejected(server: Server, directory: P
             pass
 
 
+@pytest.mark.system
 def test_sslscan_finds_no_weakness(server: Server) -> None:
     scanner = require_packages("bookworm", "sslscan") / "usr/bin/sslscan"
     report = subprocess.run(
@@ -142,6 +143,7 @@ def test_sslscan_finds_no_weakness(server: Server) -> None:
     assert {each.get("supported") for each in root.iter("renegotiation")} == {"0"}
 
 
+@pytest.mark.system
 def test_finite_field_groups_are_rejected(server: Server, directory: Path) -> None:
     """Such a handshake would cost 20 ms."""
     if shutil.which("openssl") is None:

@@ -62,7 +62,7 @@ def watching(*replies: Reply) -> Iterator[tuple[FakeNode, ChangeLog]]:
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the retry delays."""
-    for name in ("RETRY_SECONDS", "DEAF_SECONDS"):
+    for name in ("RETRY_SECONDS", "PAUSE_SECONDS"):
         monkeypatch.setattr(watcher, name, 0.001)
 
 
