@@ -118,17 +118,18 @@ transaction's per-operation counts, preceded by their length (2 bytes).
 Modules
 =======
 
-===================  ===========================================================================
-``machine.py``       the state machine
-``commands.py``      command and result types; ``transaction.py``: transactions, their validation
-``apply/``           executes commands: writes, transactions, sessions, expiry, compaction
-``mvcc/``            stores and reads the history
-``encoding/``        the byte formats of commands and records
-``store.py``         the storage protocol
-``write_buffer.py``  buffers changes to the store; ``overlay.py``: iterates over both
-``listing.py``       lists keys; ``locks.py``: lists locks and their waiters
-``errors.py``        fatal errors
-===================  ===========================================================================
+====================  ==========================================================================
+``machine.py``        the state machine; ``reads.py``: its reads of keys, ranges and changes
+``commands.py``       command and result types; ``write_options.py``: the options of a write
+``transaction.py``    transaction types and their validation
+``apply/``            executes commands: writes, transactions, sessions, expiry, compaction
+``mvcc/``             stores and reads the history
+``encoding/``         the byte formats of commands and records
+``store.py``          the storage protocol
+``write_buffer.py``   buffers changes to the store; ``overlay.py``: iterates over both
+``listing.py``        lists keys; ``locks.py``: lists locks and their waiters
+``errors.py``         fatal errors
+====================  ==========================================================================
 """
 
 from __future__ import annotations
@@ -155,15 +156,11 @@ from anchor.fsm.commands import (
     CloseSession,
     Command,
     Compact,
-    Condition,
-    IdempotencyKey,
     KeepAlive,
-    Lifetime,
     OpenSession,
     Result,
     ResultFields,
     SessionResult,
-    SessionSequence,
     SetAccess,
     Status,
     Write,
@@ -172,25 +169,27 @@ from anchor.fsm.commands import (
     result_from_fields,
     session_id,
 )
-from anchor.fsm.encoding.commands import (
+from anchor.fsm.encoding.batches import (
     LIMITS_GRACE_SUFFIX,
     batch_takes_space,
     check_batch,
     clock_suffix,
     decode_batch,
+    encode_batch,
+    keys_written,
+    may_delay,
+    no_history_suffix,
+    revisions_suffix,
+)
+from anchor.fsm.encoding.commands import (
     decode_command,
     decode_write_options,
-    encode_batch,
     encode_command,
     encode_condition,
     encode_dedup,
     encode_write,
     encode_write_options,
-    keys_written,
     lifetime_of_write,
-    may_delay,
-    no_history_suffix,
-    revisions_suffix,
     takes_space,
 )
 from anchor.fsm.encoding.fast_path import (
@@ -242,6 +241,7 @@ from anchor.fsm.transaction import (
     prefix_end,
     written_keys,
 )
+from anchor.fsm.write_options import Condition, IdempotencyKey, Lifetime, SessionSequence
 
 __all__ = [
     "ACCESS_PREFIX",

@@ -1,4 +1,4 @@
-"""The state machine: applies entries atomically and serves reads.
+"""The state machine: applies entries atomically.
 
 Entries are first executed into a :class:`StagedEntries`. The machine's own fields change only after
 the store has accepted all staged changes, so an error leaves everything unchanged.
@@ -14,35 +14,32 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.apply.auth_records import access_records, read_access_version
 from anchor.fsm.apply.batch import EXPIRY_INTERVAL_MS, AppliedEntry, BatchOutcome, StagedEntries
-from anchor.fsm.apply.expiry import NEVER_MS, TtlQueueHead
+from anchor.fsm.apply.context import NEVER_MS
+from anchor.fsm.apply.expiry_index import TtlQueueHead
 from anchor.fsm.apply.history import history_bytes, trimmed_key_range, would_compact
 from anchor.fsm.apply.idempotency import IdempotencySummary
+from anchor.fsm.apply.lease_grace import Grace
 from anchor.fsm.apply.sessions import Sessions
 from anchor.fsm.encoding import records
-from anchor.fsm.encoding.records import AppliedState, KeyValue, Origin
+from anchor.fsm.encoding.records import AppliedState, Origin
 from anchor.fsm.mvcc.reader import HistoryReader
 from anchor.fsm.mvcc.recent_changes import RecentChanges
-from anchor.fsm.overlay import iterate_with_overlay
+from anchor.fsm.reads import KeyReader
 from anchor.fsm.write_buffer import WriteBuffer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from anchor.fsm.commands import Compact
     from anchor.fsm.encoding.records import Expiry
     from anchor.fsm.encoding.session_records import SessionInfo
-    from anchor.fsm.mvcc.records import Change
     from anchor.fsm.store import StateStore
-    from anchor.fsm.transaction import KeyRange
 
 MAX_DIGESTS = 4096
 
 LARGE_ENTRY_PAUSES = 3
 """``apply`` pauses this often for a large entry: after executing it, once without any work, since
 the caller may come back before it has polled its sockets, and after encoding the history."""
-
-MAX_RANGE_KEYS, MAX_RANGE_BYTES = 500, 1 << 20
-"""The most keys and bytes that ``get_range`` returns."""
 
 
 class Position(NamedTuple):
@@ -76,7 +73,7 @@ def _read_configuration(store: StateStore) -> tuple[int, bytes | None]:
 NO_CHANGES: Mapping[bytes, bytes | None] = MappingProxyType({})
 
 
-class StateMachine:
+class StateMachine(KeyReader):
     """Applies the log to a store and reads from it. See :mod:`anchor.fsm`.
 
     Up to ``entries_per_write`` entries are buffered and written to the store together, which is
@@ -118,119 +115,6 @@ class StateMachine:
         self.recent = RecentChanges(applied.revision)
         self._history = HistoryReader(self._store)
 
-    def get(self, key: bytes) -> KeyValue | None:
-        """Return the current value and metadata of ``key``, or None. Takes a few µs."""
-        record = self._store.get(b"k" + key)
-        return None if record is None else records.decode_value(record)
-
-    def get_records(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Return the raw records of keys, for ``decode_value``. Takes 1 µs per key."""
-        return self._store.get_many([b"k" + key for key in keys])
-
-    def last_deletion(self, key: bytes, revision: int) -> int | None:
-        """Return the key's last deletion at or before ``revision``; None if none is retained."""
-        return self._history.deleted_before(b"k" + key, revision + 1)
-
-    def get_first(self, prefix: bytes) -> bytes | None:
-        """Return the first key with ``prefix``, or None. Takes a few µs."""
-        found = next(self._store.iterate(b"k" + prefix), None)
-        return None if found is None else found[0][1:]
-
-    def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
-        """Return the value of ``key`` at an uncompacted revision. Takes a few ms at worst."""
-        record = self.record_as_of(key, revision)
-        return None if record is None else records.decode_value(record)
-
-    def record_as_of(self, key: bytes, revision: int) -> bytes | None:
-        """Like ``get_as_of``, but return the raw record."""
-        stored_key = b"k" + key
-        if revision >= self.recent.since:
-            # Undo the key's changes since that revision, if there are any.
-            record = self._store.get(stored_key)
-            for changes in self.recent.after(revision):
-                for changed_at, each, _, previous in reversed(changes):
-                    if each == stored_key and changed_at > revision:
-                        record = previous
-            return record
-        return self._history.get(stored_key, revision)
-
-    def get_range(self, key_range: KeyRange, revision: int) -> list[tuple[bytes, bytes]] | None:
-        """Return the keys and records in a range as of a revision, within a millisecond.
-
-        Returns None if the range is too large or the revision is older than the recent changes.
-        """
-        previous_records = self.previous_records(revision)
-        if previous_records is None:
-            return None
-        (start, end), found, size_bytes = key_range, [], 0
-        start = records.KEY_PREFIX + start
-        for stored_key, record in iterate_with_overlay(
-            self._store.iterate, previous_records, records.KEY_PREFIX, start
-        ):
-            key = stored_key[len(records.KEY_PREFIX) :]
-            if end is not None and key >= end:
-                break
-            found.append((key, record))
-            size_bytes += len(record)
-            if len(found) > MAX_RANGE_KEYS or size_bytes > MAX_RANGE_BYTES:
-                return None
-        return found
-
-    def previous_records(self, revision: int) -> dict[bytes, bytes | None] | None:
-        """Return the records at ``revision`` of all stored keys that have changed since.
-
-        Returns None if the revision is older than the recent changes. These may include revisions
-        that are compacted in the store.
-        """
-        return self.recent.previous_records(revision) if revision >= self.recent.since else None
-
-    def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
-        """Return the keys that changed at a revision, in order, with their previous records.
-
-        That revision and the one before it must be readable.
-        """
-        if revision > self.recent.since:
-            for changes in self.recent.after(revision - 1):
-                if changes[0][0] <= revision:
-                    return [(key[1:], before) for at, key, _, before in changes if at == revision]
-            return []
-        entry = self._history.entry_after(revision - 1)
-        changed = [] if entry is None else entry.changes
-        return [
-            (each.stored_key[1:], each.previous) for each in changed if each.revision == revision
-        ]
-
-    def can_read(self, revision: int) -> bool:
-        """Return whether this member can read the revision, perhaps only from recent changes."""
-        return revision >= min(self.compacted, self.recent.since)
-
-    def has_changes_after(self, revision: int) -> bool:
-        """Return whether all changes after ``revision`` are available.
-
-        The changes at the compaction revision itself may still be stored.
-        """
-        if self.can_read(revision) or revision + 1 != self.compacted:
-            return self.can_read(revision)
-        entry = self._history.entry_after(revision)
-        return entry is not None and entry.first <= self.compacted
-
-    def changes_after(
-        self, revision: int, matches: Callable[[bytes], bool]
-    ) -> Iterator[tuple[int, list[Change]]]:
-        """Yield the changes to matching keys after ``revision``, never splitting a revision.
-
-        Each group comes with the revision up to which the output is complete. No entry may be
-        applied during the iteration.
-        """
-        if revision < self.recent.since:
-            yield from self._history.changes_after(revision, matches)
-            return
-        for changes in reversed(list(self.recent.after(revision))):
-            yield (
-                changes[-1][0],
-                [each for each in changes if each[0] > revision and matches(each[1])],
-            )
-
     def would_compact(self, limits: Compact) -> bool:
         """Return whether the command would compact or remove anything now. Takes a few µs."""
         return would_compact(self._store, self._applied, limits)
@@ -261,12 +145,12 @@ class StateMachine:
         full_id = self._sessions.id_of(number)
         if full_id is None:
             return None
-        return self._sessions.describe(full_id, self._applied.grace)
+        return self._sessions.describe(full_id, self._grace)
 
     def sessions(self) -> list[SessionInfo]:
         """Return all sessions, ordered by expiry time. Takes 1 µs per session."""
         self._discard_prepared()
-        grace = self._applied.grace
+        grace = self._grace
         sessions = [self._sessions.describe(each, grace) for each in self._sessions.ids()]
         return sorted(sessions, key=attrgetter("expires_at_ms", "id"))
 
@@ -300,7 +184,7 @@ class StateMachine:
 
     def expires_at_ms(self, expiry: Expiry) -> int | None:
         """Return when a key expires unless it is renewed, or None if its session is gone."""
-        grace = self._applied.grace
+        grace = self._grace
         if expiry.ttl_ms:
             return grace.expiry_ms(expiry.since_ms, expiry.ttl_ms)
         return self._sessions.expires_at_ms(expiry.session, grace)
@@ -374,6 +258,10 @@ class StateMachine:
             if history.work_bytes > self.max_apply_bytes or (self.may_pause and history.is_large):
                 return
             staged.extend((entry,))
+
+    @property
+    def _grace(self) -> Grace:
+        return Grace(self._applied.grace_ms, self._applied.elected_ms)
 
     def _new_staged(self) -> StagedEntries:
         expiry_state = self._idempotency_keys, self._ttl_queue, self.has_more_to_expire

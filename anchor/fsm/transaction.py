@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, Union
 
 if TYPE_CHECKING:
-    from anchor.fsm.commands import IdempotencyKey, Lifetime, SessionSequence
+    from anchor.fsm.write_options import IdempotencyKey, Lifetime, SessionSequence
 
 MAX_OPERATIONS = 128
 """The limit per list. A nested transaction gets what its parent's longest list leaves over."""

@@ -74,7 +74,8 @@ Modules
 
 ====================  ==========================================================================
 ``raft.py``           terms, roles, message dispatch and the Ready
-``leader.py``         replication, commitment, reads and leadership transfer on the leader
+``leader.py``         proposals, commitment, reads and leadership transfer on the leader
+``replication.py``    the appends, heartbeats and snapshots that the leader sends
 ``follower.py``       handling of AppendEntries and InstallSnapshot
 ``elections.py``      election timers and voting; ``candidacy.py``: the vote tally
 ``log.py``            the stored and in-memory parts of the log; ``entry.py``: one entry

@@ -1,4 +1,5 @@
 """Exceptions raised by the Raft core."""
+# ruff: noqa: N818 - the exceptions are named after the condition
 
 from __future__ import annotations
 
@@ -7,11 +8,11 @@ class RaftError(Exception):
     """Base class of all Raft errors."""
 
 
-class InvalidMessage(RaftError):  # noqa: N818 - named like the other errors here
+class InvalidMessage(RaftError):
     """``step`` received a message that no correct member sends. The state is unchanged."""
 
 
-class RejectedError(RaftError):  # noqa: N818
+class RejectedError(RaftError):
     """A request was rejected. The state is unchanged."""
 
 
@@ -59,9 +60,9 @@ class LogError(RaftError):
     """The log does not contain the requested entry."""
 
 
-class Compacted(LogError):  # noqa: N818
+class Compacted(LogError):
     """The entry was discarded by log compaction."""
 
 
-class Unavailable(LogError):  # noqa: N818
+class Unavailable(LogError):
     """The index is beyond the end of the log."""

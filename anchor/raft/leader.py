@@ -1,4 +1,4 @@
-"""The leader's rules: replication, commitment, ReadIndex and leadership transfer.
+"""The leader's rules: proposals, responses, commitment, ReadIndex and leadership transfer.
 
 A :class:`Leader` holds all leader-only state and exists for one term of leadership.
 """
@@ -6,13 +6,11 @@ A :class:`Leader` holds all leader-only state and exists for one term of leaders
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.raft.entry import Entry, EntryKind, size_of
+from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.errors import (
     ChangeInProgress,
-    Compacted,
     InvalidMessage,
     NoSpace,
     NotReady,
@@ -22,15 +20,13 @@ from anchor.raft.errors import (
 )
 from anchor.raft.interface import Proposed
 from anchor.raft.messages import (
-    AppendEntries,
     AppendEntriesResponse,
     FreeSpace,
-    InstallSnapshot,
     InstallSnapshotResponse,
     TimeoutNow,
 )
 from anchor.raft.progress import Progress, ProgressState
-from anchor.raft.reads import ReadRounds
+from anchor.raft.replication import Replicator
 
 if TYPE_CHECKING:
     from collections.abc import Hashable, Sequence
@@ -39,38 +35,15 @@ if TYPE_CHECKING:
     from anchor.raft.raft import Raft
 
 
-@dataclass(slots=True)
-class AppendBatch:
-    """The entries of one AppendEntries message, starting at ``next_index``."""
-
-    next_index: int
-    prev_log_term: int
-    entries: tuple[Entry, ...]
-    size_bytes: int
-
-
-NO_BATCH = AppendBatch(0, 0, (), 0)
-
-MAX_READ_BYTES = 1 << 20
-"""Bytes read from storage per Ready for a lagging follower. One append may exceed the limit."""
-
-
-class Leader:
+class Leader(Replicator):
     """The leader's volatile state (Figure 2), and the rules for leaders."""
 
     def __init__(self, core: Raft) -> None:
-        self._core = core
-        self._log = core.log
-        self._options = core.options
-        self._last_epoch = 0
+        super().__init__(core)
         self.progress: dict[str, Progress] = {}
         self._incarnations: dict[str, int] = {}
         # Removed members keep receiving the log until they learn that their removal is committed.
         self._departing: dict[str, tuple[int, Progress]] = {}
-        self._targets: list[tuple[str, Progress]] = []  # includes departing members
-        self.needs_replication = True  # whether anything changed since the last ``replicate``
-        self._cached_batch = NO_BATCH  # cached, since followers usually need the same entries
-        self._rounds = ReadRounds()
         self._uncommitted: deque[tuple[int, int]] = deque()  # last index and size of proposals
         self._uncommitted_bytes = 0
         self._heartbeat_elapsed_ticks = 0
@@ -140,10 +113,6 @@ class Leader:
         for member_id in lost:
             self.progress[member_id].lost_index = 0
         return lost
-
-    def _next_epoch(self) -> int:
-        self._last_epoch += 1
-        return self._last_epoch
 
     def _update_targets(self) -> None:
         """Rebuild the list of replication targets."""
@@ -268,128 +237,6 @@ class Leader:
         # §6: a configuration takes effect when it is appended.
         self._core.activate_configuration(proposed.last_index, configuration)
         return proposed
-
-    # ----------------------------------------------------------------- replication
-
-    def replicate(self) -> None:
-        """Send each follower the entries, heartbeat or commit index that is due.
-
-        Callers can skip this while ``needs_replication`` is false, which is the usual case.
-        """
-        self.needs_replication = False
-        sent = False
-        last_index, commit_index = self._log.last_index, self._log.commit_index
-        for member_id, progress in self._targets:
-            wanted = commit_index if progress.eager else progress.commit_wanted
-            lacks_entries = progress.next_index <= last_index
-            if lacks_entries or progress.must_send or progress.commit_sent < wanted:
-                sent |= self._send_due(member_id, progress)
-        if sent:
-            self._rounds.mark_sent()
-            self._cached_batch = NO_BATCH
-
-    def _send_due(self, member_id: str, progress: Progress) -> bool:
-        sent, max_read_bytes = False, self._log.read_bytes + MAX_READ_BYTES
-        while progress.next_index <= self._log.last_index and progress.may_send_entries:
-            if self._log.read_bytes >= max_read_bytes:
-                self.needs_replication = True
-                break
-            if not self._send_entries(member_id, progress):
-                self._send_snapshot(member_id, progress)
-                break
-            sent = True
-        if progress.must_send or (not sent and self._is_commit_update_due(progress)):
-            self._send_heartbeat(member_id, progress)
-            sent = True
-        return sent
-
-    def _is_commit_update_due(self, progress: Progress) -> bool:
-        """Return whether the follower waits for a commit index that can be sent now."""
-        # The commit index for entries that flow control holds back is sent with those entries.
-        sendable_commit = min(self._log.commit_index, progress.next_index - 1)
-        wanted = sendable_commit if progress.eager else progress.commit_wanted
-        return (
-            progress.commit_sent < wanted <= sendable_commit
-            and progress.state is ProgressState.REPLICATE
-        )
-
-    def _send_entries(self, member_id: str, progress: Progress) -> bool:
-        """Send the follower's next entries. Return False if they have been compacted."""
-        next_index = progress.next_index
-        try:
-            batch = self._batch_from(next_index)
-        except Compacted:
-            return False
-        entries = batch.entries
-        self._send_append(member_id, progress, next_index - 1, batch.prev_log_term, entries)
-        progress.on_sent(entries[-1].index, batch.size_bytes)
-        return True
-
-    def _batch_from(self, next_index: int) -> AppendBatch:
-        """Return the entries for one append, starting at ``next_index``. Raises Compacted.
-
-        The result is cached until the end of ``replicate``, because followers usually need the same
-        entries.
-        """
-        batch = self._cached_batch
-        if batch.next_index != next_index:
-            prev_log_term = self._log.term(next_index - 1)
-            entries = tuple(self._log.entries(next_index, self._options.max_append_bytes))
-            batch = AppendBatch(next_index, prev_log_term, entries, size_of(entries))
-            self._cached_batch = batch
-        return batch
-
-    def _send_heartbeat(self, member_id: str, progress: Progress) -> None:
-        """Send a heartbeat.
-
-        Its previous index is the last one sent, so lost appends are detected.
-        """
-        prev_log_index, prev_log_term = progress.next_index - 1, 0
-        if progress.state is not ProgressState.SNAPSHOT:
-            try:
-                prev_log_term = self._log.term(prev_log_index)
-            except Compacted:
-                self._send_snapshot(member_id, progress)
-        if progress.state is ProgressState.SNAPSHOT:
-            # This matches once the snapshot is installed, even if the snapshot's response is lost.
-            prev_log_index = progress.snapshot_index
-            prev_log_term = progress.snapshot_term
-        self._send_append(member_id, progress, prev_log_index, prev_log_term, ())
-
-    def _send_append(
-        self,
-        member_id: str,
-        progress: Progress,
-        prev_log_index: int,
-        prev_log_term: int,
-        entries: tuple[Entry, ...],
-    ) -> None:
-        commit_index = self._log.commit_index
-        last_index = entries[-1].index if entries else prev_log_index
-        progress.must_send = False
-        progress.commit_sent = min(last_index, commit_index)
-        self._core.send(
-            AppendEntries(
-                self._core.term,
-                self._core.id,
-                member_id,
-                prev_log_index,
-                prev_log_term,
-                entries,
-                commit_index,
-                self._rounds.current,
-                progress.epoch,
-            )
-        )
-
-    def _send_snapshot(self, member_id: str, progress: Progress) -> None:
-        """Send a snapshot, because the follower's next entry has been compacted (§7)."""
-        snapshot = self._log.snapshot()
-        progress.become_snapshot(
-            snapshot.last_included_index, snapshot.last_included_term, self._next_epoch()
-        )
-        core = self._core
-        core.send(InstallSnapshot(core.term, core.id, member_id, snapshot, progress.epoch))
 
     # ----------------------------------------------------------------- responses
 

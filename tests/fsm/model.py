@@ -57,13 +57,13 @@ class Model:
             if not self.keys and not self.has_writes:
                 self.revision = 1
             self.compacted = self.revision
-            self.summary()
+            self.record_state()
 
     def bump_revision(self, known: int, by_clock: int) -> None:
         """Jump to an unused revision."""
         self.revision = by_clock if by_clock > known else known + 1_000_000_000
 
-    def summary(self) -> None:
+    def record_state(self) -> None:
         """Record the keys at the current revision."""
         self.states[self.revision] = dict(self.keys)
 
@@ -73,7 +73,7 @@ class Model:
         self.expired.add(self.revision)
         for key in sorted(keys):
             self.put(key, None, self.revision)
-        self.summary()
+        self.record_state()
 
     def compute_expiry(self, lifetime: Lifetime, before: KeyValue | None) -> Expiry:
         """Return a key's expiry. Its queue position stays unless that would be too late."""
@@ -130,7 +130,7 @@ class Model:
         elif isinstance(command, BumpRevision):
             self.bump_revision(self.revision, command.by_clock)
             self.compacted = self.revision
-            self.summary()
+            self.record_state()
         return None
 
     def set_access(self, command: SetAccess) -> Result:
@@ -158,7 +158,7 @@ class Model:
         if write.value is not None or existed:
             self.revision += 1
         version = self.put(write.key, write.value, self.revision, write.lifetime)
-        self.summary()
+        self.record_state()
         current = self.keys.get(write.key)
         create_index = current.create_index if current else 0
         return Result(existed, create_index, self.index, version, revision=self.revision)
@@ -181,7 +181,7 @@ class Model:
         known = len(self.changes)
         counts = [self.execute_step(step, self.revision + 1) for step in steps]
         self.revision += len(self.changes) > known
-        self.summary()
+        self.record_state()
         result = Result(holds, 0, self.index, 0, revision=self.revision)
         return result._replace(counts=b"".join(count.to_bytes(8, "big") for count in counts))
 

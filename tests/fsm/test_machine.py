@@ -25,7 +25,7 @@ from anchor.fsm import (
     encode_command,
     read_position,
 )
-from anchor.fsm.apply import batch as draft_module
+from anchor.fsm.apply import batch as batch_module
 from anchor.raft.entry import EntryKind as LogEntryKind
 from tests.fsm.entries import Operation, command, delete, entry, entry_of, legacy_value, put
 from tests.fsm.stores import DictStore
@@ -403,7 +403,7 @@ def test_bulk_writes_have_the_same_effect_as_single_writes(monkeypatch: pytest.M
     entries = [entry_of(i + 1, *writes[20 * i : 20 * i + 20]) for i in range(3)]
     seen = []
     for many in (1, 1000):
-        monkeypatch.setattr(draft_module, "MIN_BULK_WRITES", many)
+        monkeypatch.setattr(batch_module, "MIN_BULK_WRITES", many)
         store = DictStore()
         results = [outcome and outcome.results for outcome in StateMachine(store).apply(entries)]
         seen.append((results, store.records))

@@ -48,7 +48,7 @@ def nested(*operations: Operation) -> Transaction:
         ((nested(B, A, B),), (0, "success", 2)),
     ],
 )
-def test_no_key_is_written_twice(operations: tuple[Operation, ...], place: tuple[int, ...]) -> None:
+def test_no_key_is_written_twice(operations: tuple[Operation, ...], path: tuple[int, ...]) -> None:
     """A put must not overlap a delete either. The error's path locates the second operation."""
     for name, transaction in (
         ("success", Transaction((), operations)),
@@ -56,7 +56,7 @@ def test_no_key_is_written_twice(operations: tuple[Operation, ...], place: tuple
     ):
         with pytest.raises(InvalidTransactionError, match="writes the same key") as caught:
             check_transaction(transaction)
-        assert caught.value.path == (name, *place)
+        assert caught.value.path == (name, *path)
 
 
 def test_harmless_overlaps_are_allowed() -> None:

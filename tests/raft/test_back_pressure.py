@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from anchor.raft import AppendEntries, Entry, EntryKind, HardState
-from anchor.raft.leader import MAX_READ_BYTES
 from anchor.raft.log import Log
+from anchor.raft.replication import MAX_READ_BYTES
 from anchor.storage import MemoryLog
 from tests.raft.harness import Cluster
 from tests.raft.server import OPTIONS

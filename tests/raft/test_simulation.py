@@ -25,17 +25,22 @@ REGRESSION_SEEDS = {
 }
 
 
-@pytest.mark.parametrize("first", range(0, 50, SEEDS_PER_TEST))
+@pytest.mark.parametrize(
+    "first",
+    [0, *(pytest.param(first, marks=pytest.mark.system) for first in (10, 20, 30, 40))],
+)
 def test_invariants_hold_and_the_cluster_converges(first: int) -> None:
     for seed in range(first, first + SEEDS_PER_TEST):
         Simulation(seed).run()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", REGRESSION_SEEDS, ids=str)
 def test_regression_seeds(seed: int) -> None:
     Simulation(seed).run()
 
 
+@pytest.mark.system
 def test_the_simulation_exercises_faults_and_makes_progress() -> None:
     """A simulation without faults or without commits would prove nothing."""
     seen: Counter[str] = Counter()
@@ -55,6 +60,7 @@ def test_the_simulation_exercises_faults_and_makes_progress() -> None:
     assert seen["lease"] > 200
 
 
+@pytest.mark.system
 def test_the_same_seed_is_the_same_run_in_any_process() -> None:
     """Nothing depends on set order, object addresses or the global random generator."""
     script = (

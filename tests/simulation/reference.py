@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import Compact, Result, Status, Transaction, Write
 from anchor.fsm.commands import write_from_fields
-from anchor.fsm.encoding.commands import decode_batch
+from anchor.fsm.encoding.batches import decode_batch
 from tests.fsm.model import Model
 from tests.linearizability.revisions import State
 from tests.raft.invariants import require

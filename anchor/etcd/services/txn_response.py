@@ -15,7 +15,7 @@ from anchor.etcd.responses.large import PartialMessage, finish_response, with_re
 from anchor.etcd.responses.prev_kv import PreviousValues
 from anchor.etcd.services.range import build_range_response
 from anchor.fsm import decode_counts, iterate_with_overlay, key_range_of
-from anchor.fsm.machine import MAX_RANGE_KEYS
+from anchor.fsm.reads import MAX_RANGE_KEYS
 from anchor.node.reads.context import ReadContext
 from anchor.node.reads.snapshot import is_single_key
 from anchor.replica.errors import Compacted, NodeError

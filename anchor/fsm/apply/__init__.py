@@ -6,6 +6,7 @@
 ``kv.py``            puts and deletes, and their revisions
 ``txn.py``           transactions
 ``expiry.py``        expiry of keys with a TTL or a session (lease)
+``expiry_index.py``  the index records that find those keys
 ``sessions.py``      sessions (leases) and their exactly-once writes
 ``lease_grace.py``   the grace period after an election
 ``idempotency.py``   idempotency keys

@@ -16,6 +16,7 @@ from anchor.fsm.apply.expiry import ExpiringKeys
 from anchor.fsm.apply.history import StagedHistory
 from anchor.fsm.apply.idempotency import IdempotencySummary, StagedIdempotencyKeys
 from anchor.fsm.apply.kv import StagedKv
+from anchor.fsm.apply.lease_grace import Grace
 from anchor.fsm.apply.txn import TransactionExecutor
 from anchor.fsm.commands import (
     ANY_TOKEN,
@@ -23,13 +24,11 @@ from anchor.fsm.commands import (
     CloseSession,
     Command,
     Compact,
-    IdempotencyKey,
     KeepAlive,
     OpenSession,
     Result,
     ResultFields,
     SessionResult,
-    SessionSequence,
     SetAccess,
     Status,
     Write,
@@ -38,15 +37,16 @@ from anchor.fsm.commands import (
     write_from_fields,
 )
 from anchor.fsm.encoding import records
-from anchor.fsm.encoding.commands import decode_batch
+from anchor.fsm.encoding.batches import decode_batch
 from anchor.fsm.encoding.records import AppliedState, Origin
 from anchor.fsm.errors import FsmError, MalformedPayloadError, OutOfOrderError
 from anchor.fsm.transaction import Transaction
+from anchor.fsm.write_options import IdempotencyKey, SessionSequence
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.fsm.apply.expiry import TtlQueueHead
+    from anchor.fsm.apply.expiry_index import TtlQueueHead
     from anchor.fsm.apply.sessions import Sessions
     from anchor.fsm.write_buffer import WriteBuffer
 
@@ -148,7 +148,7 @@ class StagedEntries:
         self._kv = StagedKv(store, applied.revision, ttl_queue, sessions)
         self._changes = self._kv.changes
         self.applied_index, self.applied_term, self.digest = applied[:3]
-        self._clock_ms, self._grace = applied.clock_ms, applied.grace
+        self._clock_ms, self._grace = applied.clock_ms, Grace(applied.grace_ms, applied.elected_ms)
         self.origins: dict[int, Origin] | None = None
         self.sessions = sessions
         self.idempotency_keys = StagedIdempotencyKeys(idempotency_keys, self._kv, store.iterate)

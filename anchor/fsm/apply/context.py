@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from anchor.fsm.apply.lease_grace import Grace
 
+NEVER_MS = 2**63
+"""A time that the state machine's clock never reaches."""
+
 
 @dataclass(slots=True)
 class EntryContext:

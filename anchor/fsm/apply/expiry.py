@@ -23,112 +23,35 @@ log entry.
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
+from anchor.fsm.apply.context import NEVER_MS
+from anchor.fsm.apply.expiry_index import due_time_of, stored_key_of, ttl_queue_key
 from anchor.fsm.commands import AbortReason, Status, session_id
 from anchor.fsm.encoding.records import (
     ATTACHED_PREFIX,
     HEADER_WITH_REVISIONS_BYTES,
     KEY_PREFIX,
     TTL_QUEUE_PREFIX,
-    Expiry,
     expires,
     expiry_of,
-    session_of,
 )
 from anchor.fsm.encoding.session_records import AttachedKeys
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Sequence
 
     from anchor.fsm.apply.context import EntryContext
     from anchor.fsm.apply.kv import StagedKv
     from anchor.fsm.apply.sessions import Sessions
-    from anchor.fsm.commands import CloseSession, Lifetime, ResultFields, SessionResult, Write
-    from anchor.fsm.store import StateStore
+    from anchor.fsm.commands import CloseSession, ResultFields, SessionResult, Write
+    from anchor.fsm.write_options import Lifetime
 
 MAX_ATTACHED = AttachedKeys(10_000, 16 << 20)
 """The limit for the keys of one session, which are all deleted by one command."""
 
 MAX_EXPIRED_PER_ENTRY = AttachedKeys(250, 1 << 20)
 """The work per entry, which takes a few milliseconds. One larger session may exceed it."""
-
-NEVER_MS = 2**63
-_TIME_END = len(TTL_QUEUE_PREFIX) + 8
-_INDEX_RECORD = b"\x01"
-
-
-class TtlQueueHead(NamedTuple):
-    """Cached bounds on the head of the TTL queue, which avoid reading the store."""
-
-    earliest_expiry_ms: int
-    # No queue entry precedes this key. Seeking to it skips RocksDB tombstones, which are slow.
-    start_key: bytes = b""
-
-    @classmethod
-    def load(cls, store: StateStore) -> TtlQueueHead:
-        """Read the head of the queue from the store."""
-        first = next(iter(store.iterate(TTL_QUEUE_PREFIX)), None)
-        return cls(NEVER_MS if first is None else _due_time_of(first[0]))
-
-
-class ExpiryIndex:
-    """Stages changes to the TTL queue and to the index of keys by session."""
-
-    def __init__(
-        self, ttl_queue: TtlQueueHead, changes: dict[bytes, bytes | None], sessions: Sessions
-    ) -> None:
-        self.earliest_expiry_ms, self.start_key = ttl_queue
-        self._changes = changes
-        self._sessions = sessions
-
-    @property
-    def ttl_queue(self) -> TtlQueueHead:
-        """The current bounds on the head of the TTL queue."""
-        return TtlQueueHead(self.earliest_expiry_ms, self.start_key)
-
-    def add(self, stored_key: bytes, expiry: Expiry, size_bytes: int) -> None:
-        """Index an expiring key whose record has ``size_bytes``."""
-        if expiry.ttl_ms:
-            self._changes[_queue_key(expiry.due_ms, stored_key)] = _INDEX_RECORD
-            self.earliest_expiry_ms = min(self.earliest_expiry_ms, expiry.due_ms)
-        else:
-            self._changes[ATTACHED_PREFIX + expiry.session + stored_key] = _INDEX_RECORD
-            self._sessions.adjust_attached(expiry.session, 1, size_bytes)
-
-    def remove(self, stored_key: bytes, record: bytes) -> None:
-        """Remove the index entry for this record of a key."""
-        expiry = expiry_of(record)
-        if expiry.ttl_ms:
-            self._changes[_queue_key(expiry.due_ms, stored_key)] = None
-        else:
-            self._changes[ATTACHED_PREFIX + expiry.session + stored_key] = None
-            self._sessions.adjust_attached(expiry.session, -1, -len(record))
-
-    def remove_many(self, records: Mapping[bytes, bytes]) -> None:
-        """Like ``remove`` for each stored key, but update each session only once."""
-        sizes: dict[bytes, list[int]] = {}
-        for stored_key, record in records.items():
-            if session := session_of(record):
-                self._changes[ATTACHED_PREFIX + session + stored_key] = None
-                sizes.setdefault(session, []).append(len(record))
-            else:
-                self.remove(stored_key, record)
-        for session, record_sizes in sizes.items():
-            self._sessions.adjust_attached(session, -len(record_sizes), -sum(record_sizes))
-
-    def replace(self, stored_key: bytes, previous: bytes | None, record: bytes) -> None:
-        """Replace a key's index entry, unless it is unchanged. ``record`` must be expiring."""
-        expiry = expiry_of(record)
-        if previous is not None and expires(previous):
-            before = expiry_of(previous)
-            if expiry.session and expiry.session == before.session:
-                self._sessions.adjust_attached(expiry.session, 0, len(record) - len(previous))
-                return
-            if expiry.ttl_ms and expiry.due_ms == before.due_ms:
-                return
-            self.remove(stored_key, previous)
-        self.add(stored_key, expiry, len(record))
 
 
 class ExpiringKeys:
@@ -203,10 +126,10 @@ class ExpiringKeys:
         expiry_index, limit = self._kv.expiry_index, MAX_EXPIRED_PER_ENTRY
         expiry_index.earliest_expiry_ms = NEVER_MS
         queue = self._kv.iterate(TTL_QUEUE_PREFIX, expiry_index.start_key)
-        expiry_index.start_key = _queue_key(due_ms, b"")  # all later insertions sort after this
+        expiry_index.start_key = ttl_queue_key(due_ms, b"")  # all later insertions sort after this
         size_bytes = 0
         for position, (queue_key, _) in enumerate(list(islice(queue, limit.keys + 1))):
-            time_ms = _due_time_of(queue_key)
+            time_ms = due_time_of(queue_key)
             if time_ms > due_ms or position == limit.keys or size_bytes >= limit.size_bytes:
                 expiry_index.earliest_expiry_ms = min(expiry_index.earliest_expiry_ms, time_ms)
                 expiry_index.start_key = min(expiry_index.start_key, queue_key)
@@ -215,7 +138,7 @@ class ExpiringKeys:
 
     def _expire_or_requeue(self, queue_key: bytes, due_ms: int, context: EntryContext) -> int:
         """Delete or requeue the key of a due queue entry. Return the size of its record."""
-        stored_key = queue_key[_TIME_END:]
+        stored_key = stored_key_of(queue_key)
         record = self._kv.record(stored_key) or b""
         expiry = expiry_of(record)
         expires_at_ms = context.grace.expiry_ms(expiry.since_ms, expiry.ttl_ms)
@@ -244,21 +167,3 @@ class ExpiringKeys:
             kv.begin_shared_revision()
             kv.delete_expired_many([key[len(prefix) :] for key in index_keys], context)
             kv.end_shared_revision()
-
-
-def compute_expiry(lifetime: Lifetime, previous: bytes | None, clock_ms: int) -> Expiry:
-    """Return the expiry of a key that is written now and replaces the record ``previous``."""
-    if lifetime.session:
-        return Expiry(session=lifetime.session)
-    expires_at_ms = due_ms = clock_ms + lifetime.ttl_ms
-    if previous is not None and expires(previous):
-        due_ms = expiry_of(previous).due_ms or expires_at_ms
-    return Expiry(lifetime.ttl_ms, clock_ms, min(due_ms, expires_at_ms))
-
-
-def _queue_key(due_ms: int, stored_key: bytes) -> bytes:
-    return TTL_QUEUE_PREFIX + due_ms.to_bytes(8, "big") + stored_key
-
-
-def _due_time_of(queue_key: bytes) -> int:
-    return int.from_bytes(queue_key[len(TTL_QUEUE_PREFIX) : _TIME_END], "big")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.fsm.apply.context import NEVER_MS
 from anchor.fsm.commands import Status
 from anchor.fsm.encoding.cached_results import LAYOUTS, layout_for, rejection, replay
 from anchor.fsm.encoding.records import FORMAT, IDEMPOTENCY_PREFIX, IDEMPOTENCY_QUEUE_PREFIX
@@ -20,12 +21,12 @@ if TYPE_CHECKING:
     from anchor.fsm.apply.context import EntryContext
     from anchor.fsm.apply.kv import StagedKv
     from anchor.fsm.apply.sessions import Request
-    from anchor.fsm.commands import IdempotencyKey, ResultFields
+    from anchor.fsm.commands import ResultFields
     from anchor.fsm.encoding.cached_results import CachedResult
+    from anchor.fsm.write_options import IdempotencyKey
 
 IDEMPOTENCY_TTL_MS = 600_000
 MAX_IDEMPOTENCY_KEYS = 1_000_000
-NEVER_MS = 2**63
 
 _HEADER = struct.Struct(">BQ")  # format, expires_ms
 _INDEX_RECORD = bytes((FORMAT,))

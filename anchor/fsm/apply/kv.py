@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm.apply.expiry import ExpiryIndex, compute_expiry
+from anchor.fsm.apply.expiry_index import ExpiryIndex, compute_expiry
 from anchor.fsm.commands import EXISTED, Status
 from anchor.fsm.encoding.records import (
     FORMAT,
@@ -29,12 +29,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from anchor.fsm.apply.context import EntryContext
-    from anchor.fsm.apply.expiry import TtlQueueHead
+    from anchor.fsm.apply.expiry_index import TtlQueueHead
     from anchor.fsm.apply.sessions import Sessions
-    from anchor.fsm.commands import Condition, Lifetime, ResultFields, WriteFields
+    from anchor.fsm.commands import ResultFields, WriteFields
     from anchor.fsm.encoding.records import Expiry
     from anchor.fsm.mvcc.records import Change
     from anchor.fsm.write_buffer import WriteBuffer
+    from anchor.fsm.write_options import Condition, Lifetime
 
 _FAILED = Status.CONDITION_FAILED << 1
 

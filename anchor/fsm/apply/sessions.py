@@ -29,6 +29,7 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, TypeVar
 
+from anchor.fsm.apply.context import NEVER_MS
 from anchor.fsm.apply.lease_grace import NO_GRACE, Grace
 from anchor.fsm.commands import (
     ANY_TOKEN,
@@ -37,7 +38,6 @@ from anchor.fsm.commands import (
     SESSION_ID_BYTES,
     CloseSession,
     KeepAlive,
-    Lifetime,
     OpenSession,
     SessionResult,
     Status,
@@ -56,14 +56,15 @@ from anchor.fsm.encoding.session_records import (
     decode_attached,
     encode,
 )
+from anchor.fsm.write_options import Lifetime
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.fsm.apply.context import EntryContext
-    from anchor.fsm.commands import ResultFields, SessionSequence
+    from anchor.fsm.commands import ResultFields
+    from anchor.fsm.write_options import SessionSequence
 
-NEVER_MS = 2**63
 _ANY_TOKEN = ANY_TOKEN.to_bytes(SESSION_ID_BYTES - NUMBER_BYTES, "big")
 
 Fields = TypeVar("Fields", SessionFields, AttachedKeys)

@@ -10,7 +10,7 @@ import operator
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.fsm.apply.expiry import ExpiringKeys
-from anchor.fsm.commands import EXISTED, AbortReason, Lifetime, Status
+from anchor.fsm.commands import EXISTED, AbortReason, Status
 from anchor.fsm.encoding.records import (
     KEY_PREFIX,
     Expiry,
@@ -31,6 +31,7 @@ from anchor.fsm.transaction import (
     encode_counts,
     key_range_of,
 )
+from anchor.fsm.write_options import Lifetime
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -1,7 +1,8 @@
 """The byte formats of commands in the log and of records in the store.
 
 ======================  =======================================================
-``commands.py``         commands and batches, using protobuf
+``batches.py``          batches of commands, and their validation
+``commands.py``         single commands, using protobuf
 ``transactions.py``     transactions, using protobuf
 ``fast_path.py``        a faster, hand-written codec for common writes
 ``records.py``          records of values, origins and the applied state

@@ -11,15 +11,9 @@ import struct
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from anchor.fsm.commands import (
-    MAX_TTL_MS,
-    SESSION_ID_BYTES,
-    IdempotencyKey,
-    Lifetime,
-    SessionSequence,
-    make_tuple,
-)
+from anchor.fsm.commands import MAX_TTL_MS, SESSION_ID_BYTES, make_tuple
 from anchor.fsm.errors import MalformedPayloadError
+from anchor.fsm.write_options import IdempotencyKey, Lifetime, SessionSequence
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,7 +5,6 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
-from anchor.fsm.apply.lease_grace import Grace
 from anchor.fsm.commands import NUMBER_BYTES, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedStateError
 
@@ -113,7 +112,7 @@ class AppliedState(NamedTuple):
     """The last applied entry and the counters that are stored atomically with it.
 
     ``digest`` is a hash chain over all applied entries, and ``clock_ms`` is the state machine's
-    time. ``grace_ms`` and ``elected_ms`` are the fields of ``grace``.
+    time. ``grace_ms`` and ``elected_ms`` are the fields of a ``Grace``.
 
     ``revision`` is the current revision, or 0 while revisions are disabled. Revisions before
     ``compacted`` are unreadable, and the history records up to ``trimmed`` have been deleted.
@@ -131,11 +130,6 @@ class AppliedState(NamedTuple):
     trimmed: int = 0
     written_bytes: int = 0
     elected_ms: int = 0
-
-    @property
-    def grace(self) -> Grace:
-        """The elections that affect expiry."""
-        return Grace(self.grace_ms, self.elected_ms)
 
 
 class Origin(NamedTuple):

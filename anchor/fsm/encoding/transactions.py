@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from anchor.fsm.commands import MAX_TTL_MS, SESSION_ID_BYTES, Lifetime
+from anchor.fsm.commands import MAX_TTL_MS, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedPayloadError
 from anchor.fsm.fsm_pb2 import Command as _Command
 from anchor.fsm.fsm_pb2 import Comparison as _Comparison
@@ -21,6 +21,7 @@ from anchor.fsm.transaction import (
     Target,
     Transaction,
 )
+from anchor.fsm.write_options import Lifetime
 
 
 def transaction_to_message(transaction: Transaction) -> _Transaction:

@@ -74,14 +74,14 @@ class Model:
             self.term, self.grace_ms = term, self.clock_ms
         before, self.clock_ms = self.clock_ms, max(self.clock_ms, clock_ms)
         if before // 1000 != self.clock_ms // 1000:
-            self.sessions = {n: s for n, s in self.sessions.items() if not self.is_closed(s)}
-        return [self.run(position, command) for position, command in enumerate(commands)]
+            self.sessions = {n: s for n, s in self.sessions.items() if not self.is_expired(s)}
+        return [self.execute(position, command) for position, command in enumerate(commands)]
 
-    def is_closed(self, session: ModelSession) -> bool:
+    def is_expired(self, session: ModelSession) -> bool:
         """Return whether the session has expired."""
         return max(session.used_ms, self.grace_ms) + session.ttl_ms <= self.clock_ms
 
-    def run(self, position: int, command: Command) -> object:
+    def execute(self, position: int, command: Command) -> object:
         """Execute one command."""
         if isinstance(command, Write):
             return self.write(command)

@@ -33,7 +33,7 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.fsm.apply import expiry
-from anchor.fsm.encoding import commands as codec
+from anchor.fsm.encoding import batches
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.fsm.driver import TOKEN, TTL_MS, Driver
 from tests.fsm.entries import entry_of
@@ -210,7 +210,7 @@ def test_a_renewal_has_the_same_effect_with_either_decoder(monkeypatch: pytest.M
             driver.apply_write(Write(b"k", b"%d" % ttl_ms, lifetime=Lifetime(ttl_ms)))
             check_expiry_index(driver.store.records)
         found.append(driver.store.records)
-        monkeypatch.setattr(codec, "read_writes", lambda _: ([], 0))
+        monkeypatch.setattr(batches, "read_writes", lambda _: ([], 0))
     assert found[0] == found[1]
 
 

@@ -46,88 +46,88 @@ def with_a_lease() -> Driver:
     return driver
 
 
-def test_a_number_suffices_to_renew_and_close_a_session(history: Driver) -> None:
-    for number in (CHOSEN, history.open()):
-        history.advance_clock(1000)
-        assert history.execute(KeepAlive(number)) == [SessionResult(number, TTL_MS)]
-        assert history.machine.session(number) == SessionInfo(
-            session_id(number, TOKEN), TTL_MS, history.clock_ms + TTL_MS
+def test_a_number_suffices_to_renew_and_close_a_session(driver: Driver) -> None:
+    for number in (CHOSEN, driver.open()):
+        driver.advance_clock(1000)
+        assert driver.execute(KeepAlive(number)) == [SessionResult(number, TTL_MS)]
+        assert driver.machine.session(number) == SessionInfo(
+            session_id(number, TOKEN), TTL_MS, driver.clock_ms + TTL_MS
         )
-        assert history.execute(CloseSession(number)) == [SessionResult(number, 0)]
+        assert driver.execute(CloseSession(number)) == [SessionResult(number, 0)]
         for command in (KeepAlive(number), CloseSession(number)):
-            assert history.execute(command) == [SessionResult(number, 0, Status.NO_SESSION)]
-        assert history.machine.session(number) is None
+            assert driver.execute(command) == [SessionResult(number, 0, Status.NO_SESSION)]
+        assert driver.machine.session(number) is None
 
 
-def test_a_number_suffices_to_attach_keys(history: Driver) -> None:
+def test_a_number_suffices_to_attach_keys(driver: Driver) -> None:
     """The stored record has the full session ID."""
     by_number = Lifetime(session=session_id(CHOSEN))
-    history.apply_write(Write(b"b", b"v", lifetime=by_number))
-    history.execute(Transaction((), (Put(b"a", b"v", by_number),)))
+    driver.apply_write(Write(b"b", b"v", lifetime=by_number))
+    driver.execute(Transaction((), (Put(b"a", b"v", by_number),)))
     expiry = Expiry(session=session_id(CHOSEN, TOKEN))
     for key in (b"a", b"b"):
-        found = history.machine.get(key)
+        found = driver.machine.get(key)
         assert found is not None
         assert (found.expiry, expiry.lease) == (expiry, -7)
-    assert history.machine.keys_of_session(expiry.session) == [b"a", b"b"]
-    check_expiry_index(history.store.records)
-    revision = history.machine.revision
-    history.execute(CloseSession(CHOSEN))
-    assert history.machine.get(b"a") is history.machine.get(b"b") is None
-    assert history.machine.revision == revision + 1
-    assert history.apply_write(Write(b"a", b"v", lifetime=by_number)).status is Status.ABORTED
+    assert driver.machine.keys_of_session(expiry.session) == [b"a", b"b"]
+    check_expiry_index(driver.store.records)
+    revision = driver.machine.revision
+    driver.execute(CloseSession(CHOSEN))
+    assert driver.machine.get(b"a") is driver.machine.get(b"b") is None
+    assert driver.machine.revision == revision + 1
+    assert driver.apply_write(Write(b"a", b"v", lifetime=by_number)).status is Status.ABORTED
 
 
-def test_a_number_does_not_suffice_for_a_sequenced_write(history: Driver) -> None:
+def test_a_number_does_not_suffice_for_a_sequenced_write(driver: Driver) -> None:
     """The number is not secret, and the next sequence number belongs to the owner."""
     dedup = SessionSequence(session_id(CHOSEN), 1, 1, 5)
-    assert history.apply_write(Write(b"k", b"v", None, dedup)).status is Status.NO_SESSION
+    assert driver.apply_write(Write(b"k", b"v", None, dedup)).status is Status.NO_SESSION
 
 
-def test_session_numbers_are_unique(history: Driver) -> None:
+def test_session_numbers_are_unique(driver: Driver) -> None:
     """A request for a number in use fails without evicting another session."""
     rejected = [SessionResult(CHOSEN, 0, Status.REUSED)]
-    assert history.execute(open_as(CHOSEN, max_sessions=1)) == rejected
-    derived = (len(history.log) + 2) << BATCH_POSITION_BITS
-    history.execute(open_as(derived + 1))
-    opened = history.execute(*(OpenSession(TTL_MS, TOKEN + 1, 100) for _ in range(3)))
+    assert driver.execute(open_as(CHOSEN, max_sessions=1)) == rejected
+    derived = (len(driver.log) + 2) << BATCH_POSITION_BITS
+    driver.execute(open_as(derived + 1))
+    opened = driver.execute(*(OpenSession(TTL_MS, TOKEN + 1, 100) for _ in range(3)))
     assert [each.number for each in opened if isinstance(each, SessionResult)] == [
         derived,
         derived + 2,
         derived + 3,
     ]
-    assert history.machine.session_count == 5
+    assert driver.machine.session_count == 5
 
 
-def test_a_number_can_be_reused_after_close_or_expiry(history: Driver) -> None:
-    history.execute(CloseSession(CHOSEN))
-    assert history.execute(open_as(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
-    history.advance_clock(TTL_MS + 1000)
-    assert history.execute(open_as(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
+def test_a_number_can_be_reused_after_close_or_expiry(driver: Driver) -> None:
+    driver.execute(CloseSession(CHOSEN))
+    assert driver.execute(open_as(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
+    driver.advance_clock(TTL_MS + 1000)
+    assert driver.execute(open_as(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
 
 
-def test_numbers_are_known_after_a_restart(history: Driver) -> None:
-    history.machine = StateMachine(history.store)
-    assert history.execute(open_as(CHOSEN)) == [SessionResult(CHOSEN, 0, Status.REUSED)]
-    assert history.execute(KeepAlive(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
+def test_numbers_are_known_after_a_restart(driver: Driver) -> None:
+    driver.machine = StateMachine(driver.store)
+    assert driver.execute(open_as(CHOSEN)) == [SessionResult(CHOSEN, 0, Status.REUSED)]
+    assert driver.execute(KeepAlive(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
 
 
-def test_discarded_prepared_entries_do_not_affect_session_numbers(history: Driver) -> None:
-    index = len(history.log) + 1
-    known = history.machine.sessions()
-    history.machine.prepare([entry_of(index, CloseSession(CHOSEN), open_as(5), clock_ms=1)])
-    assert history.machine.sessions() == known
-    history.machine.prepare([entry_of(index, CloseSession(CHOSEN), open_as(5), clock_ms=1)])
-    assert history.execute(open_as(CHOSEN), open_as(5)) == [
+def test_discarded_prepared_entries_do_not_affect_session_numbers(driver: Driver) -> None:
+    index = len(driver.log) + 1
+    known = driver.machine.sessions()
+    driver.machine.prepare([entry_of(index, CloseSession(CHOSEN), open_as(5), clock_ms=1)])
+    assert driver.machine.sessions() == known
+    driver.machine.prepare([entry_of(index, CloseSession(CHOSEN), open_as(5), clock_ms=1)])
+    assert driver.execute(open_as(CHOSEN), open_as(5)) == [
         SessionResult(CHOSEN, 0, Status.REUSED),
         SessionResult(5, TTL_MS),
     ]
 
 
-def test_sessions_are_listed_in_order_of_expiry(history: Driver) -> None:
-    history.advance_clock(500)
-    history.execute(open_as(9), OpenSession(1000, TOKEN, 100, 10))
-    assert [each.id for each in history.machine.sessions()] == [
+def test_sessions_are_listed_in_order_of_expiry(driver: Driver) -> None:
+    driver.advance_clock(500)
+    driver.execute(open_as(9), OpenSession(1000, TOKEN, 100, 10))
+    assert [each.id for each in driver.machine.sessions()] == [
         session_id(number, TOKEN) for number in (10, CHOSEN, 9)
     ]
 
@@ -154,14 +154,14 @@ def test_a_number_alone_finds_no_session_before_revisions() -> None:
     ],
 )
 def test_the_lease_of_a_key_can_be_compared(
-    history: Driver, key: bytes, relation: Relation, lease: int, *, holds: bool
+    driver: Driver, key: bytes, relation: Relation, lease: int, *, holds: bool
 ) -> None:
     """It is 0 for a key without a session and for an absent key."""
-    history.execute(
+    driver.execute(
         Write(b"k", b"v", lifetime=Lifetime(session=session_id(CHOSEN))),
         Write(b"timed", b"v", lifetime=Lifetime(TTL_MS)),
         Write(b"stays", b"v"),
     )
-    (result,) = history.execute(Transaction((Comparison(key, Target.LEASE, relation, lease),)))
+    (result,) = driver.execute(Transaction((Comparison(key, Target.LEASE, relation, lease),)))
     assert isinstance(result, Result)
     assert result.existed == holds

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -44,13 +46,15 @@ from anchor.fsm import (
 )
 from anchor.fsm import Command as AnyCommand
 from anchor.fsm.commands import ANY_TOKEN, write_from_fields
-from anchor.fsm.encoding import commands as codec
-from anchor.fsm.encoding import fast_path
-from anchor.fsm.encoding.commands import MAX_CLOCK_MS, WriteOptions, decode_batch
+from anchor.fsm.encoding import batches, fast_path
+from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
 from anchor.fsm.encoding.fast_path import read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
 from tests.fsm.entries import entry_of, payload
 from tests.fsm.mvcc.test_history_model import transactions
+
+if TYPE_CHECKING:
+    from anchor.fsm.encoding.commands import WriteOptions
 
 OPERATIONS = st.lists(st.tuples(st.binary(max_size=300), st.none() | st.binary(max_size=300)))
 NUMBERS = st.integers(0, 2**64 - 1)
@@ -161,7 +165,7 @@ def test_the_fast_path_decodes_like_protobuf(
     encoded = whole[:at] + noise + whole[at + replaced :]
     fast_path_outcome = decode_and_check(encoded)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(codec, "read_writes", lambda _: ([], 0))
+        patch.setattr(batches, "read_writes", lambda _: ([], 0))
         assert decode_and_check(encoded) == fast_path_outcome
 
 
@@ -198,9 +202,9 @@ def test_common_writes_use_the_fast_path(write: Write) -> None:
 def test_the_cache_of_longer_layouts_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fast_path, "_longer_layouts", {})
     monkeypatch.setattr(fast_path, "_MAX_LONGER_LAYOUTS", 2)
-    batches = [encode_batch(0, 0, [encode_put(b"k", bytes(size))]) for size in (200, 201, 202)]
+    encoded = [encode_batch(0, 0, [encode_put(b"k", bytes(size))]) for size in (200, 201, 202)]
     for _ in range(2):
-        assert [len(read_writes(batch)[0]) for batch in batches] == [1, 1, 0]
+        assert [len(read_writes(batch)[0]) for batch in encoded] == [1, 1, 0]
 
 
 @pytest.mark.parametrize("value", [b"value", b"v" * 200], ids=["short", "longer"])
@@ -401,7 +405,7 @@ def test_keys_written_accepts_only_puts_and_deletes() -> None:
 
 def test_the_commands_per_batch_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise two sessions could get the same number."""
-    monkeypatch.setattr(codec, "MAX_BATCH_COMMANDS", 2)
+    monkeypatch.setattr(batches, "MAX_BATCH_COMMANDS", 2)
     check_batch(payload([(b"a", b"v"), (b"b", b"v")]))
     with pytest.raises(MalformedPayloadError, match="commands in a batch: 3"):
         check_batch(payload([(b"a", b"v"), (b"b", b"v"), (b"c", b"v")]))

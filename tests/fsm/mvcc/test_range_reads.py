@@ -16,8 +16,8 @@ from anchor.fsm import (
     decode_value,
     written_keys,
 )
-from anchor.fsm.machine import MAX_RANGE_BYTES, MAX_RANGE_KEYS
 from anchor.fsm.mvcc.recent_changes import RecentChanges
+from anchor.fsm.reads import MAX_RANGE_BYTES, MAX_RANGE_KEYS
 from tests.fsm.mvcc.test_history import Member
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]

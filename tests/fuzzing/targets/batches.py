@@ -23,7 +23,7 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.fsm.commands import write_from_fields
-from anchor.fsm.encoding import commands
+from anchor.fsm.encoding import batches
 from anchor.fsm.encoding.fast_path import read_writes
 from anchor.raft import Entry, EntryKind
 from tests.fsm.entries import entry_of
@@ -103,7 +103,7 @@ def fuzz(data: bytes) -> set[str]:
 def _read(data: bytes) -> object:
     """Return the decoded batch, or None if it is malformed."""
     try:
-        batch = commands.decode_batch(data)
+        batch = batches.decode_batch(data)
     except MalformedPayloadError:
         return None
     return (*batch[:3], [*map(write_from_fields, batch.writes), *batch.others])
@@ -111,7 +111,7 @@ def _read(data: bytes) -> object:
 
 def _read_by_protobuf(data: bytes) -> object:
     """Decode with protobuf only, as older versions do."""
-    with mock.patch.object(commands, "read_writes", return_value=([], 0)):
+    with mock.patch.object(batches, "read_writes", return_value=([], 0)):
         return _read(data)
 
 

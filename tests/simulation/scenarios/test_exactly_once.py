@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm.encoding.commands import decode_batch
+from anchor.fsm.encoding.batches import decode_batch
 from anchor.raft import EntryKind
 from tests.linearizability import Outcome
 from tests.simulation.scenarios.scenario import scripted

@@ -1,0 +1,211 @@
+"""Encodes, decodes and validates batches of commands, which are the payloads of log entries."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from anchor.fsm.commands import (
+    ANY_TOKEN,
+    MAX_BATCH_COMMANDS,
+    MAX_OWNER_BYTES,
+    MAX_SESSIONS,
+    MAX_TTL_MS,
+    BumpRevision,
+    CloseSession,
+    Command,
+    KeepAlive,
+    OpenSession,
+    Write,
+    WriteFields,
+)
+from anchor.fsm.encoding.commands import command_from_message, stores_value
+from anchor.fsm.encoding.fast_path import (
+    COMMAND_TAG,
+    read_writes,
+    varint,
+)
+from anchor.fsm.errors import MalformedPayloadError
+from anchor.fsm.fsm_pb2 import Batch as _Batch
+from anchor.fsm.transaction import (
+    InvalidTransactionError,
+    Transaction,
+    check_transaction,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+_COMMAND_TAG = bytes((COMMAND_TAG,))
+_ORIGIN_TAG = b"\x11"  # field 2 of a batch, fixed 64 bits
+_NUMBER_TAG = b"\x18"  # field 3, varint
+_CLOCK_TAG = b"\x20"  # field 4, varint
+_REVISIONS_TAG = b"\x28"  # field 5, varint
+_NO_HISTORY = b"\x30\x01"  # field 6, true
+LIMITS_GRACE_SUFFIX = b"\x38\x01"  # field 7, true: see anchor.fsm.apply.lease_grace
+# Times derived from the state machine's clock must still fit in 64 bits.
+MAX_CLOCK_MS = 2**62
+
+
+class Batch(NamedTuple):
+    """A decoded batch.
+
+    Its commands are ``writes`` followed by ``others``, which may include writes.
+
+    ``clock_ms`` is 0 if the leader added no time. A non-zero ``revisions_by_clock`` enables
+    revisions (:mod:`anchor.fsm.mvcc.revision_bump`).
+    """
+
+    origin: int
+    number: int
+    clock_ms: int
+    writes: list[WriteFields]
+    others: list[Command]
+    revisions_by_clock: int
+    skips_history: bool
+    limits_grace: bool
+
+
+def keys_written(commands: Sequence[bytes]) -> list[bytes]:
+    """Return the keys of encoded writes. Raises MalformedPayloadError for other commands."""
+    batch = decode_batch(encode_batch(0, 0, commands))
+    keys = [write[0] for write in batch.writes]
+    for command in batch.others:
+        if not isinstance(command, Write):
+            raise MalformedPayloadError("the command is not a put or delete")
+        keys.append(command.key)
+    return keys
+
+
+def batch_takes_space(payload: bytes) -> bool:
+    """Return whether any command in a batch may store a value. Raises MalformedPayloadError."""
+    return _has_values(decode_batch(payload))
+
+
+def may_delay(payloads: Sequence[bytes]) -> bool:
+    """Return whether these batches store values and contain no session command.
+
+    Only such batches may be delayed: a delayed keep-alive could let its session expire. Raises
+    MalformedPayloadError.
+    """
+    batches = [*map(decode_batch, payloads)]
+    return any(map(_has_values, batches)) and not any(
+        isinstance(command, OpenSession | KeepAlive | CloseSession)
+        for batch in batches
+        for command in batch.others
+    )
+
+
+def _has_values(batch: Batch) -> bool:
+    return any(write[1] is not None for write in batch.writes) or any(
+        map(stores_value, batch.others)
+    )
+
+
+def encode_batch(origin: int, number: int, commands: Sequence[bytes]) -> bytes:
+    """Combine encoded commands into the payload of one entry.
+
+    ``origin`` (64 bits) identifies the process that built the batch, and ``number`` counts its
+    batches from 1.
+    """
+    parts: list[bytes] = []
+    for command in commands:
+        parts += (_COMMAND_TAG, varint(len(command)), command)
+    if origin:
+        parts += (_ORIGIN_TAG, origin.to_bytes(8, "little"))
+    if number:
+        parts += (_NUMBER_TAG, varint(number))
+    return b"".join(parts)
+
+
+def clock_suffix(clock_ms: int) -> bytes:
+    """Return the suffix with which the leader timestamps a batch. Alone, it is an empty batch."""
+    return _CLOCK_TAG + varint(clock_ms)
+
+
+def revisions_suffix(by_clock: int) -> bytes:
+    """Return the suffix, after the clock, that enables revisions from this batch on.
+
+    ``by_clock`` (at least 1) is the first revision if the store is not new.
+    """
+    return _REVISIONS_TAG + varint(by_clock)
+
+
+def no_history_suffix() -> bytes:
+    """Return the suffix, after the revisions, that disables history while disk space is low."""
+    return _NO_HISTORY
+
+
+def decode_batch(payload: bytes) -> Batch:
+    """Decode the output of ``encode_batch``. Raises MalformedPayloadError for invalid input.
+
+    Unknown fields and operations are errors too. If they were ignored, members of different
+    versions would derive different states from the same log.
+    """
+    return _decode(payload)[0]
+
+
+def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
+    """Decode a batch. Also return the part that protobuf parsed, as a message and as bytes."""
+    writes, begin = read_writes(payload)
+    rest = payload[begin:]
+    try:
+        message = _Batch.FromString(rest)
+    except DecodeError as error:
+        raise MalformedPayloadError(f"not a batch: {error}") from None
+    message.DiscardUnknownFields()
+    if message.ByteSize() != len(rest):
+        raise MalformedPayloadError("the batch has fields this version does not know")
+    if message.clock_ms > MAX_CLOCK_MS:
+        raise MalformedPayloadError(f"the batch's clock of {message.clock_ms} ms is out of range")
+    others = [command_from_message(command) for command in message.commands]
+    batch = Batch(
+        message.origin,
+        message.number,
+        message.clock_ms,
+        writes,
+        others,
+        message.revisions_by_clock,
+        message.keeps_no_past,
+        message.limits_grace,
+    )
+    return batch, message, rest
+
+
+def check_batch(payload: bytes) -> None:
+    """Raise MalformedPayloadError if a correct node would not build this batch, or cannot apply it.
+
+    Only the proposing leader may add the clock and the other suffixes. The encoding must be
+    canonical, because a shorter encoding could hide unknown fields from the length check in
+    ``_decode``.
+    """
+    batch, known, rest = _decode(payload)
+    if known.SerializeToString() != rest:
+        raise MalformedPayloadError("the batch is not canonically encoded")
+    if batch.clock_ms or batch.revisions_by_clock or batch.skips_history or batch.limits_grace:
+        raise MalformedPayloadError(
+            "the batch has a clock or other field that only the leader may set"
+        )
+    count = len(batch.writes) + len(batch.others)
+    if count > MAX_BATCH_COMMANDS:
+        raise MalformedPayloadError(f"too many commands in a batch: {count}")
+    for command in batch.others:
+        _check(command)
+
+
+def _check(command: Command) -> None:
+    if isinstance(command, OpenSession) and not (
+        0 < command.ttl_ms <= MAX_TTL_MS
+        and 0 < command.max_sessions <= MAX_SESSIONS
+        and command.token != ANY_TOKEN
+        and len(command.owner) <= MAX_OWNER_BYTES
+    ):
+        raise MalformedPayloadError(f"invalid session: {command}")
+    if isinstance(command, Transaction):
+        try:
+            check_transaction(command)
+        except InvalidTransactionError as error:
+            raise MalformedPayloadError(f"invalid transaction: {error}") from None
+    if isinstance(command, BumpRevision):
+        raise MalformedPayloadError("only a restore or recovery may bump the revision")

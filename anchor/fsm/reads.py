@@ -1,0 +1,146 @@
+"""Reads of keys, ranges and changes, at the current or an earlier revision."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.fsm.encoding import records
+from anchor.fsm.overlay import iterate_with_overlay
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from anchor.fsm.encoding.records import KeyValue
+    from anchor.fsm.mvcc.reader import HistoryReader
+    from anchor.fsm.mvcc.recent_changes import RecentChanges
+    from anchor.fsm.mvcc.records import Change
+    from anchor.fsm.transaction import KeyRange
+    from anchor.fsm.write_buffer import WriteBuffer
+
+MAX_RANGE_KEYS, MAX_RANGE_BYTES = 500, 1 << 20
+"""The most keys and bytes that ``get_range`` returns."""
+
+
+class KeyReader:
+    """The read methods of ``StateMachine``, which keeps the attributes current.
+
+    Recent revisions are served from memory, and older ones from the history in the store.
+    """
+
+    _store: WriteBuffer
+    _history: HistoryReader
+    recent: RecentChanges
+    compacted: int
+
+    def get(self, key: bytes) -> KeyValue | None:
+        """Return the current value and metadata of ``key``, or None. Takes a few µs."""
+        record = self._store.get(b"k" + key)
+        return None if record is None else records.decode_value(record)
+
+    def get_records(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return the raw records of keys, for ``decode_value``. Takes 1 µs per key."""
+        return self._store.get_many([b"k" + key for key in keys])
+
+    def last_deletion(self, key: bytes, revision: int) -> int | None:
+        """Return the key's last deletion at or before ``revision``; None if none is retained."""
+        return self._history.deleted_before(b"k" + key, revision + 1)
+
+    def get_first(self, prefix: bytes) -> bytes | None:
+        """Return the first key with ``prefix``, or None. Takes a few µs."""
+        found = next(self._store.iterate(b"k" + prefix), None)
+        return None if found is None else found[0][1:]
+
+    def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
+        """Return the value of ``key`` at an uncompacted revision. Takes a few ms at worst."""
+        record = self.record_as_of(key, revision)
+        return None if record is None else records.decode_value(record)
+
+    def record_as_of(self, key: bytes, revision: int) -> bytes | None:
+        """Like ``get_as_of``, but return the raw record."""
+        stored_key = b"k" + key
+        if revision >= self.recent.since:
+            # Undo the key's changes since that revision, if there are any.
+            record = self._store.get(stored_key)
+            for changes in self.recent.after(revision):
+                for changed_at, each, _, previous in reversed(changes):
+                    if each == stored_key and changed_at > revision:
+                        record = previous
+            return record
+        return self._history.get(stored_key, revision)
+
+    def get_range(self, key_range: KeyRange, revision: int) -> list[tuple[bytes, bytes]] | None:
+        """Return the keys and records in a range as of a revision, within a millisecond.
+
+        Returns None if the range is too large or the revision is older than the recent changes.
+        """
+        previous_records = self.previous_records(revision)
+        if previous_records is None:
+            return None
+        (start, end), found, size_bytes = key_range, [], 0
+        start = records.KEY_PREFIX + start
+        for stored_key, record in iterate_with_overlay(
+            self._store.iterate, previous_records, records.KEY_PREFIX, start
+        ):
+            key = stored_key[len(records.KEY_PREFIX) :]
+            if end is not None and key >= end:
+                break
+            found.append((key, record))
+            size_bytes += len(record)
+            if len(found) > MAX_RANGE_KEYS or size_bytes > MAX_RANGE_BYTES:
+                return None
+        return found
+
+    def previous_records(self, revision: int) -> dict[bytes, bytes | None] | None:
+        """Return the records at ``revision`` of all stored keys that have changed since.
+
+        Returns None if the revision is older than the recent changes. These may include revisions
+        that are compacted in the store.
+        """
+        return self.recent.previous_records(revision) if revision >= self.recent.since else None
+
+    def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
+        """Return the keys that changed at a revision, in order, with their previous records.
+
+        That revision and the one before it must be readable.
+        """
+        if revision > self.recent.since:
+            for changes in self.recent.after(revision - 1):
+                if changes[0][0] <= revision:
+                    return [(key[1:], before) for at, key, _, before in changes if at == revision]
+            return []
+        entry = self._history.entry_after(revision - 1)
+        changed = [] if entry is None else entry.changes
+        return [
+            (each.stored_key[1:], each.previous) for each in changed if each.revision == revision
+        ]
+
+    def can_read(self, revision: int) -> bool:
+        """Return whether this member can read the revision, perhaps only from recent changes."""
+        return revision >= min(self.compacted, self.recent.since)
+
+    def has_changes_after(self, revision: int) -> bool:
+        """Return whether all changes after ``revision`` are available.
+
+        The changes at the compaction revision itself may still be stored.
+        """
+        if self.can_read(revision) or revision + 1 != self.compacted:
+            return self.can_read(revision)
+        entry = self._history.entry_after(revision)
+        return entry is not None and entry.first <= self.compacted
+
+    def changes_after(
+        self, revision: int, matches: Callable[[bytes], bool]
+    ) -> Iterator[tuple[int, list[Change]]]:
+        """Yield the changes to matching keys after ``revision``, never splitting a revision.
+
+        Each group comes with the revision up to which the output is complete. No entry may be
+        applied during the iteration.
+        """
+        if revision < self.recent.since:
+            yield from self._history.changes_after(revision, matches)
+            return
+        for changes in reversed(list(self.recent.after(revision))):
+            yield (
+                changes[-1][0],
+                [each for each in changes if each[0] > revision and matches(each[1])],
+            )
