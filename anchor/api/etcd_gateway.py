@@ -38,7 +38,7 @@ from anchor.etcd.methods import get_handler
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
-from anchor.system.context_spawn import spawn_with_context
+from anchor.system.requester import spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

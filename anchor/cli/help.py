@@ -1,4 +1,4 @@
-"""The table of subcommands and the ``--help`` texts."""
+"""The ``--help`` texts, built from the tables of options and subcommands."""
 
 from __future__ import annotations
 
@@ -12,203 +12,23 @@ from anchor.cli import manual
 from anchor.cli.config.options import (
     CLIENT_OPTIONS,
     DASHBOARD_OPTIONS,
-    GRANT_OPTIONS,
-    LOCK_TTL_OPTION,
-    LOCK_WAIT_OPTION,
     NODE_CONFIG_OPTION,
     NODE_OPTIONS,
     RECOVER_OPTIONS,
-    REVISION_OPTION,
     SECURE_OPTIONS,
-    SINCE_OPTION,
     SUBCOMMAND_OPTIONS,
-    TTL_OPTION,
-    VALUE_OPTION,
-    WAIT_OPTION,
     Option,
 )
-from anchor.frozen import frozen
+from anchor.cli.config.subcommands import (
+    DASHBOARD,
+    OFFLINE_SUBCOMMANDS,
+    SUBCOMMANDS,
+    WITH_CONSISTENCY,
+    WITH_JSON,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
-
-
-@frozen
-class Subcommand:
-    """A subcommand's syntax and help text; ``operands`` is the minimum and maximum count."""
-
-    synopsis: str
-    operands: tuple[int, int]
-    summary: str
-    details: str = ""
-    switches: tuple[str, ...] = ()
-    options: tuple[Option, ...] = ()
-
-
-SUBCOMMANDS = {
-    "get": Subcommand(
-        "get KEY", (1, 1), "print a key's value",
-        "Writes the value to standard output unchanged; on a terminal a newline is added.",
-        options=(REVISION_OPTION,),
-    ),
-    "put": Subcommand(
-        "put KEY [VALUE]", (1, 2), "set a key's value",
-        "Without VALUE, or with '-', the value is read from standard input.",
-        options=(TTL_OPTION,),
-    ),
-    "del": Subcommand(
-        "del KEY", (1, 1), "delete a key, or all keys with a prefix",
-        "Deleting a missing key is not an error. --prefix deletes without confirmation and prints "
-        "the number of deleted keys.",
-        ("--prefix",),
-    ),
-    "ls": Subcommand(
-        "ls [PREFIX]", (0, 1), "list all keys, or the keys with a prefix",
-        "Prints one key per line, in byte order. Keys written during the listing may be missing.",
-        options=(REVISION_OPTION,),
-    ),
-    "watch": Subcommand(
-        "watch KEY [-- COMMAND...]", (1, 1), "print changes, or run a command on changes",
-        "Prints one line per change: text on a terminal, otherwise JSON. While nothing changes, "
-        'JSON output has a progress line {"revision": N} every few seconds, which means that all '
-        "changes up to N were printed; --since N resumes from there. With COMMAND, watch prints "
-        "nothing and runs the command at the start and after changes. Runs never overlap: changes "
-        "during a run trigger one more run. ANCHOR_WATCH_CHANGED lists the changed keys, one per "
-        "line, and is empty if any key may have changed. ANCHOR_WATCH_REVISION is the revision of "
-        "those changes. watch reconnects after failures and runs until it is stopped.",
-        ("--prefix",), (SINCE_OPTION,),
-    ),
-    "lock": Subcommand(
-        "lock NAME -- COMMAND...", (1, 1), "run a command while holding a lock",
-        "Waiters acquire the lock in arrival order. ANCHOR_LOCK_TOKEN gives the command a fencing "
-        "token, which increases with each new holder; systems that the command writes to should "
-        "reject lower tokens (see 'help locks'). If the lock is lost, the command is terminated "
-        "before another client can acquire it. Exits with the command's exit code, or with 6 if "
-        "--wait expires.",
-        options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
-    ),
-    "elect": Subcommand(
-        "elect NAME -- COMMAND...", (1, 1), "run a command while leading an election",
-        "One of the candidates that campaign for NAME is elected and runs its command. If it loses "
-        "leadership, the command is terminated as with lock, and restarted when it is elected "
-        "again. Exits when the command exits on its own.",
-        options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
-    ),
-    "txn": Subcommand(
-        "txn [FILE]", (0, 1), "run an atomic, conditional transaction",
-        'Reads {"if": [...], "then": [...], "else": [...]} from FILE or standard input, for '
-        'example {"if": [{"key": "a", "version": 0}], "then": [{"put": "a", "value": "1"}]}. '
-        "Prints the result as JSON. Exits with 4 if the conditions were not met.",
-    ),
-    "import": Subcommand(
-        "import FILE", (1, 1), "write many keys from a file",
-        'FILE has one JSON object per line, {"key": ..., "value": ...} or {"delete": ...}; \'-\' '
-        "reads standard input. Lines are applied in order; if the import fails, it reports how "
-        "many were applied. Also accepts Consul exports, etcd snapshots and exports, .env files, "
-        "and CSV files with the header key,value.",
-    ),
-    "export": Subcommand(
-        "export [FILE]", (0, 1), "write all keys and values as JSON lines",
-        "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
-        "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
-        "is complete.",
-        options=(REVISION_OPTION,),
-    ),
-    "status": Subcommand(
-        "status", (0, 0), "show the status of each endpoint",
-        "Prints one row per endpoint. Exits with 7 if an endpoint is unreachable, or with 5 if no "
-        "endpoint knows a leader.",
-    ),
-    "ready": Subcommand(
-        "ready [--wait TIME]", (0, 0), "check that nodes are ready to serve",
-        "Succeeds only if all endpoints are ready. With --wait, retries for up to TIME, which "
-        "suits scripts that start nodes.",
-        options=(WAIT_OPTION,),
-    ),
-    "members": Subcommand(
-        "members", (0, 0), "list the members as the leader sees them",
-        "If there is no leader, prints one node's last known list and exits with 5.",
-    ),
-    "member add": Subcommand(
-        "member add ID ADDR", (2, 2), "add a node to the cluster",
-        "The node must already run with --id ID at the peer address ADDR (HOST:PORT). Returns once "
-        "it has caught up and is a voter. With --learner it replicates all data but does not vote. "
-        "Safe to retry.",
-        ("--learner",),
-    ),
-    "member remove": Subcommand(
-        "member remove ID", (1, 1), "remove a member from the cluster",
-        "Fails if too few of the remaining voters are reachable. Removing a node that is no "
-        "longer a member is not an error.",
-    ),
-    "member promote": Subcommand(
-        "member promote ID", (1, 1), "promote a learner to voter",
-        "Returns once the learner has caught up and is a voter. Exits with 3 if there is no such "
-        "member.",
-    ),
-    "leader": Subcommand("leader", (0, 0), "print the current leader"),
-    "leader transfer": Subcommand(
-        "leader transfer [ID]", (0, 1), "transfer leadership to another node",
-        "Without ID, picks the voter with the most up-to-date log. Returns once that node is the "
-        "leader.",
-    ),
-    "token new": Subcommand(
-        "token new NAME", (1, 1), "create an authentication token for a user",
-        "Prints only the token, which cannot be retrieved later. A new user is created with the "
-        "given permissions. An existing user gets an additional token with its current "
-        "permissions.",
-        ("--state", "--admin"), GRANT_OPTIONS,
-    ),
-    "token list": Subcommand("token list", (0, 0), "list tokens with their user and creation time"),
-    "token revoke": Subcommand(
-        "token revoke ID", (1, 1), "revoke a token immediately on all nodes",
-        "ID is shown by 'token list'. The last administrator token cannot be revoked.",
-    ),
-    "user list": Subcommand("user list", (0, 0), "list users and their permissions"),
-    "user show": Subcommand("user show NAME", (1, 1), "print a user's permissions, one per line"),
-    "user grant": Subcommand(
-        "user grant NAME", (1, 1), "grant permissions to a user",
-        "Creates the user if necessary, for example one that authenticates with a certificate.",
-        ("--state", "--admin"), GRANT_OPTIONS,
-    ),
-    "user revoke": Subcommand(
-        "user revoke NAME", (1, 1), "revoke permissions from a user",
-        "Specify each permission exactly as it was granted (see 'user show'). Watches that depend "
-        "on it are canceled immediately.",
-        ("--state", "--admin"), GRANT_OPTIONS,
-    ),
-    "user remove": Subcommand(
-        "user remove NAME", (1, 1), "delete a user and its tokens",
-    ),
-}  # fmt: skip
-
-DASHBOARD = Subcommand(
-    "dashboard", (0, 0), "monitor a cluster in this terminal",
-    "Discovers the other members through the first endpoint that responds. F5 lists the keyboard "
-    "shortcuts and q quits. To start nodes together with the dashboard, add --tui to a node's "
-    "options or to --cluster N.",
-)  # fmt: skip
-
-# Subcommands that work on local files, with or without a running cluster.
-OFFLINE_SUBCOMMANDS = {
-    "snapshot": Subcommand(
-        "snapshot save|info|restore FILE", (2, 2), "back up and restore all data",
-    ),
-    "recover": Subcommand(
-        "recover --dir PATH --members ID=HOST:PORT", (0, 0),
-        "recover from one node's data after permanent loss of quorum",
-    ),
-    "secure": Subcommand(
-        "secure new DIR --node ID=HOST", (2, 2), "create a cluster's TLS certificates",
-    ),
-    "install": Subcommand(
-        "install --id NAME [node options]", (0, 0), "install a node as a systemd service",
-    ),
-    "uninstall": Subcommand("uninstall", (0, 0), "remove the service and keep its data"),
-}  # fmt: skip
-
-WITH_JSON = {"status", "members", "leader"}
-WITH_CONSISTENCY = {"get", "ls", "export"}
 
 _SWITCH_HELP = {
     "--learner": "add it as a permanent non-voting member",

@@ -25,7 +25,8 @@ from anchor.cli.config.options import SUPERVISED_VARIABLE
 from anchor.cli.help import program_name
 from anchor.cli.logs import color_enabled
 from anchor.cli.preflight import StartError
-from anchor.cli.process.children import Child, EventQueue, Printer, describe_exit
+from anchor.cli.process.children import Child, Printer, describe_exit
+from anchor.cli.process.event_queue import EventQueue
 from anchor.client import Client, ClientError
 from anchor.frozen import frozen
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE

@@ -70,6 +70,7 @@ The logic is written once, as coroutines in ``core/``. Each client supplies the 
 ===================  ======================================================================
 """
 
+from anchor.client import compat
 from anchor.client.client import Client
 from anchor.client.core.elections import Leader
 from anchor.client.entries import Change, Entry, KeyPage, ListedKey
@@ -111,3 +112,5 @@ __all__ = [
     "Unreachable",
     "Watch",
 ]
+
+compat.install()

@@ -1,9 +1,16 @@
-"""Tells long-running work which client it is for, and whether that client still waits for it."""
+"""The context of the current request: its client, and greenlets that inherit the context."""
 
 from __future__ import annotations
 
-from contextvars import ContextVar
-from typing import Protocol
+from contextvars import ContextVar, copy_context
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+import gevent
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_T = TypeVar("_T")
 
 
 class Requester(Protocol):
@@ -14,10 +21,15 @@ class Requester(Protocol):
         """A number that is the same for all requests of one connection."""
 
     def has_cancelled(self, *, others_wait: bool) -> bool:
-        """Return whether the client has given up.
-
-        An uncertain sign counts only if ``leases_are_safe``.
-        """
+        """Return whether the client gave up. An uncertain sign counts only if ``others_wait``."""
 
 
 current_requester: ContextVar[Requester | None] = ContextVar("requester", default=None)
+
+
+def spawn_with_context(function: Callable[..., _T], *arguments: object) -> gevent.Greenlet[..., _T]:
+    """Spawn a greenlet with a copy of the context variables, such as the authenticated user.
+
+    ``gevent.spawn`` starts with an empty context.
+    """
+    return gevent.spawn(copy_context().run, function, *arguments)

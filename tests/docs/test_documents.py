@@ -9,7 +9,7 @@ import pytest
 
 from anchor.cli import manual
 from anchor.cli.config.options import NODE_OPTIONS, SUBCOMMAND_OPTIONS
-from anchor.cli.help import OFFLINE_SUBCOMMANDS, SUBCOMMANDS
+from anchor.cli.config.subcommands import OFFLINE_SUBCOMMANDS, SUBCOMMANDS
 
 ROOT = Path(__file__).resolve().parents[2]
 README = ROOT / "README.md"

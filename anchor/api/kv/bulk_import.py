@@ -24,7 +24,7 @@ from anchor.api.kv.single_key import as_problem
 from anchor.api.kv.ttl import attach_error
 from anchor.fsm import lifetime_of_write
 from anchor.replica.errors import CommitUnknown, PartialBatchError
-from anchor.system.context_spawn import spawn_with_context
+from anchor.system.requester import spawn_with_context
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from anchor.cli.config.options import LOCK_TOKEN_VARIABLE
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, LOCKED
-from anchor.cli.process.children import EventQueue
+from anchor.cli.process.event_queue import EventQueue
 from anchor.cli.process.reaper import Reaper
 from anchor.client import ClientError, Locked
 from anchor.client.core.lock_protocol import TTL_SECONDS

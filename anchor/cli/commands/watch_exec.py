@@ -24,7 +24,8 @@ from anchor.cli.config.options import WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import print_error
 from anchor.cli.output import ERROR
-from anchor.cli.process.children import EventQueue, describe_exit
+from anchor.cli.process.children import describe_exit
+from anchor.cli.process.event_queue import EventQueue
 from anchor.cli.process.reaper import Reaper
 from anchor.client import ClientError, Compacted
 

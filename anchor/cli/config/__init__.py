@@ -2,6 +2,7 @@
 
 ======================  ==============================================================
 ``options.py``          the option tables, with the help texts
+``subcommands.py``      the subcommand table, with the help texts
 ``loader.py``           reads flags, environment variables and the TOML file
 ``value_types.py``      parsers for durations, sizes, addresses and other values
 ``toml_hints.py``       hints for a file that is not valid TOML

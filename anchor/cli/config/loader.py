@@ -3,7 +3,7 @@
 The readers do not stop at an error, so that the user sees all errors at once. Each returns
 :class:`OptionValue` objects and appends to ``problems`` one line per error, naming the flag,
 variable or key. Flags are read first, then the environment, then the file. A reader skips the
-options in ``result``, so an invalid value that is overridden causes no error.
+options in ``decided``, so an invalid value that is overridden causes no error.
 
 This module runs before gevent's monkey-patching, so it must not use sockets, threads or logging.
 """

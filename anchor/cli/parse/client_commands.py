@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import read_environment, read_flags, unknown_variables
 from anchor.cli.config.options import NODE_CONFIG_OPTION, NODE_OPTIONS, SUBCOMMAND_OPTIONS
+from anchor.cli.config.subcommands import SUBCOMMANDS, WITH_CONSISTENCY, WITH_JSON
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import SUBCOMMANDS, WITH_CONSISTENCY, WITH_JSON, subcommand_help
+from anchor.cli.help import subcommand_help
 from anchor.cli.parse.actions import (
     DEFAULT_CONNECT_TIMEOUT_MS,
     Plan,

@@ -15,8 +15,9 @@ from anchor.cli.config.options import (
     SECURE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
+from anchor.cli.config.subcommands import OFFLINE_SUBCOMMANDS, SUBCOMMANDS
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import OFFLINE_SUBCOMMANDS, SUBCOMMANDS, overview, usage_hint
+from anchor.cli.help import overview, usage_hint
 from anchor.cli.parse.actions import Show, UsageErrors
 from anchor.cli.parse.node import CLUSTER_CONFLICTS, plan_cluster, plan_node
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, merge_sources

@@ -67,7 +67,7 @@ def merge_sources(
     problems: list[str],
     decided: AbstractSet[str],
 ) -> Sources:
-    """Merge the flags with the environment and the file, skipping the ``result`` options."""
+    """Merge the flags with the environment and the file, skipping the ``decided`` options."""
     from_environment = read_environment(environ, options, problems, decided)
     config = flags.options.get("config") or from_environment.get("config")
     from_file: dict[str, OptionValue] | None = {}

@@ -40,6 +40,7 @@ from anchor.client import (
     Refused,
     Result,
     Unreachable,
+    compat,
 )
 from anchor.client.aio.client import Client
 from anchor.client.aio.lock import Election, Lock
@@ -68,3 +69,5 @@ __all__ = [
     "Unreachable",
     "Watch",
 ]
+
+compat.install()

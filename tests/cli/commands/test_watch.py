@@ -16,7 +16,7 @@ import pytest
 
 from anchor.cli.commands.watch_exec import CHANGED, CommandRunner, PendingChanges
 from anchor.cli.parse import RunSubcommand, UsageErrors, parse_command_line
-from anchor.cli.process.children import EventQueue
+from anchor.cli.process.event_queue import EventQueue
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply

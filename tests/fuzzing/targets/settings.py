@@ -18,8 +18,8 @@ from anchor.cli.config.options import (
     SECURE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
+from anchor.cli.config.subcommands import SUBCOMMANDS
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import SUBCOMMANDS
 from anchor.cli.parse import RunInstall, UsageErrors, parse_command_line
 from anchor.cli.systemd import settings_file
 from anchor.settings import split_address
