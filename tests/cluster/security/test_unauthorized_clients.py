@@ -49,7 +49,7 @@ class SecureNode(NamedTuple):
 @pytest.fixture(scope="module")
 def secure_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureNode]:
     """Run a secure single-node cluster."""
-    directory = tmp_path_factory.mktemp("strangers")
+    directory = tmp_path_factory.mktemp("unauthorized")
     certificates = create_pki(directory / "s", "node1", "node2", users=("reader",))
     cluster = Cluster(directory, 1, f"--secure={certificates / 'node1'}")
     (node,) = cluster.nodes

@@ -142,7 +142,7 @@ def _build_original(root: Path) -> Original:
     Its last entry was not synced before the crash, so it may or may not be present.
     """
     path = root / "d"
-    for each_path in (path, root / "stranger"):
+    for each_path in (path, root / "other-cluster"):
         with builders.opened(each_path) as directory:
             directory.bootstrap("c", builders.configuration())
             fill(directory, 2, 60)
@@ -157,7 +157,7 @@ def _build_original(root: Path) -> Original:
         fill(directory, 91, 120)
         acknowledged = digest_of(directory)
         directory.log.append([builders.entry(121, 3, EntryKind.NOOP)])
-    others = [root / "first", root / "second", root / "stranger"]
+    others = [root / "first", root / "second", root / "other-cluster"]
     complete = _digest_of_a_copy(root / "crashed", root / "copy")
     return Original(root / "crashed", {acknowledged, complete}, others)
 

@@ -42,13 +42,13 @@ text {
   fill: var(--ink); font: 13px ui-monospace, Menlo, Consolas, monospace;
   dominant-baseline: middle;
 }
-.client, .told { fill: var(--quiet); }
+.client, .result { fill: var(--quiet); }
 .lane { stroke: var(--line); }
 .thread { fill: none; stroke: var(--wrong-edge); stroke-width: 2; stroke-dasharray: 1 5; }
 .thread { stroke-linecap: round; }
 rect { fill: var(--bar); stroke: var(--edge); }
 .wrong rect { fill: var(--wrong); stroke: var(--wrong-edge); stroke-width: 1.5; }
-.wrong .told { fill: var(--ink); font-weight: 600; }
+.wrong .result { fill: var(--ink); font-weight: 600; }
 .lost rect { fill: url(#fading-bar); stroke: url(#fading-edge); }
 .wrong.lost rect { fill: url(#fading-wrong); stroke: url(#fading-wrong-edge); }
 """

@@ -123,5 +123,5 @@ def draw_bar(bar: Bar, *, is_contradicting: bool) -> str:
         f'<g class="{" ".join(classes)}"><title>{escape(operation.client)}, {times}</title>'
         f'<rect x="{left}" y="{top}" width="{right - left}" height="{BAR}" rx="7"/>'
         f'<text x="{x}" y="{top + 15}">{escape(lines[0])}</text>'
-        f'<text class="told" x="{x}" y="{top + 32}">{escape(lines[1])}</text></g>'
+        f'<text class="result" x="{x}" y="{top + 32}">{escape(lines[1])}</text></g>'
     )

@@ -29,10 +29,10 @@ def label_for(message: Message) -> str:
     match message:
         case AppendEntries(entries=entries):
             label = f"append {_index_range(entries)}" if entries else "heartbeat"
-        case AppendEntriesResponse(success=True, free_space=room):
+        case AppendEntriesResponse(success=True, free_space=space):
             label = f"has {message.match_index}"
-            if room < FreeSpace.PLENTY:
-                label += f", free space: {room.name.lower()}"
+            if space < FreeSpace.PLENTY:
+                label += f", free space: {space.name.lower()}"
         case AppendEntriesResponse():
             label = f"rejects {message.rejected_index}"
         case RequestVote():

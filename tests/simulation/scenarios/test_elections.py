@@ -74,10 +74,10 @@ def test_leader_that_reaches_one_member_does_not_block_an_election(
         old = scenario.establish_leader("n1")
         scenario.connect("n1 n3", "n2 n3 n4")
         writer = scenario.add_client()
-        writer.put("n1", "unheard")
+        writer.put("n1", "uncommitted")
         scenario.until(lambda: old.raft.last_log_index > old.raft.commit_index)
         scenario.until(lambda: scenario.established_leader() not in {None, old})
-        scenario.add_client().put_all(scenario, "n4", "heard")
+        scenario.add_client().put_all(scenario, "n4", "committed")
 
 
 @SEEDS
@@ -91,7 +91,7 @@ def test_leader_that_receives_nothing_steps_down(seed: int) -> None:
         assert old.is_leader
         assert scenario.node("n2").raft.leader_id == "n1"
         scenario.until(lambda: scenario.established_leader() not in {None, old})
-        scenario.add_client().put_all(scenario, "n2", "heard")
+        scenario.add_client().put_all(scenario, "n2", "committed")
 
 
 @SEEDS

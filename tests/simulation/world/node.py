@@ -92,6 +92,7 @@ class ObservedStateMachine(StateMachine):
     """A state machine with an observer and a very small cache of recent changes."""
 
     observer: Callable[[Sequence[AppliedEntry], Sequence[BatchOutcome | None]], None]
+    remembers = StateMachine.can_read  # the API reads transaction results through this name
 
     def load(self, store: StateStore) -> None:
         """Load the state and shrink the cache, so that watches also read from the store."""

@@ -96,18 +96,18 @@ class WatcherGroup:
 
     def failures(self, history: Sequence[Operation], *, may_compact: bool) -> list[str]:
         """Return a failure for each wrong or missing event and each unjustified compaction."""
-        found = check_events(history, self.logs)
+        failures = check_events(history, self.logs)
         for watcher in self._watchers:
-            found += watcher.failures + watcher.log.failures
+            failures += watcher.failures + watcher.log.failures
             for since, oldest in watcher.log.gaps:
-                found += self._check_compacted(watcher.name, since, oldest)
+                failures += self._check_compacted(watcher.name, since, oldest)
                 if not may_compact:
-                    found.append(f"{watcher.name} found {since} compacted without a reason")
-        return found
+                    failures.append(f"{watcher.name} found {since} compacted without a reason")
+        return failures
 
     def _check_compacted(self, name: str, since: int, oldest: int) -> list[str]:
         """Return a failure for each node that still has revisions reported as compacted."""
-        found = []
+        failures = []
         for node in self._nodes:
             connection = HttpConnection(node, HANG_TIMEOUT_SECONDS)
             reply = connection.request(
@@ -115,11 +115,11 @@ class WatcherGroup:
             )
             connection.close()
             if reply.code != "compacted":
-                found.append(
+                failures.append(
                     f"{name} found revisions {since} to {oldest} compacted; "
                     f"{node.node_id} still has them: {reply.status} {reply.code}"
                 )
-        return found
+        return failures
 
     def violation(self, history: Sequence[Operation]) -> Violation | None:
         """Check that one sequence of revisions explains all events and client responses."""

@@ -55,12 +55,12 @@ class TranslatingConnection:
         """False once the connection has been closed."""
         return self._connection.is_open
 
-    def run(
+    def send(
         self, sendable: Request | Transaction | EtcdOnlyRequest, headers: Mapping[str, str]
     ) -> Reply:
         """Send a request and return the response in native form."""
         return reply_of(
-            sendable, self._connection.report(request_of(sendable, stale=headers == STALE))
+            sendable, self._connection.call(request_of(sendable, stale=headers == STALE))
         )
 
     def close(self) -> None:
@@ -77,13 +77,13 @@ class KeysWithChildren:
 
     def shared(self, rng: random.Random) -> str:
         """Return a shared key or one of its children."""
-        return self.objects(rng, 1)[0]
+        return self.several(rng, 1)[0]
 
-    def objects(self, rng: random.Random, count: int) -> list[str]:
+    def several(self, rng: random.Random, count: int) -> list[str]:
         """Return ``count`` distinct keys."""
         return [
             key + rng.choice(CHILD_SUFFIXES) if rng.random() < CHILD_KEY_RATIO else key
-            for key in self._keys.objects(rng, count)
+            for key in self._keys.several(rng, count)
         ]
 
 
@@ -117,7 +117,7 @@ class EtcdClient(Client):
         reply = self._send(read, {"X-Consistency": consistency})
         if reply.certainty is not Certainty.DECIDED:
             return
-        operations = None if reply.code else read.on_announcement(reply)
+        operations = None if reply.code else read.completed_operations(reply)
         if operations is None:
             self._report(f"{read} ({consistency})", reply)
         elif is_stale:

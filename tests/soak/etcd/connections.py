@@ -53,7 +53,7 @@ class EtcdResult(NamedTuple):
     """A response message, or a gRPC status name and error text."""
 
     certainty: Certainty
-    to_response: Any = None  # the response message, if any
+    response: Any = None  # the response message, if any
     code: str = ""
     text: str = ""
 
@@ -75,7 +75,7 @@ class EtcdConnection(Protocol):
     node: NodeProcess
     is_open: bool
 
-    def report(self, request: Message) -> EtcdResult:
+    def call(self, request: Message) -> EtcdResult:
         """Send a request and wait for the response. Close the connection if there is none."""
 
     def close(self) -> None:
@@ -91,7 +91,7 @@ class GrpcConnection:
         self._timeout_seconds = timeout_seconds
         self._channel: Any = None
 
-    def report(self, request: Message) -> EtcdResult:
+    def call(self, request: Message) -> EtcdResult:
         if not self._connect():
             self.close()
             return EtcdResult(Certainty.NOT_APPLIED)
@@ -103,9 +103,9 @@ class GrpcConnection:
                 responses = self._channel.stream_stream(*method)(
                     iter([request]), timeout=self._timeout_seconds
                 )
-                answer = next(responses)
+                response = next(responses)
                 responses.cancel()
-                return EtcdResult(Certainty.DECIDED, answer)
+                return EtcdResult(Certainty.DECIDED, response)
             # Time out locally: a gRPC deadline would look like the node's DEADLINE_EXCEEDED.
             future = self._channel.unary_unary(*method).future(request)
             try:
@@ -146,7 +146,7 @@ class JsonConnection:
             node.host, node.http_port, timeout=timeout_seconds
         )
 
-    def report(self, request: Message) -> EtcdResult:
+    def call(self, request: Message) -> EtcdResult:
         call, certainty = CALLS[type(request)], Certainty.NOT_APPLIED
         try:
             if self._connection.sock is None:

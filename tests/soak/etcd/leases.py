@@ -81,9 +81,9 @@ class LeaseService(Service):
             self._etcd_connection = self._api.connect(
                 self._rng.choice(self._nodes), TIMEOUT_SECONDS
             )
-        result = self._etcd_connection.report(request)
-        if result.to_response is not None:
-            return result.to_response
+        result = self._etcd_connection.call(request)
+        if result.response is not None:
+            return result.response
         self._etcd_connection.close()
         if result.certainty is Certainty.DECIDED:
             if result.code == expired_code:

@@ -60,7 +60,7 @@ class RangeRead(NamedTuple):
         key, end = self.key.encode(), range_end_of(self.key).encode()
         return pb.RangeRequest(key=key, range_end=end, serializable=stale)
 
-    def on_announcement(self, reply: Reply) -> list[Operation] | None:
+    def completed_operations(self, reply: Reply) -> list[Operation] | None:
         """Return the reads, or None if the reply is invalid."""
         if reply.code:
             return None
@@ -90,14 +90,14 @@ class RangeDelete(NamedTuple):
         key, end = self.key.encode(), range_end_of(self.key).encode()
         return pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=True)
 
-    def on_request(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Return a delete for every possible key, without client name or outcome."""
         return [
             Operation("", Kind.DELETE, key, 0.0, transaction="all")
             for key in keys_in_range(self.key)
         ]
 
-    def on_announcement(self, reply: Reply) -> list[Operation] | None:
+    def completed_operations(self, reply: Reply) -> list[Operation] | None:
         """Return reads of the previous values and deletes of the keys that existed."""
         if reply.code:
             return None
@@ -109,7 +109,7 @@ class RangeDelete(NamedTuple):
         deleted_keys = {read.key for read in before if read.value is not None}
         deletions = [
             each._replace(outcome=Outcome.DONE, revision=revision)
-            for each in self.on_request()
+            for each in self.operations()
             if each.key in deleted_keys
         ]
         return [*before, *deletions]
@@ -131,11 +131,11 @@ class PutWithPrevious(NamedTuple):
         key, value = self.write.key.encode(), self.write.content.encode()
         return pb.PutRequest(key=key, value=value, prev_kv=True)
 
-    def on_request(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Return the put, without client name or outcome."""
-        return self.write.on_request()
+        return self.write.operations()
 
-    def on_announcement(self, reply: Reply) -> list[Operation] | None:
+    def completed_operations(self, reply: Reply) -> list[Operation] | None:
         """Return the put and a read of the previous value, or None if the reply is invalid."""
         if reply.code:
             return None
@@ -147,7 +147,7 @@ class PutWithPrevious(NamedTuple):
             value, etag = before.value.decode().rstrip(), before.mod_revision
             if before.key.decode() != self.write.key:
                 return None
-        (put,) = self.on_request()
+        (put,) = self.operations()
         return [
             put._replace(outcome=Outcome.DONE, etag=revision, revision=revision),
             put._replace(

@@ -46,11 +46,11 @@ class MemoryApi:
         self.store = FakeStore()
         self._service = EtcdService(self.store)
 
-    def queue(self, _node: NodeProcess, _timeout_seconds: float) -> MemoryApi:
+    def connect(self, _node: NodeProcess, _timeout_seconds: float) -> MemoryApi:
         """Return the only connection."""
         return self
 
-    def report(self, request: Message) -> EtcdResult:
+    def call(self, request: Message) -> EtcdResult:
         """Execute the request immediately."""
         assert type(request) in CALLS
         try:
@@ -92,10 +92,10 @@ def test_history_of_a_correct_store_is_linearizable() -> None:
 class FalseErrors(MemoryApi):
     """Applies some writes but reports that it did not."""
 
-    def report(self, request: Message) -> EtcdResult:
+    def call(self, request: Message) -> EtcdResult:
         """Report an error for every tenth revision."""
-        result = super().report(request)
-        if isinstance(request, pb.PutRequest) and result.to_response.header.revision % 10 == 0:
+        result = super().call(request)
+        if isinstance(request, pb.PutRequest) and result.response.header.revision % 10 == 0:
             return EtcdResult(
                 Certainty.NOT_APPLIED, None, "RESOURCE_EXHAUSTED", "too many requests"
             )
@@ -105,34 +105,34 @@ class FalseErrors(MemoryApi):
 class StaleReads(MemoryApi):
     """Serves stale reads."""
 
-    def report(self, request: Message) -> EtcdResult:
+    def call(self, request: Message) -> EtcdResult:
         """Read at the previous revision."""
         if isinstance(request, pb.RangeRequest) and self.store.revision > 2:
             request.revision = self.store.revision - 1
-            result = super().report(request)
-            result.to_response.header.revision = request.revision
+            result = super().call(request)
+            result.response.header.revision = request.revision
             return result
-        return super().report(request)
+        return super().call(request)
 
 
 class IgnoredConditions(MemoryApi):
     """Ignores the conditions of transactions."""
 
-    def report(self, request: Message) -> EtcdResult:
+    def call(self, request: Message) -> EtcdResult:
         """Drop the comparisons."""
         if isinstance(request, pb.TxnRequest):
             request.ClearField("compare")
-        return super().report(request)
+        return super().call(request)
 
 
 class RetryableErrors(MemoryApi):
     """Returns a status on which etcd's client would resend a write."""
 
-    def report(self, request: Message) -> EtcdResult:
+    def call(self, request: Message) -> EtcdResult:
         """Fail every put."""
         if isinstance(request, pb.PutRequest):
             return EtcdResult(certainty_of("DEADLINE_EXCEEDED"), None, "DEADLINE_EXCEEDED", "")
-        return super().report(request)
+        return super().call(request)
 
 
 @pytest.mark.parametrize(

@@ -83,21 +83,21 @@ def operation_of(operation: Mapping[str, str]) -> pb.RequestOp:
 
 def reply_of(request: Request | Transaction | EtcdOnlyRequest, result: EtcdResult) -> Reply:
     """Convert a result to a native reply. For etcd-only requests, the body is the message."""
-    if result.to_response is None:
+    if result.response is None:
         return Reply(result.certainty, 0, result.code, body=result.text.encode())
-    revision = result.to_response.header.revision
+    revision = result.response.header.revision
     if isinstance(request, EtcdOnlyRequest):
         return Reply(
-            Certainty.DECIDED, 200, "", None, revision, result.to_response.SerializeToString()
+            Certainty.DECIDED, 200, "", None, revision, result.response.SerializeToString()
         )
     if isinstance(request, Transaction):
         return Reply(
-            Certainty.DECIDED, 200, "", None, revision, _results_of(request, result.to_response)
+            Certainty.DECIDED, 200, "", None, revision, _results_of(request, result.response)
         )
     if request.kind is Kind.GET:
-        if not result.to_response.kvs:
+        if not result.response.kvs:
             return Reply(Certainty.DECIDED, 404, "", None, revision)
-        (stored,) = result.to_response.kvs
+        (stored,) = result.response.kvs
         return Reply(Certainty.DECIDED, 200, "", stored.mod_revision, revision, stored.value)
     return Reply(
         Certainty.DECIDED, 200, "", revision if request.kind is Kind.PUT else None, revision

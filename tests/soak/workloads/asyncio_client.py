@@ -45,7 +45,7 @@ class AsyncioConnection:
         self._loop = asyncio.new_event_loop()
         self._client = Client(endpoints_of(nodes, node), timeout=timeout_seconds)
 
-    def run(self, sendable: Sendable, headers: Mapping[str, str]) -> Reply:
+    def send(self, sendable: Sendable, headers: Mapping[str, str]) -> Reply:
         """Send a request through the client and return the result that its caller would get."""
         method, path, body = sendable.encoded
         request = Request(method, path, body or None, headers)

@@ -50,10 +50,10 @@ class Write(Protocol):
     def headers(self) -> Mapping[str, str]:
         """Additional HTTP headers."""
 
-    def on_request(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Return the request's operations, without client name or outcome."""
 
-    def on_announcement(self, reply: Reply) -> list[Operation] | None:
+    def completed_operations(self, reply: Reply) -> list[Operation] | None:
         """Return the operations with their outcomes, or None if the reply is invalid."""
 
     def observed_states(self, reply: Reply) -> Mapping[str, KeyState]:
@@ -71,7 +71,7 @@ class Connection(Protocol):
     def is_open(self) -> bool:
         """False once it has been closed, for example after a failure."""
 
-    def run(self, sendable: Any, headers: Mapping[str, str]) -> Reply:
+    def send(self, sendable: Any, headers: Mapping[str, str]) -> Reply:
         """Send a request. Close the connection if there is no response."""
 
     def close(self) -> None:
@@ -170,7 +170,7 @@ class Client(threading.Thread):
         headers = {"X-Consistency": self._rng.choice(self._consistencies)}
         began = time.monotonic()
         reply = self._send(read, headers)
-        operations = read.on_announcement(reply)
+        operations = read.completed_operations(reply)
         if operations is not None:
             self._known |= read.observed_states(reply)
             self._record(operations, began, time.monotonic())
@@ -189,7 +189,7 @@ class Client(threading.Thread):
 
     def _choose_transaction(self) -> Transaction:
         """Choose a transaction with at least one write to a shared key, and maybe a unique key."""
-        first, *others = self._keys.objects(self._rng, self._rng.randint(2, 3))
+        first, *others = self._keys.several(self._rng, self._rng.randint(2, 3))
         parts = [self._choose_for(first)]
         for key in others:
             if self._rng.random() < READ_PART_RATIO:
@@ -247,7 +247,7 @@ class Client(threading.Thread):
 
     def _record_write(self, write: Write, began: float, reply: Reply, *, in_doubt: bool) -> None:
         """Record a write whose response states its outcome."""
-        operations = write.on_announcement(reply)
+        operations = write.completed_operations(reply)
         if operations is not None:
             self._known |= write.observed_states(reply)
             if any(operation.outcome is Outcome.DONE for operation in operations):
@@ -280,7 +280,7 @@ class Client(threading.Thread):
             self._connection = self._connect(
                 self._rng.choice(others or self._nodes), timeout_seconds
             )
-        reply = self._connection.run(request, headers)
+        reply = self._connection.send(request, headers)
         if reply.certainty is not Certainty.DECIDED:
             self._connection.close()
             time.sleep(self.pause_seconds)  # avoid a busy loop while nodes are down
@@ -309,7 +309,7 @@ class Client(threading.Thread):
 
     def _record_unknown(self, write: Write, began: float) -> None:
         """Record an unknown outcome and continue under a new client name."""
-        self._record(write.on_request(), began)
+        self._record(write.operations(), began)
         self._generation += 1
 
     def _report(self, description: str, reply: Reply) -> None:

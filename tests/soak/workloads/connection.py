@@ -77,7 +77,7 @@ class HttpConnection:
         code = json.loads(content)["code"] if response.status >= 400 else ""
         return Reply(certainty_of(code), response.status, code, etag, revision, content)
 
-    def run(self, sendable: Sendable, headers: Mapping[str, str]) -> Reply:
+    def send(self, sendable: Sendable, headers: Mapping[str, str]) -> Reply:
         """Send a request that encodes itself."""
         return self.request(*sendable.encoded, headers)
 

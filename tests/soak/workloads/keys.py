@@ -22,7 +22,7 @@ class KeySource(Protocol):
     def shared(self, rng: random.Random) -> str:
         """Return a key that other clients are using too."""
 
-    def objects(self, rng: random.Random, count: int) -> list[str]:
+    def several(self, rng: random.Random, count: int) -> list[str]:
         """Return ``count`` distinct shared keys."""
 
 
@@ -42,9 +42,9 @@ class Keys:
 
     def shared(self, rng: random.Random) -> str:
         """Return a key that other clients are using too."""
-        return self.objects(rng, 1)[0]
+        return self.several(rng, 1)[0]
 
-    def objects(self, rng: random.Random, count: int) -> list[str]:
+    def several(self, rng: random.Random, count: int) -> list[str]:
         """Return ``count`` distinct shared keys."""
         with self._lock:
             return [self._use(slot) for slot in rng.sample(range(IN_USE), count)]

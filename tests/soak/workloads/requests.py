@@ -53,14 +53,14 @@ class Request(NamedTuple):
             return {"If-None-Match": "*"}
         return {"If-Match": f'"{self.expected}"'}
 
-    def on_request(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Return the operation, without client name or outcome."""
         kind, key, value, expected, _ = self
         return [Operation("", kind, key, 0.0, value=value, expected=expected)]
 
-    def on_announcement(self, reply: Reply) -> list[Operation] | None:
+    def completed_operations(self, reply: Reply) -> list[Operation] | None:
         """Return the operation with its outcome, or None if the reply is invalid."""
-        (operations,) = self.on_request()
+        (operations,) = self.operations()
         completed = operations._replace(etag=reply.etag, revision=reply.revision)
         if reply.status == 200:
             value = self.value if self.kind is not Kind.GET else reply.body.decode().rstrip()

@@ -69,8 +69,8 @@ def test_asyncio_watcher_receives_every_change_across_restarts() -> None:
         writes += [Request(Kind.DELETE, "k/1")]
         both = Transaction((Request(Kind.PUT, "k/a", "1"), Request(Kind.PUT, "k/b", "1")), ())
         for write in writes:
-            connection.run(write, {})
-        last = connection.run(both, {}).revision
+            connection.send(write, {})
+        last = connection.send(both, {}).revision
         watcher.stop_at(last or 0)
         watcher.join()
         connection.close()

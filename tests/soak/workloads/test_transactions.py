@@ -45,7 +45,7 @@ def test_transaction_history_is_linearizable_for_every_form_of_condition() -> No
     for number in range(300):
         transaction = draw_transaction(number, known, rng)
         reply = send(client, transaction)
-        operations = transaction.on_announcement(reply)
+        operations = transaction.completed_operations(reply)
         assert operations is not None, reply
         history += [
             each._replace(began=number, ended=number + 0.5, transaction=f"{number}")
@@ -68,7 +68,9 @@ def test_self_contradicting_response_is_invalid(field: str) -> None:
     """The transaction reads back what it puts."""
     transaction = Transaction((Request(Kind.PUT, "a", "1"),), ())
     reply = send(TestClient(create_app(FakeStore())), transaction)
-    assert transaction.on_announcement(reply) is not None
+    assert transaction.completed_operations(reply) is not None
     response = json.loads(reply.body)
     response["results"][1][field] = "other"
-    assert transaction.on_announcement(reply._replace(body=json.dumps(response).encode())) is None
+    assert (
+        transaction.completed_operations(reply._replace(body=json.dumps(response).encode())) is None
+    )

@@ -49,16 +49,16 @@ class Transaction(NamedTuple):
         """No headers: the conditions are in the body."""
         return {}
 
-    def on_request(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Return the writes. The reads are only recorded with the response."""
         return [
             operation._replace(transaction="all")
             for part in self.parts
             if part.kind is not Kind.GET
-            for operation in part.on_request()
+            for operation in part.operations()
         ]
 
-    def on_announcement(self, reply: Reply) -> list[Operation] | None:
+    def completed_operations(self, reply: Reply) -> list[Operation] | None:
         """Return the operations with their outcomes, or None if the reply is invalid."""
         response = json.loads(reply.body) if reply.status == 200 else {}
         if response.get("revision", 0) != reply.revision:
@@ -72,7 +72,7 @@ class Transaction(NamedTuple):
         states = states_in(response["results"])
         conditions = {part.key: part.expected for part in self.parts if part.kind is Kind.GET}
         operations = []
-        for write in self.on_request():
+        for write in self.operations():
             outcome, etag = Outcome.DONE if is_done else Outcome.REJECTED, None
             if is_done and write.kind is Kind.PUT:
                 read = states.pop(write.key)
