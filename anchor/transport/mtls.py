@@ -19,12 +19,13 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.http2.frames import PREFACE
+from anchor.http2.grpc_status import TIMED_OUT, CallFailed, Status
 from anchor.security.handshakes import HANDSHAKE_PREFIX, HANDSHAKE_TIMEOUT_SECONDS, run_handshake
 from anchor.security.names import ANY_NODE, covers_node, nodes_in
 from anchor.security.tls import RECORD_BYTES
-from anchor.transport.rpc.connection import PEER_WITHOUT_TLS, Handshake, describe_error
-from anchor.transport.rpc.http2 import PREFACE
-from anchor.transport.rpc.status import TIMED_OUT, CallFailed, Status
+from anchor.transport.rpc.connection import Handshake
+from anchor.transport.rpc.socket_errors import PEER_WITHOUT_TLS, describe_error
 
 if TYPE_CHECKING:
     import socket
@@ -132,8 +133,9 @@ class PeerTls:
         rejection = ""
         if not nodes or (expected_id and not covers_node(nodes, expected_id)):
             rejection = (
-                f"expected {expected_id or 'a node'} at {address[0]}:{address[1]}, but its certificate "
-                f"is for {_format_identities(tls_session.uris)}; check --advertise and --port on both nodes"
+                f"expected {expected_id or 'a node'} at {address[0]}:{address[1]}, but its "
+                f"certificate is for {_format_identities(tls_session.uris)}; "
+                "check --advertise and --port on both nodes"
             )
         return Handshake(tls_session, nodes=nodes, rejection=rejection)
 

@@ -283,7 +283,7 @@ class Network:
     def override_member(self, node: FakeNode, member_id: str, **overrides: object) -> None:
         """Give one node wrong values for a member's fields."""
         members = dict(self.members)
-        members[member_id] = replace(members[member_id], **overrides)  # type: ignore[arg-type]
+        members[member_id] = replace(members[member_id], **overrides)
         node.transport.set_members(members.values())
 
     def stop(self) -> None:

@@ -58,9 +58,9 @@ def serve_ours() -> None:
     node.transport.set_members([Member("a", "127.0.0.1:1", "", incarnation_of("a"))])
 
     def on_message(message: Message) -> None:
-        node.transport.send([acknowledge(message)])  # type: ignore[arg-type]
+        node.transport.send([acknowledge(message)])
 
-    node.on_message = on_message  # type: ignore[method-assign]
+    node.on_message = on_message
     print(node.transport.port, flush=True)
     gevent.get_hub().threadpool.apply(sys.stdin.read)
 
@@ -94,7 +94,7 @@ def ours(port: int) -> Callable[[], None]:
     def on_message(_message: Message) -> None:
         responded.set()
 
-    node.on_message = on_message  # type: ignore[method-assign,assignment]
+    node.on_message = on_message
 
     def exchange() -> None:
         nonlocal index
@@ -171,9 +171,8 @@ def main() -> None:
             pair.stop()
     for column, metric in enumerate(("round trip", "CPU of both sides")):
         bare_us, ours_us = (median(row[column] for row in measured[k]) for k in ("bare", "ours"))
-        print(
-            f"{metric}: bare {bare_us:.0f} us, transport {ours_us:.0f} us, ratio {ours_us / bare_us:.2f}"
-        )
+        ratio = ours_us / bare_us
+        print(f"{metric}: bare {bare_us:.0f} us, transport {ours_us:.0f} us, ratio {ratio:.2f}")
 
 
 def start(role: str, kind: str, *port: str) -> None:

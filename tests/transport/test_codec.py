@@ -96,7 +96,7 @@ def test_votes_and_timeout_now_round_trip(vote: RequestVote, response: RequestVo
 def raw_append(**fields: object) -> bytes:
     """Encode an AppendEntriesRequest with these fields, without validation."""
     fields = {"header": HEADER, "term": 5, "prev_log_index": 3, "prev_log_term": 2} | fields
-    return raft_pb2.AppendEntriesRequest(**fields).SerializeToString()  # type: ignore[arg-type]
+    return raft_pb2.AppendEntriesRequest(**fields).SerializeToString()
 
 
 VALID_ENTRY = Entry(4, 5, EntryKind.COMMAND, b"x").encode()
@@ -180,9 +180,7 @@ def test_remembered_state_out_of_range_is_malformed(field: str) -> None:
     """A node that believed it would consider its own data directory stale."""
     fields = {"protocol_version": 1, "id": "z", field: 2**63}
     with pytest.raises(Malformed, match=f"{field} {2**63} is out of range"):
-        codec.decode_identification(
-            raft_pb2.IdentifyResponse(**fields).SerializeToString()  # type: ignore[arg-type]
-        )
+        codec.decode_identification(raft_pb2.IdentifyResponse(**fields).SerializeToString())
 
 
 def test_empty_forward_request_is_malformed() -> None:

@@ -141,7 +141,7 @@ def test_idle_members_connect_through_pings() -> None:
     with running_network("a", "b", "c") as net:
         for name, node in net.nodes.items():
             for other in set("abc") - {name}:
-                node.wait_until(lambda n=node, o=other: n.transport.connected(o))  # type: ignore[misc]
+                node.wait_until(lambda n=node, o=other: n.transport.connected(o))
         assert not net.nodes["a"].transport.connected("z")
 
 

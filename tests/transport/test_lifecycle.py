@@ -68,7 +68,7 @@ def test_stop_leaves_no_greenlets(caplog: pytest.LogCaptureFixture) -> None:
         a.transport.set_members([])
     assert not [record for record in caplog.records if record.name.startswith("grpc")]
     for node in net.nodes.values():
-        node.wait_until(lambda n=node: not n.transport._greenlets.running)  # type: ignore[misc]
+        node.wait_until(lambda n=node: not n.transport._greenlets.running)
 
 
 def test_stop_cancels_calls_that_outlast_the_grace_period() -> None:
@@ -142,7 +142,7 @@ def test_healthy_cluster_logs_one_line_per_member(caplog: pytest.LogCaptureFixtu
         a.wait_until(lambda: a.transport.connected("b") and b.transport.connected("a"))
         for index in range(20):
             a.transport.send([append("a", "b", index)])
-            a.wait_until(lambda n=index: len(a.last_contacts) > n)  # type: ignore[misc]
+            a.wait_until(lambda n=index: len(a.last_contacts) > n)
         lines = [r.getMessage() for r in caplog.records if r.name.startswith("anchor")]
     assert sorted(lines) == sorted(
         f"connected to {name} at {net.members[name].address}" for name in "ab"

@@ -78,13 +78,13 @@ class SlowPair:
         done = threading.Event()
 
         def intercept(message: object) -> None:
-            on_message(message)  # type: ignore[arg-type]
+            on_message(message)
             if getattr(message, "match_index", 0) == self.last_index:
                 done.set()
 
-        on_message, self.a.on_message = self.a.on_message, intercept  # type: ignore[method-assign]
+        on_message, self.a.on_message = self.a.on_message, intercept
         self.heartbeat_until(done)
-        self.a.on_message = on_message  # type: ignore[method-assign]
+        self.a.on_message = on_message
 
     def entries(self) -> list[int]:
         """Return the indexes of all entries that b has received, in order."""

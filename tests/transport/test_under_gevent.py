@@ -13,9 +13,10 @@ from tests.transport.conftest import ON_GEVENT
 
 HERE = Path(__file__).parent
 RUNS_PATCHED = monkey.is_module_patched("socket")
-SLOW = "test_failures.py"
+SLOW = "test_failure_detection.py"
 
 
+@pytest.mark.system
 @pytest.mark.long
 @pytest.mark.skipif(RUNS_PATCHED, reason="this is the run on gevent")
 @pytest.mark.parametrize(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.etcd.grpc.frames import STREAM_WINDOW
-from anchor.transport.rpc.framing import MessageAssembler
+from anchor.http2.connection import Stream
+from anchor.http2.grpc_framing import MessageAssembler
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -32,7 +32,7 @@ class Handler(NamedTuple):
     status_counts: list[int]
 
 
-class Call:
+class Call(Stream):
     """One call on one HTTP/2 stream. Once ``is_closed``, nothing more is sent for it."""
 
     __slots__ = (
@@ -50,33 +50,25 @@ class Call:
         "lag_seconds",
         "message",
         "message_deadline",
-        "receive_window",
-        "remote_ended",
         "requests",
         "requires_leader",
         "reserved_bytes",
         "response_bytes",
-        "send_window",
         "sent",
         "sent_bytes",
-        "stream_id",
         "token",
         "unsent",
     )
 
-    def __init__(self, stream_id: int, handler: Handler, send_window: int, deadline: float) -> None:
-        self.stream_id = stream_id
+    def __init__(self, handler: Handler, deadline: float) -> None:
         self.connection_id = 0
         self.handler = handler
-        self.send_window = send_window
-        self.receive_window = STREAM_WINDOW
         self.deadline = deadline  # the client's deadline
         self.message_deadline = NEVER  # when the rest of the current message must have arrived
         self.requires_leader = False
         self.token: bytes | None = None
         self.is_closed = False
         self.headers_sent = False  # the response headers have been sent
-        self.remote_ended = False
         self.held_bytes = 0  # received without a reservation, and not processed yet
         self.awaits_memory = False  # it is waiting for memory for a large message
         self.reserved_bytes = 0  # the memory reserved for that message
@@ -92,7 +84,7 @@ class Call:
         self.sent_bytes = 0  # since the last sweep
         self.lag_seconds = 0.0  # how far its client is behind the minimum rate
 
-    def has_cancelled(self, *, others_wait: bool) -> bool:  # noqa: ARG002 - gRPC leaves no doubt
+    def has_cancelled(self, *, others_wait: bool) -> bool:  # noqa: ARG002 - cancellation is explicit in gRPC
         """Return whether the call was cancelled, has timed out or has lost its connection."""
         return self.is_closed
 

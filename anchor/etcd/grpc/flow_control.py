@@ -25,10 +25,8 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.etcd.errors import Code
-from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.budget import Budget
 from anchor.etcd.grpc.call import MAX_REQUEST_BYTES, NEVER
-from anchor.etcd.grpc.frames import CONNECTION_WINDOW, DEFAULT_WINDOW, PREFIX_BYTES, STREAM_WINDOW
 from anchor.etcd.grpc.write_throttle import (
     MIN_THROTTLED_BYTES,
     THROTTLED_METHODS,
@@ -36,13 +34,15 @@ from anchor.etcd.grpc.write_throttle import (
     TOO_MANY,
 )
 from anchor.etcd.grpc.writer import CONTENDED_LAG_SECONDS, MIN_BYTES_PER_SECOND, ResponseWriter
+from anchor.http2.grpc_framing import PREFIX_BYTES
 
 if TYPE_CHECKING:
     from anchor.etcd.grpc.budget import NodeResources
     from anchor.etcd.grpc.call import Call
     from anchor.etcd.grpc.socket_protocol import ClientSocket
 
-HALF_WINDOW = CONNECTION_WINDOW // 2
+CONNECTION_WINDOW = 1 << 20
+STREAM_WINDOW = 16 << 10
 TOO_LARGE = "etcdserver: request is too large"
 CONNECTION_REQUEST_BYTES = 8 << 20
 EXPRESS_BYTES = 256 << 10
@@ -57,15 +57,12 @@ _MESSAGE_SECONDS = 10.0  # how far the sender of a message may fall behind the m
 class ReceiveFlowControl(ResponseWriter):
     """The part of a connection that decides how much the client may send."""
 
+    calls: dict[int, Call]
+
     def __init__(self, client: ClientSocket, resources: NodeResources) -> None:
         super().__init__(client, resources)
-        self.allowed = CONNECTION_WINDOW  # the receive window
         self.held_bytes = 0  # received without a reservation, and not processed yet
         self.received_bytes = 0  # since the last sweep
-        self.calls: dict[int, Call] = {}
-        self.stream_window = STREAM_WINDOW  # the initial window that the client was last told
-        # A client uses the default stream window until it has received our SETTINGS.
-        self.min_window = STREAM_WINDOW - DEFAULT_WINDOW
         self._budget = Budget(CONNECTION_REQUEST_BYTES)
         self._node_budget_lock = Budget(1)  # held by the one call that waits for the node's budget
         self._express: set[Call] = set()  # the calls whose reservation bypassed the budgets
@@ -94,11 +91,6 @@ class ReceiveFlowControl(ResponseWriter):
             self.resources.write_throttle.on_error(call, text, self.now)
         super().finish(call, code, text)
 
-    def refill_window(self) -> None:
-        """Restore the connection window to its full size."""
-        self.say(frames.widen(0, CONNECTION_WINDOW - self.allowed))
-        self.allowed = CONNECTION_WINDOW
-
     def accept_bytes(self, call: Call, size: int) -> bool:
         """Account for received request bytes. Return False if the call was rejected instead."""
         if call.reserved_bytes:
@@ -109,7 +101,7 @@ class ReceiveFlowControl(ResponseWriter):
             self.finish(call, Code.RESOURCE_EXHAUSTED, TOO_MANY)
             return False
         self._set_held(call, call.held_bytes + size)
-        if self.stream_window == STREAM_WINDOW and self._holds_too_much():
+        if self.http.initial_receive_window == STREAM_WINDOW and self._holds_too_much():
             self._narrow_windows()
         return True
 
@@ -119,7 +111,6 @@ class ReceiveFlowControl(ResponseWriter):
 
     def _narrow_windows(self) -> None:
         """Make the unary calls that have sent nothing yet reserve all but the smallest messages."""
-        self.min_window = NARROW_WINDOW - DEFAULT_WINDOW
         # The cap keeps the windows of long-lived streams from growing with each restoration.
         windows = {
             call: call.receive_window
@@ -128,15 +119,9 @@ class ReceiveFlowControl(ResponseWriter):
             for call in self.calls.values()
             if not call.remote_ended and (call.handler.is_streaming or call.assembler is not None)
         }
-        self._set_stream_window(NARROW_WINDOW)
+        self.http.set_initial_window(NARROW_WINDOW)
         for call, window in windows.items():
             self.open_window(call, window)
-
-    def _set_stream_window(self, size: int) -> None:
-        self.say(frames.initial_window(size))
-        for call in self.calls.values():
-            call.receive_window += size - self.stream_window
-        self.stream_window = size
 
     def _set_held(self, call: Call, size: int) -> None:
         change, call.held_bytes = size - call.held_bytes, size
@@ -170,7 +155,9 @@ class ReceiveFlowControl(ResponseWriter):
             gevent.spawn(self._admit, call, size)
 
     def _fits_window(self, call: Call, size: int) -> bool:
-        return size <= (STREAM_WINDOW if call.handler.is_streaming else self.stream_window)
+        return size <= (
+            STREAM_WINDOW if call.handler.is_streaming else self.http.initial_receive_window
+        )
 
     def _reserve_express(self, call: Call, size: int) -> bool:
         """Reserve memory without waiting, if the connection and the node have some to spare."""
@@ -228,10 +215,8 @@ class ReceiveFlowControl(ResponseWriter):
 
     def open_window(self, call: Call, window: int) -> None:
         """Raise the receive window of a stream to this size."""
-        increment = window - call.receive_window
-        if increment > 0:
-            call.receive_window += increment
-            self.say(frames.widen(call.stream_id, increment))
+        if window > call.receive_window:
+            self.http.open_window(call, window - call.receive_window)
 
     def release_request(self, call: Call) -> None:
         """Return the memory of the call's request to the budgets. This is idempotent."""
@@ -260,8 +245,8 @@ class ReceiveFlowControl(ResponseWriter):
         super().end_stalled_calls(seconds)
         self._check_uploads(seconds)
         self.resources.write_throttle.sweep(self.now)
-        if self.stream_window != STREAM_WINDOW and self._may_restore_windows():
-            self._set_stream_window(STREAM_WINDOW)
+        if self.http.initial_receive_window != STREAM_WINDOW and self._may_restore_windows():
+            self.http.set_initial_window(STREAM_WINDOW)
 
     def _may_restore_windows(self) -> bool:
         return self.held_bytes <= _FAIR_SHARE_BYTES and not self._budget.used_bytes

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc.budget import Budget
-from anchor.etcd.grpc.frames import FRAME_BYTES
+from anchor.http2.frames import DEFAULT_FRAME_BYTES
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -39,7 +39,7 @@ class ResponseMemory:
 
     def try_reserve(self, call: Call, size: int) -> bool:
         """Reserve memory for a response without waiting. Return whether that succeeded."""
-        if size <= call.response_bytes + FRAME_BYTES:
+        if size <= call.response_bytes + DEFAULT_FRAME_BYTES:
             pass  # it is small, or it has barely grown since the call first ran
         elif self._held_bytes + size > _FAIR_SHARE_BYTES:
             self.release(call)

@@ -21,9 +21,9 @@ from anchor.etcd.methods import AUTH_METHODS, METHODS, get_handler
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.services.range import serialize
+from anchor.http2.frames import NO_ERROR, rst_stream
 from anchor.system import aligned_timers
 from anchor.system.requester import current_requester
-from anchor.transport.rpc.http2 import NO_ERROR
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -131,42 +131,35 @@ class GrpcServer:
     # --- Calls ---
 
     def start_call(
-        self,
-        connection: Connection,
-        stream_id: int,
-        head: RequestHead,
-        seconds: float | None,
-        send_window: int,
-    ) -> Call | None:
-        """Create a call, or respond with an error and return None. This runs on the hub."""
+        self, connection: Connection, stream_id: int, head: RequestHead, timeout: float | None
+    ) -> None:
+        """Create a call for a new stream, or respond with an error. This runs on the hub."""
         if head.http_status != 200:
-            connection.say(frames.no_grpc(stream_id, head.http_status))
-            return None
+            connection.write(frames.http_error(stream_id, head.http_status))
+            return
         handler = self._handlers.get(head.path)
         if handler is None:
             self._unknown_calls += 1
-            connection.say(
-                _trailers_only(stream_id, Code.UNIMPLEMENTED, _unknown_method(head.path))
+            connection.write(
+                frames.status(stream_id, Code.UNIMPLEMENTED, _unknown_method(head.path))
             )
-            return None
+            return
         if handler.is_streaming and (error := self._too_many_streams(handler.name)):
             handler.status_counts[Code.RESOURCE_EXHAUSTED] += 1
-            connection.say(_trailers_only(stream_id, Code.RESOURCE_EXHAUSTED, error))
-            connection.say(frames.reset(stream_id, NO_ERROR))
-            return None
+            connection.write(frames.status(stream_id, Code.RESOURCE_EXHAUSTED, error))
+            connection.write(rst_stream(stream_id, NO_ERROR))
+            return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
-        deadline = NEVER if seconds is None else self.now + seconds + 2 * SWEEP_SECONDS
-        call = Call(stream_id, handler, send_window, deadline)
+        deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
+        call = Call(handler, deadline)
         call.requires_leader, call.token = head.requires_leader, head.token
-        connection.add_call(call)
+        connection.add_call(call, stream_id)
         if handler.is_streaming:
             call.requests = RequestQueue(handler.parse, lambda: connection.request_taken(call))
             self._count_stream(handler.name, 1)
-            connection.add_streaming_call()
             self._streams[call] = gevent.spawn(self._run_streaming, connection, call, call.requests)
         else:
             call.message_deadline = self.now + _REQUEST_ARRIVAL_SECONDS
-        return call
 
     def _too_many_streams(self, name: str) -> str:
         """Return the error for a streaming call that exceeds the node's limit, or ""."""
@@ -380,7 +373,3 @@ def _unknown_method(path: bytes) -> str:
     """Return grpc-go's message for an unknown method, plus a hint that etcdctl will display."""
     service, _, method = path.decode("latin-1").strip("/").rpartition("/")
     return f"unknown method {method} for service {service}; see `anchor.pyz help etcd`"
-
-
-def _trailers_only(stream_id: int, code: Code, text: str) -> bytes:
-    return frames.ending(stream_id, code, text, has_begun=False)

@@ -2,9 +2,9 @@
 
 Messages go through two windows, their stream's and the connection's (RFC 9113 §5.2). A message that
 fits both windows and one frame, as nearly all do, is queued at once. Any other message is sent
-without being copied first: its greenlet sets ``call.unsent`` and waits, while ``go_on`` takes
-frames from all such calls in turn, small messages first. It stops as soon as the socket is full, so
-PING acknowledgements and keepalives wait behind one batch at most.
+without being copied first: its greenlet sets ``call.unsent`` and waits, while ``resume_sending``
+takes frames from all such calls in turn, small messages first. It stops as soon as the socket is
+full, so PING acknowledgements and keepalives wait behind one batch at most.
 """
 
 from __future__ import annotations
@@ -18,17 +18,19 @@ from gevent.event import Event
 from anchor.etcd.errors import Code
 from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import EMPTY
-from anchor.etcd.grpc.frames import DEFAULT_WINDOW, FRAME_BYTES, PREFIX_BYTES
 from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.http2.frames import DATA, DEFAULT_FRAME_BYTES, NO_ERROR, frame, rst_stream
+from anchor.http2.grpc_framing import PREFIX_BYTES
 from anchor.system.yielding import yield_to_loop
-from anchor.transport.rpc import http2
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from anchor.etcd.grpc.budget import NodeResources
     from anchor.etcd.grpc.call import Call
+    from anchor.etcd.grpc.headers import Request
     from anchor.etcd.grpc.socket_protocol import ClientSocket
+    from anchor.http2.connection import Http2Connection
 
 MIN_BYTES_PER_SECOND = 16 << 10
 # How far a client may fall behind that rate before its call is ended:
@@ -36,78 +38,80 @@ STREAM_LAG_SECONDS = 600.0
 RESPONSE_LAG_SECONDS = 30.0
 CONTENDED_LAG_SECONDS = 2.0  # while other calls wait for the memory that its response holds
 _BATCH_BYTES = 64 << 10
+_FRAME_COST_BYTES = 256  # the CPU time of a frame, expressed in bytes
 
 
 class ResponseWriter:
     """The sending half of a connection."""
 
+    http: Http2Connection[Call, Request]
+
     def __init__(self, client: ClientSocket, resources: NodeResources) -> None:
         self.client = client
         self.resources = resources
-        self.said: list[bytes] = [frames.GREETING]
-        self._is_receiving = False  # then what is said leaves at the end of it
-        self.is_socket_full = False  # there is more than the socket took
+        self._output: list[bytes] = []  # frames that have not been written yet
+        self._is_corked = True  # while received frames are processed; a flush follows
+        self.is_socket_full = False  # a greenlet is writing the backlog
         self.is_closed = False
-        self.room = DEFAULT_WINDOW  # so much may be sent, on all streams together
         self.blocked: set[Call] = set()  # the calls that have unsent bytes
         # Those of them whose stream window is open, in the order in which they are served.
         self._ready_small: deque[Call] = deque()
         self._ready_large: deque[Call] = deque()
         self._is_scheduled = False
-        self._sent_bytes = 0  # by go_on, since the last sweep
-        self._bytes_since_yield = 0  # in this turn
+        self._sent_bytes = 0  # by resume_sending, since the last sweep
+        self._bytes_since_yield = 0
 
     def close(self) -> None:
-        """End the connection now."""
+        """Close the connection immediately."""
         raise NotImplementedError
 
     def close_call(self, call: Call) -> None:
-        """Have nothing more to do with a call."""
+        """Unregister a call and release its resources."""
         raise NotImplementedError
 
     def on_flushed(self) -> None:
-        """There is nothing more to send for now."""
+        """Called when all output has been written."""
         raise NotImplementedError
 
     def on_socket_drained(self) -> None:
-        """The socket took all there was, at last."""
+        """Called when a full socket has accepted the whole backlog."""
         raise NotImplementedError
 
-    def say(self, said: bytes) -> None:
-        """Have it sent, together with what else there is to say."""
+    def write(self, data: bytes) -> None:
+        """Buffer frames and schedule a flush."""
         if self.is_closed:
             return
-        self.said.append(said)
-        if len(self.said) == 1 and not self._is_receiving:
-            self.client.flush_soon(self)  # which may be now
+        self._output.append(data)
+        if len(self._output) == 1 and not self._is_corked:
+            self.client.flush_soon(self)  # this may flush immediately
 
     def flush(self) -> None:
-        """Send what there is to say, or as much of it as the socket takes."""
-        if self.is_socket_full or self.is_closed or not self.said:
+        """Write the buffered frames, and start a greenlet for what the socket does not accept."""
+        if self.is_socket_full or self.is_closed or not self._output:
             return
-        said, self.said = b"".join(self.said), []
+        data, self._output = b"".join(self._output), []
         try:
-            sent = self.client.socket.send(said)
+            sent = self.client.socket.send(data)
         except BlockingIOError:
             sent = 0
         except OSError:
             self.close()
             return
-        if sent < len(said):
+        if sent < len(data):
             self.is_socket_full = True
-            gevent.spawn(self._write_backlog, said[sent:])
+            gevent.spawn(self._write_backlog, data[sent:])
         else:
             self.on_flushed()
 
-    def _write_backlog(self, said: bytes) -> None:
-        """Send the rest, as the socket takes it."""
+    def _write_backlog(self, data: bytes) -> None:
+        """Write these bytes and all later output as the client reads them."""
         try:
-            while said:
-                self.client.send(said)
-                said, self.said = b"".join(self.said), []
+            while data:
+                self.client.send(data)
+                data, self._output = b"".join(self._output), []
         except OSError:
             self.is_socket_full = False
-            self.said = []
+            self._output = []
             self.close()
             return
         self.is_socket_full = False
@@ -119,45 +123,31 @@ class ResponseWriter:
         """Send a unary response if that needs no waiting. Otherwise return False."""
         if call.is_closed:
             return True
-        if not self._try_consume_window(call, len(message)):
+        if self.is_socket_full or not self.http.reserve_frame(call, len(message) + PREFIX_BYTES):
             return False
         call.is_closed = True
         call.handler.status_counts[0] += 1
-        self.say(frames.answer(call.stream_id, message))
+        self.write(frames.unary_response(call.stream_id, message))
         self.close_call(call)
         return True
 
-    def _try_consume_window(self, call: Call, size: int) -> bool:
-        """Whether a message can be said at once, and whole; then there is so much less room."""
-        framed_size = size + PREFIX_BYTES
-        if (
-            framed_size > FRAME_BYTES
-            or framed_size > call.send_window
-            or framed_size > self.room
-            or self.is_socket_full
-        ):
-            return False
-        call.send_window -= framed_size
-        self.room -= framed_size
-        return True
-
     def _maybe_yield(self, size: int) -> None:
-        """Let others have a turn after so much: who tells much and never waits would have all."""
-        self._bytes_since_yield += size + FRAME_BYTES // 64
+        """Yield after each batch, so that a stream that never blocks cannot starve others."""
+        self._bytes_since_yield += size + _FRAME_COST_BYTES
         if self._bytes_since_yield > _BATCH_BYTES:
             self._bytes_since_yield = 0
             self.flush()
             yield_to_loop()
 
     def finish(self, call: Call, code: int = 0, text: str = "") -> None:
-        """End a call with this status; the first one counts."""
+        """End a call with this status, unless it has ended already."""
         if call.is_closed:
             return
         call.handler.status_counts[code] += 1
-        said = frames.ending(call.stream_id, code, text, has_begun=call.headers_sent)
-        if not call.remote_ended:  # and it need not say the rest
-            said += frames.reset(call.stream_id, http2.NO_ERROR)
-        self.say(said)
+        data = frames.status(call.stream_id, code, text, headers_sent=call.headers_sent)
+        if not call.remote_ended:  # tell the client to stop sending
+            data += rst_stream(call.stream_id, NO_ERROR)
+        self.write(data)
         self.close_call(call)
 
     def send(self, call: Call, message: bytes | ChunkedMessage) -> bool:
@@ -173,9 +163,9 @@ class ResponseWriter:
         if call.is_closed:
             return False
         size = len(message)
-        if not self._try_consume_window(call, size):
+        if self.is_socket_full or not self.http.reserve_frame(call, size + PREFIX_BYTES):
             return self._send_chunks(call, size, (message,))
-        self.say(frames.message(call.stream_id, message, is_first=not call.headers_sent))
+        self.write(frames.stream_message(call.stream_id, message, is_first=not call.headers_sent))
         call.headers_sent = True
         self._maybe_yield(size)
         return True
@@ -185,9 +175,9 @@ class ResponseWriter:
             return False
         if not call.headers_sent:
             call.headers_sent = True
-            self.say(frames.response(call.stream_id))
+            self.write(frames.response_headers(call.stream_id))
         call.lag_seconds = 0.0
-        call.is_small = length <= FRAME_BYTES
+        call.is_small = length <= DEFAULT_FRAME_BYTES
         prefix, remaining = b"\0" + length.to_bytes(4, "big"), length
         for chunk in chunks:
             remaining -= len(chunk)
@@ -196,14 +186,14 @@ class ResponseWriter:
             # The prefix shares a frame with the first chunk, unless that needs a large copy.
             parts = (prefix + chunk,) if len(chunk) <= _BATCH_BYTES else (prefix, chunk)
             del chunk  # A stalled call keeps only one copy.
-            if not all(self._write(call, part) for part in parts):
+            if not all(self._send_part(call, part) for part in parts):
                 return False
             prefix = b""
         if remaining:
             raise RuntimeError(f"the chunks of a response do not add up to its {length} bytes")
-        return self._write(call, prefix)
+        return self._send_part(call, prefix)
 
-    def _write(self, call: Call, data: bytes) -> bool:
+    def _send_part(self, call: Call, data: bytes) -> bool:
         """Wait until the socket has taken these bytes. Return False if the call ends first."""
         if data and not call.is_small:
             self.resources.sending_time.wait()  # then this greenlet can usually send at once
@@ -212,7 +202,7 @@ class ResponseWriter:
             sent.clear()
             call.unsent = memoryview(data)
             self.blocked.add(call)
-            self.window_opened(call)
+            self.on_window_opened(call)
             sent.wait()
         return not call.is_closed
 
@@ -229,9 +219,11 @@ class ResponseWriter:
     def _queue_of(self, call: Call) -> deque[Call]:
         return self._ready_small if call.is_small else self._ready_large
 
-    def window_opened(self, call: Call) -> None:
-        """Continue sending on a stream, if it has unsent bytes and its window allows that."""
-        if call.unsent and call.send_window > 0 and not call.is_ready:
+    def on_window_opened(self, call: Call | None) -> None:
+        """Continue sending on the connection, or on a stream that has unsent bytes."""
+        if call is None:
+            self.resume_sending()
+        elif call.unsent and call.send_window > 0 and not call.is_ready:
             call.is_ready = True
             self._queue_of(call).append(call)
             self.resume_sending()
@@ -252,7 +244,9 @@ class ResponseWriter:
 
     def _can_send(self) -> bool:
         has_data = bool(self._ready_small or self._ready_large)
-        return has_data and self.room > 0 and not (self.is_socket_full or self.is_closed)
+        return (
+            has_data and self.http.send_window > 0 and not (self.is_socket_full or self.is_closed)
+        )
 
     def _send_batch(self) -> None:
         """Send one frame of each ready call in turn, until a batch is full."""
@@ -260,15 +254,13 @@ class ResponseWriter:
         while batch_bytes < _BATCH_BYTES and self._can_send():
             queue = self._ready_small or self._ready_large
             call = queue.popleft()
-            size = min(call.send_window, self.room, FRAME_BYTES, len(call.unsent))
-            if size > 0:  # a change of SETTINGS can make a window negative
-                self.said.append(frames.frame(http2.DATA, 0, call.stream_id, call.unsent[:size]))
+            # A change of SETTINGS can have closed the window since the call was queued.
+            if size := self.http.reserve_up_to(call, len(call.unsent)):
+                self._output.append(frame(DATA, 0, call.stream_id, call.unsent[:size]))
                 call.unsent = call.unsent[size:]
-                call.send_window -= size
-                self.room -= size
                 call.sent_bytes += size
                 self._sent_bytes += size
-                batch_bytes += size + FRAME_BYTES // 64
+                batch_bytes += size + _FRAME_COST_BYTES
             call.is_ready = bool(call.unsent) and call.send_window > 0
             if call.is_ready:
                 queue.append(call)

@@ -90,7 +90,7 @@ def collect(
     """Iterate over records once. Return them if they are few, or else a ``Records`` descriptor.
 
     ``reread`` yields the same records from a position on, and may continue past their end. Unless
-    ``by_start_time``, only ``reread`` has the order of the response.
+    ``in_order``, only ``reread`` has the order of the response.
     """
     kept: list[Record] = []
     size, remaining = 0, iter(records)

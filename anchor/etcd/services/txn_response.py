@@ -167,7 +167,7 @@ def _count_changes(request: pb.TxnRequest, counts: Iterator[int], *, succeeded: 
 def _revert(
     undone: dict[bytes, bytes | None], records: Iterable[Record], key_range: KeyRange
 ) -> Iterable[Record]:
-    """Return the records of a range as they were before the changes that ``previous_records`` reverts."""
+    """Return the records of a range as they were before the changes that ``undone`` reverts."""
     start, end = key_range
     if is_single_key(key_range):
         within = {start: undone[start]} if start in undone else {}

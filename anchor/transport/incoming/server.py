@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import gevent
 
+from anchor.http2.grpc_status import STOPPING
 from anchor.raft.errors import InvalidMessage
 from anchor.transport import codec
 from anchor.transport.admin_requests import AdminRequest
@@ -28,7 +29,6 @@ from anchor.transport.incoming.streams import (
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate
 from anchor.transport.rpc import Method, RpcServer, ServerCall, Status
-from anchor.transport.rpc.status import STOPPING
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -102,7 +102,7 @@ class PeerServer:
         """Reject new calls, end the streams, and give unary calls the grace period."""
         if self._server is None:
             return
-        self._server.stop_accepting()  # first, or peers would reconnect as soon as their streams end
+        self._server.stop_accepting()  # first, or peers would reconnect at once
         stopping = Rejection(Status.UNAVAILABLE, "stopping", STOPPING)
         for stream in [*self._appends.values(), *self._forwards.values(), *self._unidentified]:
             stream.end(stopping)

@@ -158,9 +158,8 @@ class SnapshotService:
             transfer.received_at = time.monotonic()
             chunk_position, content = codec.decode_snapshot_chunk(wire)
             if manifest.is_complete(position) or chunk_position != position:
-                raise Malformed(
-                    f"a chunk of file {chunk_position.file} at {chunk_position.offset} is out of order"
-                )
+                file, offset = chunk_position.file, chunk_position.offset
+                raise Malformed(f"a chunk of file {file} at {offset} is out of order")
             end = position.offset + len(content)
             if end > manifest.files[position.file].size_bytes:
                 raise Malformed(f"file {position.file} is longer than its manifest says")

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 import gevent
 from gevent.event import AsyncResult, Event
 
+from anchor.http2.grpc_status import channel_closed
 from anchor.transport.errors import CallRejected, CallTimeout, TransportError, Unreachable
 from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, Status
 from anchor.transport.rpc.client import call_unary
-from anchor.transport.rpc.status import channel_closed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

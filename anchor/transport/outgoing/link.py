@@ -20,13 +20,13 @@ from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
+from anchor.http2.grpc_status import TIMED_OUT, channel_closed
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
 from anchor.transport.outgoing.link_log import LinkLog
 from anchor.transport.rpc import CallFailed
-from anchor.transport.rpc.status import TIMED_OUT, channel_closed
 
 if TYPE_CHECKING:
     from collections.abc import Callable

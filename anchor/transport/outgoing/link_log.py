@@ -10,8 +10,8 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
+from anchor.http2.grpc_status import STOPPING
 from anchor.transport.peer_auth import JOIN_SECONDS, NO_CLUSTER
-from anchor.transport.rpc.status import STOPPING
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,38 +9,48 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import gevent
 from gevent.event import AsyncResult
 
-from anchor.transport.rpc import http2
-from anchor.transport.rpc.framing import MessageAssembler, with_prefix
-from anchor.transport.rpc.status import CallFailed, Status
+from anchor.http2 import frames
+from anchor.http2.connection import Stream
+from anchor.http2.grpc_framing import MessageAssembler, with_prefix
+from anchor.http2.grpc_status import CallFailed, Status
 from anchor.transport.rpc.window import ReceiveWindow
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.transport.rpc.connection import RpcConnection
-    from anchor.transport.rpc.framing import Headers
-    from anchor.transport.rpc.http2 import Http2
+    from anchor.http2.connection import Http2Connection
+    from anchor.http2.headers import Headers
 
 _LOGGER = logging.getLogger("anchor.transport")
 _MIN_BYTES_PER_SECOND = 8 << 10  # the lowest rate at which a message may arrive
 _WINDOW_MARGIN_BYTES = 1 << 20  # for the length prefix and the following messages
 
 
-class Call:
+class CallConnection(Protocol):
+    """What a call needs from :class:`~anchor.transport.rpc.connection.RpcConnection`."""
+
+    http: Http2Connection[Call, Headers]
+    backlog: bytearray
+    is_open: bool
+    write: Callable[[bytes], None]
+
+    def flush(self) -> None: ...
+    def replenish(self, size: int) -> None: ...
+
+
+class Call(Stream):
     """The base class of client and server calls."""
 
     def __init__(self, max_message_bytes: int) -> None:
         self.on_writable: Callable[[], None] = noop
         self.is_closed = False
         self.has_received = False  # the peer has sent a complete message
-        self.stream_id = 0
-        self.send_window = self.receive_window = 0
-        self._connection: RpcConnection | None = None
+        self._connection: CallConnection | None = None
         self._assembler = MessageAssembler(max_message_bytes)
         self._received: deque[bytes | None] = deque()  # None marks the end of the stream
         self._consumer: Callable[[bytes | None], None] | None = None
@@ -50,18 +60,17 @@ class Call:
         self._unsent = b""
         self._final_headers: Headers | None = None  # sent after the buffered bytes
         self._local_ended = False
-        self._remote_ended = False
 
     # --- Sending ---
 
     @property
     def is_writable(self) -> bool:
         """Whether a message would be sent without buffering. ``on_writable`` signals that."""
-        wire = self._connection
+        connection = self._connection
         return (
-            wire is not None
-            and not wire.backlog
-            and wire.is_open
+            connection is not None
+            and not connection.backlog
+            and connection.is_open
             and not self._unsent
             and not self.is_closed
             and self._final_headers is None
@@ -75,17 +84,15 @@ class Call:
         """Send a message. What exceeds the send window is buffered and sent later."""
         if self.is_closed or self._final_headers is not None:
             return
-        data, wire = with_prefix(message), self._connection
-        if wire is not None and not self._unsent:
-            connection, size_bytes = wire.http, len(data)
-            if (
-                size_bytes <= self.send_window
-                and size_bytes <= connection.room
-                and size_bytes <= connection.max_frame_bytes
-            ):  # the common case: one frame
-                connection.send_data(self, data)
-                wire.flush()
-                return
+        data, connection = with_prefix(message), self._connection
+        if (
+            connection is not None
+            and not self._unsent
+            and connection.http.reserve_frame(self, len(data))
+        ):
+            connection.write(frames.frame(frames.DATA, 0, self.stream_id, data))  # the common case
+            connection.flush()
+            return
         self._unsent += data
         self._send_buffered()
 
@@ -97,24 +104,22 @@ class Call:
 
     def _send_buffered(self) -> None:
         """Send as many buffered bytes as the peer's windows allow."""
-        wire = self._connection
-        if wire is None or self.is_closed:
+        connection = self._connection
+        if connection is None or self.is_closed:
             return
-        connection = wire.http
         unsent, offset = memoryview(self._unsent), 0  # avoids copies of a large message
-        while offset < len(unsent):
-            size = min(self.send_window, connection.room, connection.max_frame_bytes)
-            if size <= 0:
-                break
-            connection.send_data(self, unsent[offset : offset + size])
+        while size := connection.http.reserve_up_to(self, len(unsent) - offset):
+            connection.write(
+                frames.frame(frames.DATA, 0, self.stream_id, unsent[offset : offset + size])
+            )
             offset += size
         self._unsent = self._unsent[offset:]
         if not self._unsent and self._final_headers is not None and not self._local_ended:
             self._local_ended = True
             self._send_end(connection, self._final_headers)
-        wire.flush()
+        connection.flush()
 
-    def _send_end(self, connection: Http2, headers: Headers) -> None:
+    def _send_end(self, connection: CallConnection, headers: Headers) -> None:
         raise NotImplementedError
 
     def resume_sending(self) -> None:
@@ -126,17 +131,17 @@ class Call:
 
     def _reset(self, code: int) -> None:
         """Send RST_STREAM."""
-        wire = self._connection
-        if wire is not None and not self.is_closed:
-            wire.http.reset(self, code)
-            wire.flush()
+        connection = self._connection
+        if connection is not None and not self.is_closed:
+            connection.write(frames.rst_stream(self.stream_id, code))
+            connection.flush()
 
     def _detach(self) -> None:
         """Mark the call as closed and remove it from its connection."""
         self.is_closed = True
         self._unsent = b""
         if self._connection is not None:
-            self._connection.http.forget(self)
+            self._connection.http.streams.pop(self.stream_id, None)
             self._update_window()
 
     # --- Receiving ---
@@ -157,15 +162,17 @@ class Call:
                 return
             yield message
 
-    def on_data(self, data: bytes, size_bytes: int) -> None:
-        """Handle a DATA frame. ``size_bytes`` is its flow-control size, including padding."""
-        self._consumed_bytes += size_bytes
+    def on_data(self, data: bytes, window_bytes: int) -> None:
+        """Handle a DATA frame. ``window_bytes`` is its flow-control size, including padding."""
+        self._consumed_bytes += window_bytes
         try:
             messages = self._assembler.feed(data)
             self.has_received = self.has_received or bool(messages)
             self._received.extend(messages)
         except CallFailed as failure:
             self._reject(failure)
+        if self.remote_ended:
+            self._received.append(None)
         self._deliver()
 
     @property
@@ -173,9 +180,8 @@ class Call:
         """The time allowed for the part of a message that has arrived so far."""
         return len(self._assembler) / _MIN_BYTES_PER_SECOND
 
-    def on_end_stream(self) -> None:
-        """Handle the peer's END_STREAM."""
-        self._remote_ended = True
+    def _end_messages(self) -> None:
+        """Tell the consumer that no more messages will come."""
         self._received.append(None)
         self._deliver()
 
@@ -196,12 +202,13 @@ class Call:
             self._update_window()
 
     def _update_window(self) -> None:
-        wire = self._connection
-        if wire is not None and self._consumed_bytes:
+        connection = self._connection
+        if connection is not None and self._consumed_bytes:
             consumed_bytes, self._consumed_bytes = self._consumed_bytes, 0
-            increment = self._window.credit(consumed_bytes)
-            wire.http.give_credit(self, consumed_bytes, increment)
-            wire.flush()
+            if not self.is_closed:
+                connection.http.open_window(self, self._window.credit(consumed_bytes))
+            connection.replenish(consumed_bytes)
+            connection.flush()
 
     def _reject(self, failure: CallFailed) -> None:
         """End the call because the peer sent an unacceptable message."""
@@ -227,9 +234,9 @@ def reset_error(code: int) -> CallFailed:
 
 
 _RESET_STATUS = {
-    http2.REFUSED_STREAM: Status.UNAVAILABLE,
-    http2.CANCEL: Status.CANCELLED,
-    http2.ENHANCE_YOUR_CALM: Status.RESOURCE_EXHAUSTED,
+    frames.REFUSED_STREAM: Status.UNAVAILABLE,
+    frames.CANCEL: Status.CANCELLED,
+    frames.ENHANCE_YOUR_CALM: Status.RESOURCE_EXHAUSTED,
 }
 
 

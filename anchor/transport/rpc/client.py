@@ -6,20 +6,21 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.http2.frames import CANCEL, DATA, END_STREAM, NO_ERROR, frame
+from anchor.http2.grpc_framing import parse_trailers, request_headers
+from anchor.http2.grpc_status import CallFailed, Status, channel_closed
 from anchor.settings import split_address
 from anchor.transport.rpc.call import Call, reset_error
-from anchor.transport.rpc.connection import RpcConnection, describe_error
+from anchor.transport.rpc.connection import RpcConnection
 from anchor.transport.rpc.dialing import connect
-from anchor.transport.rpc.framing import parse_trailers, request_headers
-from anchor.transport.rpc.http2 import CANCEL, NO_ERROR
-from anchor.transport.rpc.status import CallFailed, Status, channel_closed
+from anchor.transport.rpc.socket_errors import describe_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.http2.headers import Headers
     from anchor.transport.mtls import PeerTls
-    from anchor.transport.rpc.framing import Headers
-    from anchor.transport.rpc.http2 import Http2
+    from anchor.transport.rpc.call import CallConnection
 
 
 class Connector:
@@ -65,39 +66,39 @@ class Connector:
 
     def last_activity(self, now: float) -> float:
         """Return when any of the connections last showed activity."""
-        return max((wire.last_activity(now) for wire in self._connections), default=0.0)
+        return max((each.last_activity(now) for each in self._connections), default=0.0)
 
     @property
     def is_idle(self) -> bool:
         """Whether no call is in progress."""
-        return not self._waiting and not any(wire.http.streams for wire in self._connections)
+        return not self._waiting and not any(each.http.streams for each in self._connections)
 
     def close(self) -> None:
         """Close all connections and fail their calls."""
         self._closed = True
-        for wire in self._connections:
-            wire.close(channel_closed())
+        for connection in self._connections:
+            connection.close(channel_closed())
 
     def _connect(self) -> None:
-        wire, failure = None, channel_closed()
+        connection, failure = None, channel_closed()
         try:
-            wire = self._open()
-            self._connections.add(wire)
+            connection = self._open()
+            self._connections.add(connection)
         except CallFailed as error:
             failure = error
         except OSError as error:
             failure = CallFailed(Status.UNAVAILABLE, describe_error(error))
-        self._connection = wire
+        self._connection = connection
         waiting, self._waiting = self._waiting, []
-        if wire is not None and self._closed:
-            wire.close(channel_closed())
+        if connection is not None and self._closed:
+            connection.close(channel_closed())
         for callback in waiting:
-            callback(wire, failure)
-        if wire is not None:
+            callback(connection, failure)
+        if connection is not None:
             try:
-                wire.read()
+                connection.read()
             finally:
-                self._connections.discard(wire)
+                self._connections.discard(connection)
 
     def _open(self) -> RpcConnection:
         """Dial the address. Raises OSError or CallFailed."""
@@ -113,11 +114,11 @@ class Connector:
         if handshake is None:
             sock.close()
             return RpcConnection(connect(self._host_and_port, self._last_seen_host()), self.address)
-        wire = RpcConnection(sock, self.address, handshake=handshake)
+        connection = RpcConnection(sock, self.address, handshake=handshake)
         if handshake.rejection:
-            wire.read()  # the connection is already closing; this releases its socket
+            connection.read()  # the connection is already closing; this releases its socket
             raise CallFailed(Status.UNAVAILABLE, handshake.rejection)
-        return wire
+        return connection
 
 
 class ClientCall(Call):
@@ -156,18 +157,18 @@ class ClientCall(Call):
         if not self.is_closed:
             self._abort(CallFailed(Status.CANCELLED, "cancelled locally"))
 
-    def _on_connected(self, wire: RpcConnection | None, failure: CallFailed) -> None:
+    def _on_connected(self, connection: RpcConnection | None, failure: CallFailed) -> None:
         if self.is_closed:
             return
-        if wire is None:
+        if connection is None:
             self._end(failure)
             return
         try:
-            wire.http.begin(self, self._headers)
+            connection.http.open_stream(self, self._headers)
         except ValueError as error:
             self._end(CallFailed(Status.UNAVAILABLE, str(error)))
             return
-        self._connection = wire
+        self._connection = connection
         self._send_buffered()
         self.resume_sending()
 
@@ -176,8 +177,8 @@ class ClientCall(Call):
             self._reset(CANCEL)
             self._end(failure)
 
-    def _send_end(self, connection: Http2, _headers: Headers) -> None:
-        connection.end(self)
+    def _send_end(self, connection: CallConnection, _headers: Headers) -> None:
+        connection.write(frame(DATA, END_STREAM, self.stream_id))
 
     def _on_received(self, message: bytes | None) -> None:
         if message is None:

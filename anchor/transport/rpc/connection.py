@@ -14,40 +14,41 @@ import sys
 import termios
 from contextlib import suppress
 from fcntl import ioctl
-from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 import gevent
 from gevent import get_hub
 from gevent.monkey import get_original
 
-from anchor.transport.rpc.http2 import (
-    INADEQUATE_SECURITY,
-    NO_ERROR,
-    PREFACE,
-    Http2,
-    ProtocolError,
-)
-from anchor.transport.rpc.status import STOPPING, TIMED_OUT, CallFailed, Status
+from anchor.http2 import frames
+from anchor.http2.connection import Http2Connection, Limits
+from anchor.http2.frames import INADEQUATE_SECURITY, NO_ERROR, ProtocolError
+from anchor.http2.grpc_status import STOPPING, CallFailed, Status
+from anchor.transport.rpc.socket_errors import describe_error
 from anchor.transport.rpc.window import INITIAL_WINDOW_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.http2.headers import Headers
     from anchor.security.handshakes import TlsHandshake
-    from anchor.transport.rpc.framing import Headers
+    from anchor.transport.rpc.call import Call
 
 NativeSocket: type[socket.socket] = get_original("socket", "socket")
+LIMITS = Limits(
+    max_streams=64,
+    stream_window=INITIAL_WINDOW_BYTES,
+    connection_window=16 << 20,
+    max_frame_bytes=64 << 10,
+)
+_WINDOW_UPDATE_BYTES = 1 << 20  # the connection window is replenished in steps of this size
+_MAX_REQUESTS_PER_READ = 64  # each costs up to 100 µs; more means that they are reset at once
 _READ, _WRITE = 1, 2  # libev's events
 _RECEIVE_BYTES = 64 << 10
 _PAUSE_READING_BYTES = 1 << 20  # the server stops reading from a client with this much backlog
 _MAX_BACKLOG_BYTES = 64 << 20
 _CONGESTED_BYTES = 16 << 10  # with this much unacknowledged, the connection counts as congested
 _NO_GRPC = "the peer does not use gRPC; is that an HTTP port? use the node's --port"
-PEER_WITHOUT_TLS = (
-    "the peer does not use TLS; start it with --secure, or this node with --secure-mode permissive "
-    "until all nodes use TLS"
-)
 WRONG_PORT = "This port is for cluster nodes; clients are served at the --http-port."
 _WRONG_PORT_HTTP_RESPONSE = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"
@@ -61,12 +62,6 @@ _TCP_OPTIONS = {
     "TCP_KEEPINTVL": 5,
     "TCP_KEEPCNT": 2,
     "TCP_USER_TIMEOUT": 20_000,  # ms
-}
-_SOCKET_ERRORS: dict[type[OSError], str] = {
-    ConnectionRefusedError: "connection refused",
-    ConnectionResetError: "connection reset",
-    BrokenPipeError: "connection reset",
-    TimeoutError: TIMED_OUT,
 }
 
 
@@ -107,7 +102,6 @@ class RpcConnection:
         # A native socket saves gevent's wrapper call; this class waits for readiness itself.
         self._socket = NativeSocket(fileno=sock.detach())
         self._on_request = on_request
-        self._is_new = True
         self._failure: CallFailed | None = None
         self.backlog = bytearray()  # bytes that the socket has not accepted yet
         self._written_bytes = 0  # accepted by the socket
@@ -115,8 +109,17 @@ class RpcConnection:
         self._last_sample = (0, 0, False)  # the state at the last call of ``last_activity``
         self._last_activity = 0.0
         self._backlog_writer: gevent.Greenlet[[], None] | None = None
-        self._preface = b"" if on_request is None else PREFACE  # what of it has not come yet
-        self.http = Http2(INITIAL_WINDOW_BYTES, on_request and partial(on_request, self))
+        self._output: list[bytes] = []
+        self.write: Callable[[bytes], None] = self._output.append  # ``flush`` must follow
+        self._consumed_bytes = 0  # not yet returned to the connection window
+        self._requests_in_read = 0
+        self.goaway_code: int | None = None  # of the peer's GOAWAY
+        self.goaway_detail = ""
+        self._last_served_id = frames.MAX_UINT31
+        self.http: Http2Connection[Call, Headers] = Http2Connection(
+            self, self.write, LIMITS, is_client=on_request is None
+        )
+        self.http.start()
         self._socket.settimeout(0)
         _set_socket_options(self._socket)
         self._early_data = handshake.received
@@ -140,10 +143,10 @@ class RpcConnection:
 
     def flush(self) -> None:
         """Write the queued frames to the socket, and keep what it does not accept."""
-        data = self.http.said
-        if not data or not self.is_open:
+        if not self._output or not self.is_open:
             return
-        self.http.said = bytearray()
+        data = b"".join(self._output)
+        self._output.clear()
         if self.backlog:
             self.backlog += data
             if len(self.backlog) > _MAX_BACKLOG_BYTES:
@@ -158,8 +161,7 @@ class RpcConnection:
             return
         self._written_bytes += sent
         if sent < len(data):
-            del data[:sent]
-            self.backlog = data
+            self.backlog += memoryview(data)[sent:]
             self._backlog_writer = gevent.spawn(self._write_backlog)
 
     def _write_backlog(self) -> None:
@@ -178,8 +180,14 @@ class RpcConnection:
         finally:
             writable.stop()
             writable.close()
-        for call in list(self.http.streams.values()):
-            call.resume_sending()
+        self.on_window_opened(None)
+
+    def replenish(self, size: int) -> None:
+        """Return consumed bytes to the connection's receive window."""
+        self._consumed_bytes += size
+        if self._consumed_bytes >= _WINDOW_UPDATE_BYTES:
+            self.http.open_window(None, self._consumed_bytes)
+            self._consumed_bytes = 0
 
     def close(self, failure: CallFailed, code: int = NO_ERROR) -> None:
         """Close the connection; the reader then fails the calls. Idempotent, and never yields."""
@@ -187,14 +195,14 @@ class RpcConnection:
             return
         self._failure = failure
         is_rejection = code == INADEQUATE_SECURITY
-        if not self._preface or is_rejection:  # GOAWAY means nothing to a client without HTTP/2
-            self.http.say_goodbye(code, failure.detail if is_rejection else "")
-            self._try_write(self.http.said)
+        if is_rejection or not self.http.missing_preface:  # other protocols have no GOAWAY
+            self.http.send_goaway(code, failure.detail if is_rejection else "")
+            self._try_write(b"".join(self._output))
         self.is_open = False
         with suppress(OSError):  # the peer may have closed it already
             self._socket.shutdown(socket.SHUT_RDWR)
 
-    def _try_write(self, data: bytes | bytearray) -> None:
+    def _try_write(self, data: bytes) -> None:
         """Make one attempt to write the bytes, without blocking."""
         if not self.backlog:
             with suppress(OSError):
@@ -203,7 +211,7 @@ class RpcConnection:
     @property
     def accepts_calls(self) -> bool:
         """Whether the connection is open and has not received a GOAWAY."""
-        return self.is_open and self.http.goodbye is None
+        return self.is_open and self.goaway_code is None
 
     # --- Failure detection ---
 
@@ -244,9 +252,6 @@ class RpcConnection:
                     self._backlog_writer.join()
         except OSError as error:
             self.close(_connection_error(error))
-        except ProtocolError as error:
-            reason = f"HTTP/2 protocol error: {error}"
-            self.close(CallFailed(Status.UNAVAILABLE, reason), error.code)
         finally:
             readable.stop()
             readable.close()
@@ -262,80 +267,71 @@ class RpcConnection:
         if not data:
             self.close(CallFailed(Status.UNAVAILABLE, "socket closed"))
             return
-        if self._is_new:
-            data = self._greet(data)
-        self.http.hear(data)
+        self._requests_in_read = 0
+        try:
+            self.http.receive(data)
+        except ProtocolError as error:
+            reason = f"HTTP/2 protocol error: {error}"
+            if self.http.missing_preface:
+                self._try_write(_WRONG_PORT_HTTP_RESPONSE)
+            elif not self.http.has_settings and data.startswith(b"HTTP/1"):
+                reason = _NO_GRPC
+            self.close(CallFailed(Status.UNAVAILABLE, reason), error.code)
+            return
         self.flush()
-        if self.http.goodbye is not None:
-            self._on_goaway(self.http.goodbye)
+        if self.goaway_code is not None:
+            self._shut_down(self.goaway_code)
         if len(data) == _RECEIVE_BYTES:
             gevent.sleep(0)  # yield, so that a continuous sender does not starve other greenlets
 
-    def _on_goaway(self, code: int) -> None:
-        """Handle GOAWAY: fail the calls that the peer will not serve; close after the rest."""
+    def _shut_down(self, code: int) -> None:
+        """After GOAWAY, fail the calls that the peer will not serve; close after the rest."""
         if code:
             reason = "socket closed"
             if code == INADEQUATE_SECURITY:
-                reason = f"the peer rejected this node: {self.http.goodbye_detail}"
+                reason = f"the peer rejected this node: {self.goaway_detail}"
             self.close(CallFailed(Status.UNAVAILABLE, reason))
             return
         stopping = CallFailed(Status.UNAVAILABLE, STOPPING)
         if self._on_request is None:  # the last stream ID refers to the client's streams
-            for number, call in list(self.http.streams.items()):
-                if number > self.http.last_served:
+            for stream_id, call in list(self.http.streams.items()):
+                if stream_id > self._last_served_id:
                     call.on_connection_lost(stopping)
         if not self.http.streams:
             self.close(stopping)
 
-    def _greet(self, data: bytes) -> bytes:
-        """Judge by the first bytes whether that is HTTP/2 at all; what follows them."""
-        if not self._preface:
-            self._is_new = False
-            if data.startswith(b"HTTP/1"):
-                self.close(CallFailed(Status.UNAVAILABLE, _NO_GRPC))
-                return b""
-            return data
-        due = self._preface[: len(data)]
-        if not data.startswith(due):
-            self._try_write(_WRONG_PORT_HTTP_RESPONSE)
-            self.close(CallFailed(Status.UNAVAILABLE, "it does not speak HTTP/2"))
-            return b""
-        self._preface = self._preface[len(due) :]
-        self._is_new = bool(self._preface)
-        return data[len(due) :]
+    # --- HTTP/2 events ---
 
+    def parse_request(self, headers: Headers) -> Headers:
+        return headers
 
-_SAME_CA_HINT = "both nodes need directories from the same `secure new`"
-# Keyed by OpenSSL's reason names and verification codes.
-_TLS_ERRORS = {
-    "CERTIFICATE_VERIFY_FAILED": "its certificate is invalid: {0.verify_message}",
-    "TLSV1_ALERT_UNKNOWN_CA": f"it does not trust this node's CA; {_SAME_CA_HINT}",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "this node's certificate has expired; see `secure renew`",
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it presented no certificate",
-    "WRONG_VERSION_NUMBER": PEER_WITHOUT_TLS,
-}
+    def on_request(self, stream_id: int, request: Headers) -> None:
+        self._requests_in_read += 1
+        if self._requests_in_read > _MAX_REQUESTS_PER_READ:
+            raise ProtocolError(frames.ENHANCE_YOUR_CALM, "too many new streams at once")
+        if self._on_request is not None and len(self.http.streams) < LIMITS.max_streams:
+            self._on_request(self, stream_id, request)
+        else:
+            self.write(frames.rst_stream(stream_id, frames.REFUSED_STREAM))
 
+    def on_headers(self, call: Call, headers: Headers) -> None:
+        call.on_headers(headers)
 
-_NOT_YET_VALID, _EXPIRED = 9, 10
-_CERTIFICATE_ERRORS = {
-    _NOT_YET_VALID: "its certificate is not valid yet; are both clocks right?",
-    _EXPIRED: "its certificate has expired; see `secure renew`",
-    **dict.fromkeys((2, 18, 19, 20, 21), f"its certificate is from an unknown CA; {_SAME_CA_HINT}"),
-}
+    def on_data(self, call: Call, data: bytes, window_bytes: int) -> None:
+        call.on_data(data, window_bytes)
 
+    on_data_discarded = replenish
 
-def describe_error(error: OSError) -> str:
-    """Return a short description of a socket or TLS error."""
-    reason: str | None = getattr(error, "reason", None)
-    certificate_error = _CERTIFICATE_ERRORS.get(getattr(error, "verify_code", 0))
-    if certificate_error:
-        return certificate_error
-    if reason in _TLS_ERRORS:
-        return _TLS_ERRORS[reason].format(error)
-    if reason and "ALERT" in reason:
-        alert = reason.rpartition("ALERT_")[2].lower().replace("_", " ")
-        return f"it rejected this node's certificate: {alert}"
-    return _SOCKET_ERRORS.get(type(error)) or (error.strerror or str(error)).lower()
+    def on_reset(self, call: Call, code: int) -> None:
+        call.on_reset(code)
+
+    def on_window_opened(self, call: Call | None) -> None:
+        for each in list(self.http.streams.values()) if call is None else [call]:
+            each.resume_sending()
+
+    def on_goaway(self, last_stream_id: int, code: int, detail: str) -> None:
+        self._last_served_id = min(self._last_served_id, last_stream_id)
+        self.goaway_code, self.goaway_detail = code, detail
 
 
 def _connection_error(error: OSError) -> CallFailed:

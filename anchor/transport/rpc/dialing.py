@@ -22,7 +22,7 @@ from gevent.queue import Empty, Queue
 from gevent.socket import getaddrinfo
 from gevent.socket import socket as Socket  # noqa: N812 - a class
 
-from anchor.transport.rpc.status import CallFailed, Status
+from anchor.http2.grpc_status import CallFailed, Status
 
 if TYPE_CHECKING:
     AddressInfos = list[tuple[Any, ...]]  # results of getaddrinfo

@@ -11,22 +11,22 @@ from gevent.pool import Group
 from gevent.socket import socket as Socket  # noqa: N812 - a class
 
 from anchor.frozen import frozen
+from anchor.http2.frames import CANCEL, END_STREAM, INADEQUATE_SECURITY, NO_ERROR
+from anchor.http2.grpc_framing import RESPONSE_HEADERS, timeout_seconds, trailers
+from anchor.http2.grpc_status import STOPPING, CallFailed, Status
 from anchor.security.handshakes import HANDSHAKE_TIMEOUT_SECONDS
 from anchor.system.acceptor import Acceptor
 from anchor.system.listening import listen
 from anchor.transport.rpc.call import Call, noop
 from anchor.transport.rpc.connection import PLAINTEXT, WRONG_PORT, Handshake, RpcConnection
-from anchor.transport.rpc.framing import RESPONSE_HEADERS, timeout_seconds, trailers
-from anchor.transport.rpc.http2 import CANCEL, INADEQUATE_SECURITY, NO_ERROR
-from anchor.transport.rpc.status import STOPPING, CallFailed, Status
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Mapping
 
+    from anchor.http2.headers import Headers
     from anchor.transport.mtls import PeerTls
-    from anchor.transport.rpc.framing import Headers
-    from anchor.transport.rpc.http2 import Http2
+    from anchor.transport.rpc.call import CallConnection
 
 _KILL_TIMEOUT_SECONDS = 1.0  # for killed handlers to exit
 _CLOSE_TIMEOUT_SECONDS = 5.0  # for the caller to read the final status
@@ -47,7 +47,7 @@ class ServerCall(Call):
     """An incoming call, with any number of messages in each direction and a final status."""
 
     def __init__(
-        self, server: RpcServer, wire: RpcConnection, stream_id: int, headers: Headers
+        self, server: RpcServer, connection: RpcConnection, stream_id: int, headers: Headers
     ) -> None:
         super().__init__(server.max_message_bytes)
         self._server = server
@@ -57,10 +57,10 @@ class ServerCall(Call):
         self.closing_since: float | None = None
         self.is_cancelled = False  # the caller cancelled the call, or its connection broke
         self.on_cancelled: Callable[[], None] = noop
-        self.host = wire.host
-        self.nodes = wire.nodes
-        self.stream_id, self._connection = stream_id, wire
-        wire.http.adopt(self)
+        self.host = connection.host
+        self.nodes = connection.nodes
+        self._connection = connection
+        connection.http.add_stream(self, stream_id)
 
     @property
     def seconds_left(self) -> float | None:
@@ -106,15 +106,15 @@ class ServerCall(Call):
         self._reset(CANCEL)
         self._on_aborted()
 
-    def _send_end(self, connection: Http2, headers: Headers) -> None:
-        connection.send_headers(
-            self, headers if self._headers_sent else RESPONSE_HEADERS + headers, ends=True
+    def _send_end(self, connection: CallConnection, headers: Headers) -> None:
+        connection.http.send_headers(
+            self, headers if self._headers_sent else RESPONSE_HEADERS + headers, END_STREAM
         )
-        if not self._remote_ended:  # tell the caller to stop sending
+        if not self.remote_ended:  # tell the caller to stop sending
             self._reset(NO_ERROR)
         self._detach()
         self._server.on_call_ended(self)
-        self.on_end_stream()  # wake a handler that waits for a message
+        self._end_messages()  # wake a handler that waits for a message
 
     def on_reset(self, _code: int) -> None:
         """Handle the caller's cancellation."""
@@ -133,7 +133,7 @@ class ServerCall(Call):
         self.is_cancelled = True
         self._detach()
         self._server.on_call_ended(self)
-        self.on_end_stream()
+        self._end_messages()
         on_cancelled, self.on_cancelled = self.on_cancelled, noop
         on_cancelled()
 
@@ -183,8 +183,8 @@ class RpcServer:
         """Reject new calls, wait for current ones up to the grace period, then close everything."""
         self.stop_accepting()
         self._all_ended.wait(grace_seconds)
-        for wire in list(self._connections):
-            wire.close(CallFailed(Status.UNAVAILABLE, STOPPING))
+        for connection in list(self._connections):
+            connection.close(CallFailed(Status.UNAVAILABLE, STOPPING))
         self._handler_greenlets.kill(timeout=_KILL_TIMEOUT_SECONDS)
 
     def check(self, now: float, first_message_seconds: float) -> None:
@@ -215,19 +215,19 @@ class RpcServer:
         if is_full and (handshake.rejection or not self._evict_idle_connection()):
             return  # a rejected peer must not evict another connection, even to learn the reason
         try:
-            wire = RpcConnection(sock, address[0], self._accept, handshake)
+            connection = RpcConnection(sock, address[0], self._accept, handshake)
         except OSError:
             return  # the peer disconnected at the end of the handshake
-        self._connections[wire] = None
+        self._connections[connection] = None
         try:
             with gevent.Timeout(
                 HANDSHAKE_TIMEOUT_SECONDS if handshake.rejection else None, TimeoutError()
             ):
-                wire.read()
+                connection.read()
         finally:
-            self._connections.pop(wire, None)
-        if self._tls is not None and wire.http.goodbye == INADEQUATE_SECURITY:
-            self._tls.on_rejected_by_peer(address[0], wire.http.goodbye_detail)
+            self._connections.pop(connection, None)
+        if self._tls is not None and connection.goaway_code == INADEQUATE_SECURITY:
+            self._tls.on_rejected_by_peer(address[0], connection.goaway_detail)
 
     def _handshake(self, tls: PeerTls, sock: socket.socket, host: str) -> Handshake | None:
         """Perform the TLS handshake. At the limit, close the oldest pending handshake first."""
@@ -243,20 +243,20 @@ class RpcServer:
 
     def _evict_idle_connection(self) -> bool:
         """Close the oldest connection without an active call. Return False if there is none."""
-        busy = {wire for call, wire in self._calls.items() if call.has_received}
-        for wire in self._connections:
-            if wire not in busy:
-                wire.close(CallFailed(Status.UNAVAILABLE, "too many connections"))
-                del self._connections[wire]
+        busy = {connection for call, connection in self._calls.items() if call.has_received}
+        for connection in self._connections:
+            if connection not in busy:
+                connection.close(CallFailed(Status.UNAVAILABLE, "too many connections"))
+                del self._connections[connection]
                 return True
         return False
 
-    def _accept(self, wire: RpcConnection, stream_id: int, headers: Headers) -> None:
-        call = ServerCall(self, wire, stream_id, headers)
+    def _accept(self, connection: RpcConnection, stream_id: int, headers: Headers) -> None:
+        call = ServerCall(self, connection, stream_id, headers)
         path = dict(headers).get(b":path", b"")
         method = self._methods.get(path)
-        if wire.rejection:
-            call.finish(Status.UNAVAILABLE, wire.rejection)
+        if connection.rejection:
+            call.finish(Status.UNAVAILABLE, connection.rejection)
         elif self._stopping:
             call.finish(Status.UNAVAILABLE, STOPPING)
         elif method is None:
@@ -265,7 +265,7 @@ class RpcServer:
         elif len(self._calls) >= self._max_calls:
             call.finish(Status.RESOURCE_EXHAUSTED, "too many calls at once")
         else:
-            self._calls[call] = wire
+            self._calls[call] = connection
             self._all_ended.clear()
             self._evict_silent_call()
             if method.blocks:

@@ -37,7 +37,7 @@ def killed(cluster: Cluster, *nodes: NodeProcess) -> Iterator[None]:
 @contextmanager
 def go_scenario(*arguments: str) -> Iterator[subprocess.Popen[str]]:
     """Run a scenario of the Go program. It must exit with 0 once its stdin is closed."""
-    command = [str(build_program(Path(__file__).parent / "go")), *arguments]
+    command = [str(build_program(Path(__file__).parents[1] / "go")), *arguments]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
         try:

@@ -100,7 +100,7 @@ def _normalized_call(stubs: Stubs, request: Request) -> Outcome:
     return response
 
 
-def _clear_ids(response: Any) -> None:  # noqa: ANN401 - any message
+def _clear_ids(response: Any) -> None:
     """Clear the cluster ID, member ID and term in all headers."""
     for field, value in response.ListFields():
         if isinstance(value, pb.ResponseHeader):

@@ -63,7 +63,7 @@ class EtcdClient(WatchRequests):
 
     def close(self) -> None:
         self._requests.put(None)
-        self._call.cancel()  # type: ignore[no-untyped-call]
+        self._call.cancel()
 
 
 class Transcript:

@@ -23,5 +23,5 @@ def _make_service(*_: object) -> object:
 if __name__ == "__main__":
     from anchor.etcd import service
 
-    service.EtcdService = _make_service  # type: ignore[assignment, misc]
+    service.EtcdService = _make_service
     sys.exit(serving.main())

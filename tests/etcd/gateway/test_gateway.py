@@ -136,7 +136,7 @@ def test_only_post_is_allowed(client: TestClient) -> None:
         ('{"limit": 1e3, "revision": 2.0}', pb.RangeRequest(limit=1000, revision=2)),
         ('{"sort_order": "DESCEND"}', pb.RangeRequest(sort_order="DESCEND")),
         ('{"sortTarget": 3}', pb.RangeRequest(sort_target="MOD")),
-        ('{"sort_order": 77}', pb.RangeRequest(sort_order=77)),  # type: ignore[arg-type]
+        ('{"sort_order": 77}', pb.RangeRequest(sort_order=77)),
         ('{"key": null, "limit": null}', pb.RangeRequest()),
         ('{"no_such": {"deep": [1.5, null]}, "limit": 1}', pb.RangeRequest(limit=1)),
         ('{"key": "YQ"}', pb.RangeRequest(key=b"a")),

@@ -92,5 +92,5 @@ class FakeService:
 
 
 if __name__ == "__main__":
-    anchor.etcd.service.EtcdService = FakeService  # type: ignore[assignment, misc]
+    anchor.etcd.service.EtcdService = FakeService
     sys.exit(main())

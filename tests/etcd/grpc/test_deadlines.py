@@ -13,7 +13,7 @@ from hpack import Encoder
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc import GrpcServer
-from anchor.transport.rpc.http2 import PREFACE
+from anchor.http2.frames import PREFACE
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,

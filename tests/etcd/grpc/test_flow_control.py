@@ -16,7 +16,7 @@ from anchor.api.net.body_budget import BodyBudget
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import GrpcServer, flow_control, write_throttle
-from anchor.transport.rpc.framing import with_prefix
+from anchor.http2.grpc_framing import with_prefix
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
@@ -61,7 +61,8 @@ class Server:
         client_socket = Mock(
             socket=gevent_socket._sock, send=ours.sendall, flush_soon=lambda each: each.flush()
         )
-        client_socket.take_in, client_socket.took_in = self._reserve_memory, self.bodies.release
+        client_socket.reserve_memory = self._reserve_memory
+        client_socket.release_memory = self.bodies.release
         client_socket.is_memory_contended = lambda: self.bodies.is_contended
         client = Client(theirs, MIB)
         self._stack.callback(

@@ -50,7 +50,7 @@ def test_all_watch_streams_of_a_connection_receive_a_put(
 
 
 @contextmanager
-def watch_streams(channel: grpc.Channel, count: int, **options: Any) -> Iterator[list[Any]]:  # noqa: ANN401
+def watch_streams(channel: grpc.Channel, count: int, **options: Any) -> Iterator[list[Any]]:
     """Open streams that each watch the key ``k``."""
     request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))
     streams = [call(channel, WATCH)(iter([request]), timeout=120, **options) for _ in range(count)]

@@ -52,14 +52,14 @@ def connected(server: FakeGrpcServer) -> grpc.Channel:
     return grpc.insecure_channel(f"127.0.0.1:{server.port}", options)
 
 
-def call(channel: grpc.Channel, path: str) -> Any:  # noqa: ANN401 - unary or streaming
+def call(channel: grpc.Channel, path: str) -> Any:
     """Return the stub of a method."""
     make = channel.stream_stream if METHODS[path].is_streaming else channel.unary_unary
     to_bytes = METHODS[path].request_type.SerializeToString
     return make(path, to_bytes, _RESPONSE_TYPES[path].FromString)
 
 
-def get(channel: grpc.Channel, key: str, **options: Any) -> pb.RangeResponse:  # noqa: ANN401
+def get(channel: grpc.Channel, key: str, **options: Any) -> pb.RangeResponse:
     """Call Range for a key."""
     response: pb.RangeResponse = call(channel, "/etcdserverpb.KV/Range")(
         pb.RangeRequest(key=key.encode()), **({"timeout": 20} | options)
@@ -182,12 +182,12 @@ def test_bidirectional_stream_alternates_requests_and_responses(channel: grpc.Ch
 
     stream = call(channel, "/etcdserverpb.Lease/LeaseKeepAlive")(requests(), timeout=60)
     for number, response in enumerate(stream):
-        assert response.ID == number  # noqa: SIM300 - not a constant
+        assert response.ID == number  # noqa: SIM300 - ID is not a constant
         responded.release()
     assert stream.code() is grpc.StatusCode.OK
 
 
-def open_watch(channel: grpc.Channel, *keys: bytes) -> Any:  # noqa: ANN401 - grpcio's
+def open_watch(channel: grpc.Channel, *keys: bytes) -> Any:
     """Open a watch stream for these keys and half-close it."""
     requests = [
         pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key)) for key in keys or (b"k",)
@@ -243,7 +243,7 @@ def test_hundreds_of_streams_share_a_connection(channel: grpc.Channel) -> None:
 
 
 def test_stop_completes_unary_calls_and_ends_streams_as_unavailable() -> None:
-    with serving(kind=FakeGrpcServer) as server, connected(server) as channel:  # type: ignore[arg-type]
+    with serving(kind=FakeGrpcServer) as server, connected(server) as channel:
         stream = open_watch(channel)
         assert next(stream).created
         with ThreadPoolExecutor(1) as pool:

@@ -71,7 +71,7 @@ class Service:
 class Client(RawClient):
     """A raw client on one end of a socket pair."""
 
-    def __init__(self, sock: Any, window: int) -> None:  # noqa: ANN401 - a gevent socket
+    def __init__(self, sock: Any, window: int) -> None:
         self.sock, self._buffer = sock, b""
         self.encoder, self.decoder = Encoder(), Decoder()
         self.send(PREFACE + frame(SETTINGS, 0, 0, struct.pack(">HL", 4, window)))

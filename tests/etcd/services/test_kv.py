@@ -130,7 +130,7 @@ def test_transaction_reads_one_revision_despite_a_concurrent_compaction(
 ) -> None:
     _put_many(node, 2000)
 
-    def read_then_compact(*arguments: Any) -> object:  # noqa: ANN401 - passed through
+    def read_then_compact(*arguments: Any) -> object:
         monkeypatch.setattr(txn_response, "build_range_response", build_range_response)
         response = build_range_response(*arguments)
         for value in (b"later", b"latest"):

@@ -99,7 +99,7 @@ def test_renewals_of_one_stream_run_concurrently(
     leases = [grant(leases_api), grant(leases_api)]
     write, both_started, started = store.write, Event(), []
 
-    def write_concurrently(*arguments: Any) -> Any:  # noqa: ANN401 - passed through
+    def write_concurrently(*arguments: Any) -> Any:
         started.append(arguments)
         if len(started) == len(leases):
             both_started.set()

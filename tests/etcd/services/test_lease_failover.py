@@ -36,7 +36,7 @@ def test_lease_survives_a_failover_while_renewed_and_then_expires(tmp_path: Path
         deadline = time.monotonic() + 1.5 * TTL_SECONDS
         while time.monotonic() < deadline:
             for node in others:
-                kept = eventually("a member keeps it", lambda node=node: keep_alive(node))  # type: ignore[misc]
+                kept = eventually("a member keeps it", lambda node=node: keep_alive(node))
                 assert kept == TTL_SECONDS
             time.sleep(0.2)  # the renewal interval
         with stubs_of(others[0]) as stubs:

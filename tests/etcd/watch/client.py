@@ -29,7 +29,7 @@ class WatchRequests:
         raise NotImplementedError
 
     def create(self, key: bytes, range_end: bytes = b"", **fields: object) -> None:
-        request = pb.WatchCreateRequest(key=key, range_end=range_end, **fields)  # type: ignore[arg-type]
+        request = pb.WatchCreateRequest(key=key, range_end=range_end, **fields)
         self.request_vote(pb.WatchRequest(create_request=request))
 
     def cancel(self, watch_id: int) -> None:

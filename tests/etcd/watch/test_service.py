@@ -282,7 +282,7 @@ def test_invalid_watch_is_rejected_without_ending_the_stream(
     with open_watch_stream(watch_service) as client:
         client.create(b"a", watch_id=7)
         client.created()
-        client.create(**fields)  # type: ignore[arg-type]
+        client.create(**fields)
         response = client.read()
         assert (response.watch_id, response.created, response.canceled) == (-1, True, True)
         assert (response.cancel_reason, response.header.revision) == (reason, node.revision)

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any
 from gevent.server import StreamServer
 from hpack import Encoder
 
+from anchor.http2.grpc_framing import RESPONSE_HEADERS, request_headers, trailers, with_prefix
+from anchor.http2.grpc_status import Status
 from anchor.transport import TransportOptions, codec
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.rpc import CallFailed
-from anchor.transport.rpc.framing import RESPONSE_HEADERS, request_headers, trailers, with_prefix
-from anchor.transport.rpc.status import Status
 from tests.api.serving import say_no_more
 from tests.etcd.grpc.raw_client import (
     DATA,

@@ -113,7 +113,7 @@ def append_with_header(**overrides: object) -> bytes:
 
 def encode_append(**overrides: object) -> bytes:
     """Encode an append from a with these fields overridden."""
-    return codec.encode_append(HEADER, replace(append("a", "b", 4, term=3), **overrides))  # type: ignore[arg-type]
+    return codec.encode_append(HEADER, replace(append("a", "b", 4, term=3), **overrides))
 
 
 BAD_TERMS = encode_append(

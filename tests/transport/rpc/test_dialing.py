@@ -52,7 +52,7 @@ def test_slow_attempt_is_not_cancelled_by_later_ones(
     class SlowSocket(gevent.socket.socket):
         """Only the first attempt connects, and only after the last one has started."""
 
-        def connect(self, address: Any) -> None:  # noqa: ANN401 - depends on the address family
+        def connect(self, address: Any) -> None:
             started.append(self)
             if len(started) == 2:  # the last attempt must not time out on a busy machine
                 monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 60.0)
@@ -76,7 +76,7 @@ def test_concurrent_lookups_of_one_name_are_shared(monkeypatch: pytest.MonkeyPat
     lookups: list[object] = []
     responded = Event()
 
-    def resolve(*name: object, **_: object) -> Any:  # noqa: ANN401 - never returns
+    def resolve(*name: object, **_: object) -> Any:
         lookups.append(name)
         responded.wait()
         raise socket.gaierror(-3, "Temporary failure in name resolution")

@@ -105,7 +105,11 @@ def test_each_call_ends_exactly_once_under_random_faults(
         assert connection._connection is None or not connection._connection.http.streams
         connection.close()
     for server in injector.servers:
-        eventually(lambda server=server: not server._connections and not server._waiting.greenlets)  # type: ignore[misc]
+        eventually(
+            lambda server=server: (
+                not server._connections and not server._handler_greenlets.greenlets
+            )
+        )
         assert not server._calls
     injector.servers[-1].stop(0.0)
     assert not caplog.records

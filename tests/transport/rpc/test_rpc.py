@@ -15,6 +15,10 @@ import pytest
 from gevent.event import AsyncResult, Event
 from gevent.server import StreamServer
 
+from anchor.http2 import frames
+from anchor.http2.frames import END_HEADERS, HEADERS, PREFACE, frame
+from anchor.http2.grpc_framing import request_headers, with_prefix
+from anchor.http2.headers import encode_headers
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
@@ -28,9 +32,7 @@ from anchor.transport.rpc import (
     ServerCall,
     Status,
 )
-from anchor.transport.rpc.call import Call
-from anchor.transport.rpc.framing import request_headers, with_prefix
-from anchor.transport.rpc.http2 import Http2
+from anchor.transport.rpc.connection import LIMITS
 from anchor.transport.rpc.server import MAX_CONNECTIONS
 from tests.transport.grpcio import FAIL, MANY, ONE
 from tests.transport.harness import ResponseIterator, running_network
@@ -41,6 +43,7 @@ if TYPE_CHECKING:
 
 GRPCIO = [sys.executable, "-m", "tests.transport.grpcio"]
 LIMIT = 4 << 20
+GREETING = PREFACE + frames.settings({frames.INITIAL_WINDOW_SIZE: 1 << 30})
 
 
 @contextmanager
@@ -233,7 +236,7 @@ def test_finished_calls_are_freed() -> None:
         eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
         gc.collect()
         assert len(live_calls()) <= 2
-        assert [len(wire.http.streams) for wire in server._connections] == [0]
+        assert [len(connection.http.streams) for connection in server._connections] == [0]
 
 
 def live_calls() -> list[object]:
@@ -356,15 +359,15 @@ def test_connection_closed_with_a_backlog_stops_its_writer() -> None:
 
     with running_server({MANY: Method(flood)}) as (address, server):
         host, _, port = address.rpartition(":")
-        client = Http2(1 << 30)
-        client.begin(Call(0), request_headers(MANY, address, None))
+        block = encode_headers(request_headers(MANY, address, None))
+        request = frames.window_update(0, 1 << 30) + frame(HEADERS, END_HEADERS, 1, block)
         with socket.create_connection((host, int(port))) as silent:
-            silent.sendall(client.said)
-            eventually(lambda: any(wire.backlog for wire in server._connections))
-            (wire,) = server._connections
+            silent.sendall(GREETING + request)
+            eventually(lambda: any(connection.backlog for connection in server._connections))
+            (connection,) = server._connections
         eventually(lambda: not server._connections)
-        assert wire._backlog_writer is not None
-        assert wire._backlog_writer.dead
+        assert connection._backlog_writer is not None
+        assert connection._backlog_writer.dead
 
 
 def test_upload_raises_the_error_of_its_request_iterator() -> None:
@@ -418,8 +421,8 @@ def test_next_call_reconnects_after_a_broken_connection() -> None:
     with echo_server() as (address, server), channel_to(address) as channel:
         responses, _ = open_stream(channel, b"a")
         assert next(responses) == b"many a"
-        for wire in server._connections:
-            wire._socket.shutdown(socket.SHUT_RDWR)
+        for connection in server._connections:
+            connection._socket.shutdown(socket.SHUT_RDWR)
         with pytest.raises(CallFailed) as failed:
             next(responses)
         assert failed.value.status is Status.UNAVAILABLE
@@ -430,9 +433,9 @@ def test_calls_in_progress_finish_after_goaway() -> None:
     with grpcio_server() as (address, stop), channel_to(address) as channel:
         responses, outbox = open_stream(channel, b"a")
         assert next(responses) == b"many a"
-        (wire,) = channel._connector._connections
+        (connection,) = channel._connector._connections
         stop()
-        while wire.accepts_calls:
+        while connection.accepts_calls:
             gevent.sleep(0.01)  # the GOAWAY is in flight
         outbox.put(b"b")
         assert next(responses) == b"many b"
@@ -447,8 +450,8 @@ def test_goaway_fails_only_streams_after_its_last_stream_id() -> None:
     with echo_server() as (address, server), channel_to(address) as channel:
         started, outbox = open_stream(channel, b"a")
         assert next(started) == b"many a"
-        (wire,) = server._connections
-        wire.http.say_goodbye()  # flushed only after the next call has been sent
+        (connection,) = server._connections
+        connection.http.send_goaway()  # flushed only after the next call has been sent
         late, _ = open_stream(channel)
         with pytest.raises(CallFailed, match="stopping") as failed:
             next(late)
@@ -458,7 +461,7 @@ def test_goaway_fails_only_streams_after_its_last_stream_id() -> None:
         outbox.put(b"c")
         outbox.close()
         assert list(started) == [b"many c"]
-        while wire.is_open:
+        while connection.is_open:
             gevent.sleep(0.01)  # the client closes it
 
 
@@ -539,7 +542,7 @@ def test_server_stops_reading_from_a_client_that_does_not_read(
         host, _, port = address.rpartition(":")
         flooding.connect((host, int(port)))
         ping = b"\0\0\x08\6\0\0\0\0\0" + bytes(8)
-        flood = gevent.spawn(flooding.sendall, Http2(LIMIT).said + ping * 600_000)
+        flood = gevent.spawn(flooding.sendall, GREETING + ping * 600_000)
         eventually(lambda: any(len(each.backlog) > 100_000 for each in server._connections))
         flood.join(timeout=0.3)  # the flood must stall
         (flooded,) = server._connections
@@ -570,3 +573,17 @@ def test_cancelled_call_gets_no_more_messages() -> None:
         eventually(lambda: ends)
         assert len(received) == len(ends) == 1
         connection.close()
+
+
+def test_streams_beyond_the_limit_are_refused_and_a_burst_closes_the_connection() -> None:
+    """A burst of new streams in one read indicates a rapid-reset flood."""
+    with echo_server(max_calls=1000) as (_, server):
+        with socket.create_connection(("127.0.0.1", server.port), timeout=60) as sock:
+            block = encode_headers(request_headers(MANY, "host:1", None))
+            requests = [frame(HEADERS, END_HEADERS, 2 * i + 1, block) for i in range(1000)]
+            sock.sendall(GREETING + b"".join(requests[: LIMITS.max_streams]))
+            eventually(lambda: len(server._calls) == LIMITS.max_streams)
+            sock.sendall(b"".join(requests[LIMITS.max_streams :][:100]))
+            received = sock.makefile("rb").read()
+        assert frames.rst_stream(2 * LIMITS.max_streams + 1, frames.REFUSED_STREAM) in received
+        assert received.endswith(frames.ENHANCE_YOUR_CALM.to_bytes(4))

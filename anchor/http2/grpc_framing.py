@@ -11,15 +11,15 @@ import struct
 from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote
 
-from anchor.transport.rpc.status import CallFailed, Status
+from anchor.http2.grpc_status import CallFailed, Status
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-Headers = list[tuple[bytes, bytes]]
+    from anchor.http2.headers import Headers
 
 _PREFIX = struct.Struct(">BI")  # the compressed flag and the message length
-_PREFIX_BYTES = _PREFIX.size
+PREFIX_BYTES = _PREFIX.size
 _CONTENT_TYPE = (b"content-type", b"application/grpc")
 _UNESCAPED = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 _MILLISECONDS = {b"H": 3_600_000, b"M": 60_000, b"S": 1_000, b"m": 1, b"u": 1e-3, b"n": 1e-6}
@@ -53,22 +53,22 @@ class MessageAssembler:
     def missing_bytes(self) -> int:
         """The bytes still needed to complete the current message, or else its prefix."""
         buffer = self._buffer
-        if len(buffer) < _PREFIX_BYTES:
-            return _PREFIX_BYTES - len(buffer) if buffer else 0
-        return _PREFIX_BYTES + self._length(buffer) - len(buffer)
+        if len(buffer) < PREFIX_BYTES:
+            return PREFIX_BYTES - len(buffer) if buffer else 0
+        return PREFIX_BYTES + self._length(buffer) - len(buffer)
 
     def feed(self, data: bytes) -> list[bytes]:
         """Add received bytes and return the messages that are now complete."""
-        buffer, size_bytes = self._buffer, len(data) - _PREFIX_BYTES
+        buffer, size_bytes = self._buffer, len(data) - PREFIX_BYTES
         if not buffer and size_bytes >= 0 and self._length(data) == size_bytes:
-            return [data[_PREFIX_BYTES:]]  # the common case: exactly one message
+            return [data[PREFIX_BYTES:]]  # the common case: exactly one message
         buffer += data
         messages = []
-        while len(buffer) >= _PREFIX_BYTES:
-            end = _PREFIX_BYTES + self._length(buffer)
+        while len(buffer) >= PREFIX_BYTES:
+            end = PREFIX_BYTES + self._length(buffer)
             if len(buffer) < end:
                 break
-            messages.append(bytes(memoryview(buffer)[_PREFIX_BYTES:end]))
+            messages.append(bytes(memoryview(buffer)[PREFIX_BYTES:end]))
             del buffer[:end]
         return messages
 

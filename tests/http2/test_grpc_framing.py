@@ -8,8 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.transport.rpc import CallFailed, Status
-from anchor.transport.rpc.framing import (
+from anchor.http2.grpc_framing import (
     MessageAssembler,
     parse_trailers,
     request_headers,
@@ -17,6 +16,7 @@ from anchor.transport.rpc.framing import (
     trailers,
     with_prefix,
 )
+from anchor.transport.rpc import CallFailed, Status
 
 
 @given(st.lists(st.binary(max_size=300), max_size=6), st.lists(st.integers(0, 400), max_size=12))

@@ -1,0 +1,34 @@
+"""HPACK, against the hpack library."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hpack import Decoder, Encoder
+from hpack.table import HeaderTable
+from hypothesis import given
+from hypothesis import strategies as st
+
+from anchor.http2.headers import HeaderDecoder, encode_headers
+
+if TYPE_CHECKING:
+    from anchor.http2.headers import Headers
+
+NAMES = st.sampled_from([name for name, _ in HeaderTable.STATIC_TABLE]) | st.binary(max_size=200)
+VALUES = st.sampled_from([b"", b"a", b"x" * 126, b"x" * 127, b"x" * 255, b"x" * 3000])
+HEADERS = st.lists(st.sampled_from(HeaderTable.STATIC_TABLE) | st.tuples(NAMES, VALUES), max_size=8)
+
+
+@given(HEADERS)
+def test_encoded_headers_are_decoded_by_hpack_without_a_dynamic_table(headers: Headers) -> None:
+    decoder = Decoder()
+    assert decoder.decode(encode_headers(headers), raw=True) == headers
+    assert not decoder.header_table.dynamic_entries
+
+
+@given(st.lists(HEADERS, max_size=4))
+def test_cached_blocks_follow_changes_of_the_dynamic_table(requests: list[Headers]) -> None:
+    encoder, decoder = Encoder(), HeaderDecoder(tuple)
+    for headers in requests * 2:
+        for _ in range(3):
+            assert decoder.decode_request(encoder.encode(headers)) == tuple(headers)
