@@ -59,16 +59,16 @@ class AuthorizedWatches:
     def _reauthorize(self) -> None:
         """Cancel the watches whose callers have lost read permission."""
         access = self._authorizer.access
-        for watcher, (caller, scope, form) in list(self._callers.items()):
+        for watcher, (caller, scope, encoder) in list(self._callers.items()):
             access.refresh(caller)
             error: NodeError | None = None
             if caller.permissions is None:
                 error = Unauthenticated("the caller's credentials are no longer valid")
-            elif not caller.permissions.may_read(watched_range(scope, form)):
+            elif not caller.permissions.may_read(watched_range(scope, encoder)):
                 error = Forbidden("read permission for this watch was revoked")
             if error is not None:
                 del self._callers[watcher]
-                self._watches.cancel_one(watcher, scope, form, error)
+                self._watches.cancel_one(watcher, scope, encoder, error)
 
     # ----------------------------------------------------------------- delegated
 
@@ -110,11 +110,11 @@ class AuthorizedWatches:
         self._watches.cancel_all(error)
 
 
-def watched_range(scope: WatchScope, form: WatchFormat) -> KeyRange:
+def watched_range(scope: WatchScope, encoder: WatchFormat) -> KeyRange:
     """Return the watched key range: the scope, narrowed by the bounds of the format."""
     key = scope.stored_key[len(KEY_PREFIX) :]
     start, end = key_range_of(key, prefix_end(key)) if scope.is_prefix else single_key_range(key)
-    first, last = getattr(form, "first", b""), getattr(form, "end", b"")
+    first, last = getattr(encoder, "first", b""), getattr(encoder, "end", b"")
     if first:
         start = max(start, first[len(KEY_PREFIX) :])
     if last:

@@ -6,7 +6,7 @@ import re
 import weakref
 from typing import TYPE_CHECKING, Protocol
 
-from gunicorn.http import errors as refused
+from gunicorn.http import errors as parser_errors
 
 from anchor.api.http.body import check_length
 from anchor.api.http.key_path import KEY_PREFIX
@@ -52,8 +52,8 @@ class ParserSource:
             self.head_bytes_left -= len(received)
             if self.head_bytes_left < 0:
                 if b"\n" in self._received:
-                    raise refused.LimitRequestHeaders("too many bytes")
-                raise refused.LimitRequestLine(len(self._received), len(self._received))
+                    raise parser_errors.LimitRequestHeaders("too many bytes")
+                raise parser_errors.LimitRequestLine(len(self._received), len(self._received))
         return received
 
 
@@ -142,9 +142,9 @@ class LimitedBody:
     def _read_chunk(self, size: int) -> bytes:
         try:
             return self._inner.read(size)
-        except refused.NoMoreData:
+        except parser_errors.NoMoreData:
             raise bad_request("the body ended early") from None
-        except refused.ParseException as error:
+        except parser_errors.ParseException as error:
             raise bad_request(f"the body is malformed: {error}") from None
 
 
@@ -165,15 +165,15 @@ def parse_error_to_problem(error: Exception, buffer: bytes) -> Problem:
     # some TLS clients recognize a plain HTTP response and report it
     if buffer.startswith(_TLS_RECORD_PREFIX):
         detail = "this port serves plain HTTP, not TLS: start the URL with http://"
-    if isinstance(error, refused.LimitRequestLine):
+    if isinstance(error, parser_errors.LimitRequestLine):
         if KEY_PREFIX in buffer[:300]:
             return Problem(400, "key_too_large", "the key is too large")
         return Problem(414, "target_too_long", "the target of the request is too long")
-    if isinstance(error, refused.LimitRequestHeaders):
+    if isinstance(error, parser_errors.LimitRequestHeaders):
         too_large = Problem(431, "head_too_large", "the head of the request is too large")
         return bad_idempotency_key() if _LONG_KEY.match(buffer) else too_large
-    if isinstance(error, refused.UnsupportedTransferCoding):
+    if isinstance(error, parser_errors.UnsupportedTransferCoding):
         return Problem(501, "not_implemented", detail)
-    if isinstance(error, refused.ExpectationFailed):
+    if isinstance(error, parser_errors.ExpectationFailed):
         return Problem(417, "expectation_failed", detail)
     return bad_request(detail)

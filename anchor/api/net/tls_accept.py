@@ -32,7 +32,8 @@ class TlsAcceptor:
         self._credentials = credentials
         self._is_permissive = is_permissive
         self._plaintext_warner = PermissiveModeWarner("does not use TLS")
-        line = f"this port requires TLS: https://{address}\n".encode()
+        # Clients, including released ones, recognize the start of this text.
+        line = f"this port speaks TLS: https://{address}\n".encode()
         self._tls_required_response = (
             b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n"
             b"Connection: close\r\n\r\n%b" % (len(line), line)

@@ -184,12 +184,19 @@ class KeysView:
         if self._filter is not None:
             return [("↵", "keep"), ("Esc", "all keys")]
         if self._value.shows_history:
-            return [("b a", "before, after"), ("Esc", "now"), ("v", "form"), ("e", "edit")]
+            return [("b a", "before, after"), ("Esc", "now"), ("v", "format"), ("e", "edit")]
         if self._value_has_focus:
             before = [("b", "before")] if self._value.has_history else []
-            return [("Esc", "back"), *before, ("v", "form"), ("e", "edit"), ("d", "delete")]
+            return [("Esc", "back"), *before, ("v", "format"), ("e", "edit"), ("d", "delete")]
         back = [("Esc", "back")] if self._key_list.prefix else []
-        return [("↵", "open"), *back, ("/", "find"), ("v", "form"), ("e", "edit"), ("d", "delete")]
+        return [
+            ("↵", "open"),
+            *back,
+            ("/", "find"),
+            ("v", "format"),
+            ("e", "edit"),
+            ("d", "delete"),
+        ]
 
     # ----------------------------------------------------------------- drawing
 

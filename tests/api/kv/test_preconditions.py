@@ -497,8 +497,8 @@ def test_a_key_is_returned_as_json_on_request(client: TestClient, method: str) -
     """The ETag and conditions are the same as for the raw value."""
     client.simulate_put("/kv/k%2F", body="é".encode())
     etag = etag_of(client.simulate_put("/kv/k%2F", body="ü".encode()))
-    asked = {"Accept": "application/json"}
-    response = client.simulate_request(method, "/kv/k%2F", headers=asked)
+    accept_json = {"Accept": "application/json"}
+    response = client.simulate_request(method, "/kv/k%2F", headers=accept_json)
     assert response.status_code == 200
     assert response.headers["content-type"] == "application/json"
     assert response.headers["cache-control"] == "no-store"
@@ -511,13 +511,13 @@ def test_a_key_is_returned_as_json_on_request(client: TestClient, method: str) -
             "create_revision": 2, "mod_revision": 3,
         }  # fmt: skip
     else:
-        get_response = client.simulate_get("/kv/k%2F", headers=asked)
+        get_response = client.simulate_get("/kv/k%2F", headers=accept_json)
         assert response.headers == get_response.headers
     known = client.simulate_request(
-        method, "/kv/k%2F", headers=asked | {"If-None-Match": f"{etag}"}
+        method, "/kv/k%2F", headers=accept_json | {"If-None-Match": f"{etag}"}
     )
     assert (known.status_code, known.content) == (304, b"")
-    missing = client.simulate_request(method, "/kv/none", headers=asked)
+    missing = client.simulate_request(method, "/kv/none", headers=accept_json)
     assert missing.status_code == 404
     assert missing.headers["content-type"] == "application/problem+json"
 

@@ -24,6 +24,8 @@ REQUESTS = {
 
 
 class GarbageServer(Server):
+    """Runs ``garbage_server.py``."""
+
     program = "tests.api.net.garbage_server"
 
 

@@ -97,7 +97,7 @@ def test_plain_http_gets_the_https_url_and_is_closed(server: Server) -> None:
     with server.client() as client:
         rejected = client.ask(GET)
         assert rejected.status == 400
-        assert rejected.body == b"this port requires TLS: https://a.example:1\n"
+        assert rejected.body == b"this port speaks TLS: https://a.example:1\n"
         assert client.at_end()
 
 

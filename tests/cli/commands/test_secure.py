@@ -61,7 +61,7 @@ def test_new_and_add_never_overwrite_files(tmp_path: Path) -> None:
         rejected = run("secure", action, directory, "--node", "a=localhost")
         assert rejected.returncode == 1
         assert rejected.stderr.count(b"\n") == 1
-        assert b"is there already" in rejected.stderr
+        assert b"already exists" in rejected.stderr
     assert contents(tmp_path) == before
 
 

@@ -44,7 +44,7 @@ def test_token_can_be_created_used_listed_and_revoked(
     assert anchor("get", "app/billing/k", token=token).stdout == b"v"
     rejected = anchor("put", "app/k", "v", token=token)
     assert rejected.returncode == 1
-    assert b"no right to write the key app/k" in rejected.stderr
+    assert b"no permission to write the key app/k" in rejected.stderr
     assert rejected.stderr.count(b"\n") == 1
     shown = anchor("user", "show", "billing").stdout
     assert shown == b"MAY    WHAT\nread   app/*\nwrite  app/billing/*\n"

@@ -77,7 +77,7 @@ def test_running_cluster_becomes_secure_without_downtime(tmp_path: Path) -> None
                 secure = f"--secure={certificates / node.node_id}"
                 restart(cluster, node, secure, "--secure-mode=permissive")
         # warnings about the earlier clients
-        for warning in ("does not encrypt yet", "brings no token yet"):
+        for warning in ("does not use TLS yet", "sends no token yet"):
             assert f"127.0.0.1 {warning}" in node.log_path.read_text()
         with under_load(cluster, "encrypted", certificates):
             for node in cluster.nodes:

@@ -69,7 +69,7 @@ def test_charts_show_small_values_and_leave_gaps_for_unknown_ones() -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "form", "lines"),
+    ("value", "display_format", "lines"),
     [
         (b'{"a": [1]}', "JSON", ["{", '  "a": [', "    1", "  ]", "}"]),
         (b"{no json", "text", ["{no json"]),
@@ -79,10 +79,10 @@ def test_charts_show_small_values_and_leave_gaps_for_unknown_ones() -> None:
     ],
 )
 def test_the_display_format_of_a_value_is_detected(
-    value: bytes, form: str, lines: list[str]
+    value: bytes, display_format: str, lines: list[str]
 ) -> None:
-    assert detect_format(value) == form
-    assert [line.rstrip() for line in format_value(value, form, 50)] == lines
+    assert detect_format(value) == display_format
+    assert [line.rstrip() for line in format_value(value, display_format, 50)] == lines
 
 
 def test_a_line_is_edited_with_shell_keys() -> None:
