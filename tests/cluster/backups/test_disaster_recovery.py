@@ -87,7 +87,7 @@ class Operator:
                     output += os.read(terminal, 1 << 16)
                 except OSError:  # the command has closed the terminal
                     break
-                if output.endswith(b"to go on: "):
+                if output.endswith(b"to confirm: "):
                     os.write(terminal, b"node1\n")
             os.close(terminal)
         assert process.returncode == 0, output.decode()
@@ -135,8 +135,8 @@ def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path)
         assert re.search(r"LAST TERM +LAST INDEX", shown)
         assert all(f"node{number}" in shown for number in (1, 2, 3))
         prompt = operator.run_step("recover")
-        assert "LOST is every write after entry" in prompt
-        assert "Type node1 to go on: " in prompt
+        assert "Every write after entry" in prompt
+        assert "Type node1 to confirm: " in prompt
         assert (tmp_path / "data" / "node1.before").is_dir()
         operator.run_step("start")
         eventually("node1 is the leader", lambda: role_of(cluster, 0)() == "leader")
@@ -254,4 +254,4 @@ def test_recovery_with_several_survivors_keeps_their_data(tmp_path: Path) -> Non
 def rejections(log_path: Path) -> str:
     """Return the warnings about rejected peers in a log."""
     lines = log_path.read_text().splitlines()
-    return "\n".join(line for line in lines if '"warning"' in line and "refus" in line)
+    return "\n".join(line for line in lines if '"warning"' in line and "reject" in line)

@@ -39,7 +39,7 @@ def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
             assert leader.stop() == 0
         assert stopwatch.seconds < 5
         assert others[0].request("PUT", "/kv/after", b"x")[0] == 200
-        assert "hands over to" in leader.log_path.read_text()
+        assert "transferring leadership to" in leader.log_path.read_text()
 
 
 def test_leader_can_be_removed_but_the_last_voter_cannot(tmp_path: Path) -> None:

@@ -94,6 +94,6 @@ def test_nodes_warn_about_different_election_timeouts(far_apart: Cluster) -> Non
     """Each names the flag and both values, in its events and in its log."""
     near, far = far_apart.nodes
     for node, theirs in ((near, "2s on node2 and 1s"), (far, "1s on node1 and 2s")):
-        advice = f"the --election-timeout is {theirs} here: give all members the same"
+        advice = f"the --election-timeout is {theirs} here: set the same value on all members"
         eventually(advice, lambda: advice.encode() in node.request("GET", "/events")[2])  # noqa: B023
         assert advice in node.log_path.read_text()

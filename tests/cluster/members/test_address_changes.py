@@ -69,4 +69,4 @@ def test_member_changes_address_but_a_copy_of_it_cannot_start(tmp_path: Path) ->
         cluster.nodes.append(copy)
         copy.start()
         eventually("the copy exits", lambda: copy.has_exited)
-        assert f"runs at {moved.address} already" in copy.log_path.read_text()
+        assert f"is already running at {moved.address}" in copy.log_path.read_text()

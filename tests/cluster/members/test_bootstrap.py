@@ -83,7 +83,7 @@ def test_first_acknowledged_write_survives_the_loss_of_the_bootstrap_node(tmp_pa
         client = clients.submit(put_until_acknowledged, first)
         first.start()
         second.start()
-        assert_waits_for(first, f"3 nodes to found a cluster: no answer from {third.address}")
+        assert_waits_for(first, f"3 nodes to bootstrap a cluster: no response from {third.address}")
         assert third.address in send(first, "GET", "/kv/first")[1]
         assert send(first, "POST", "/v3/kv/put", b'{"key": "YQ=="}')[0] == 503
         assert not client.done()

@@ -103,7 +103,7 @@ def test_replace_lost_replaces_a_wiped_leader_without_new_flags(tmp_path: Path) 
         leader.start()
         cluster.wait_until_healthy()
         assert leader.request("GET", "/kv/k")[2] == b"v"
-        assert "founded cluster" not in leader.log_path.read_text().rpartition("no log yet")[2]
+        assert "bootstrapped cluster" not in leader.log_path.read_text().rpartition("no log yet")[2]
 
 
 def test_disks_are_replaced_in_sequence(tmp_path: Path) -> None:
@@ -197,7 +197,7 @@ def test_nodes_with_the_same_flags_bootstrap_one_cluster(tmp_path: Path, seed: i
         cluster_ids = {status["cluster_id"] for node in cluster.nodes if (status := node.status())}
         assert len(cluster_ids) == 1
         text = "".join(node.log_path.read_text() for node in cluster.nodes)
-        assert text.count("founded cluster") == 1
+        assert text.count("bootstrapped cluster") == 1
         assert victim.request("PUT", "/kv/k", b"v")[0] == 200
     except BaseException:
         print(cluster.logs())

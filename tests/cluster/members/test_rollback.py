@@ -38,7 +38,7 @@ def write(node: NodeProcess, value: bytes) -> None:
         assert node.request("PUT", f"/kv/{number}", value)[0] == 200
 
 
-def refuses_to_start(node: NodeProcess) -> str:
+def fails_to_start(node: NodeProcess) -> str:
     """Start a node that must exit with 1, and return its last log line."""
     node.start()
     eventually("the node exits", lambda: node.has_exited)
@@ -62,9 +62,9 @@ def test_rolled_back_node_exits_until_started_with_replace(
             write(leader, b"new")
             cluster.wait_until_caught_up()  # the victim has acknowledged every entry
         for _ in range(2):
-            line = refuses_to_start(victim)
-            assert f"remembers that {victim.node_id} had entry" in line
-            assert "an older copy that was put back" in line
+            line = fails_to_start(victim)
+            assert f"recorded that {victim.node_id} had entry" in line
+            assert "was rolled back to an older copy" in line
             assert "--replace --peers " + ",".join(node.address for node in others) in line
         victim._flags = ("--replace",)
         victim.start()
@@ -97,8 +97,8 @@ def test_follower_detects_a_rollback_when_the_leader_is_down(tmp_path: Path, *, 
             )
         if not led:
             leader.kill()
-        line = refuses_to_start(victim)
-        assert f"remembers that {victim.node_id} had entry" in line
+        line = fails_to_start(victim)
+        assert f"recorded that {victim.node_id} had entry" in line
 
 
 def known_index(node: NodeProcess, incarnation: int) -> int:

@@ -62,7 +62,7 @@ def test_wiped_node_without_peers_does_not_bootstrap_a_second_cluster(tmp_path: 
         first.lose_disk()
         start_without_peers(first)
         eventually(
-            "the node logs the reason", lambda: "founds no cluster" in first.log_path.read_text()
+            "the node logs the reason", lambda: "not bootstrapping" in first.log_path.read_text()
         )
         assert rejects_clients(first)
         endpoints = [f"{node.host}:{node.http_port}" for node in (first, others[0])]
@@ -131,7 +131,7 @@ def test_node_that_bootstrapped_alone_reports_that_its_peers_are_in_another_clus
         second.start()
         eventually("the node responds", second.status)
         assert rejects_clients(second)
-        reason = "one of its --peers, is in cluster"
+        reason = "listed in --peers, is in cluster"
         eventually("the node logs the reason", lambda: reason in second.log_path.read_text())
         second.lose_disk()
         second.start()

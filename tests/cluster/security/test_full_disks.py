@@ -104,7 +104,7 @@ def test_node_without_any_space_does_not_serve_a_revoked_token(tmp_path: Path) -
         assert request_as(full, billing["token"], "PUT", "/kv/app/k", "v") == 200
         assert request_as(full, deploy["token"], "GET", "/kv/app/k") == 200
         filler = fill(full)
-        eventually("the node warns", lambda: "next to nothing is left" in full.log_path.read_text())
+        eventually("the node warns", lambda: "critically full" in full.log_path.read_text())
         stale_headers = {"Authorization": f"Bearer {deploy['token']}", "X-Consistency": "stale"}
         assert full.request("GET", "/kv/app/k", None, stale_headers)[0] == 200
         # A denial is confirmed against the latest state first, which this node may be unable to

@@ -143,7 +143,7 @@ def test_permissions_survive_restore_and_recovery(
     restored = run_cli(
         "snapshot", "restore", tmp_path / "f", *identity_flags, "--dir", node.directory
     )
-    assert "see token list" in restored.stdout
+    assert "check 'token list'" in restored.stdout
     members = f"{node.node_id}={node.address}"
     recovery = "recover", "--dir", node.directory, "--members", members, "--yes"
     for result in (restored, None):

@@ -281,7 +281,8 @@ def test_node_waiting_for_space_starts_before_it_can_accept_writes(
         filler = fill(node)
         node.start()
         eventually(
-            "the node waits", lambda: "waits until 10 MiB are free" in node.log_path.read_text()
+            "the node waits",
+            lambda: "waiting for 10 MiB of free space" in node.log_path.read_text(),
         )
         os.truncate(filler, filler.stat().st_size - 15 * MIB)
         status_of(node)
@@ -369,7 +370,7 @@ def test_file_system_without_locks_is_rejected_with_one_log_line(
         assert node.process is not None
         assert node.process.wait(READY_SECONDS) == 1
         started, failure = map(json.loads, node.log_path.read_text().splitlines())
-        assert started["message"].startswith("starts: ")
+        assert started["message"].startswith("starting anchor ")
         assert failure["level"] == "critical"
         assert f"{node.directory}" in failure["message"]
         assert "cannot be locked (No locks available), and two nodes" in failure["message"]

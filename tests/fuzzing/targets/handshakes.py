@@ -36,12 +36,12 @@ class Ports:
     """The client and peer ports under test."""
 
     def __init__(
-        self, servers: list[Server], others: list[int], recorded: TracebackCollector
+        self, servers: list[Server], others: list[int], collector: TracebackCollector
     ) -> None:
         self._servers = servers
         self._ports = [*(server.port for server in servers), *others]
         self._logged = [0] * len(servers)
-        self._collector = recorded
+        self._collector = collector
 
     def fuzz(self, data: bytes) -> set[str]:
         """Make one connection. Declared: a TLS alert, a plain-text response, or no response."""
@@ -85,7 +85,7 @@ def open_target(_recorded: Path | None = None) -> Iterator[Target]:
             stack.enter_context(serving(secure)),
             stack.enter_context(serving({**secure, "TEST_PERMISSIVE": "1"})),
         ]
-        recorded = stack.enter_context(collecting_tracebacks())
+        collector = stack.enter_context(collecting_tracebacks())
         options = TransportOptions(silence_timeout_ms=60_000)
         net = stack.enter_context(running_network(options=options))
         for name, is_permissive in (("a", False), ("b", True)):
@@ -93,7 +93,7 @@ def open_target(_recorded: Path | None = None) -> Iterator[Target]:
             net.tls[name] = PeerTls(credentials, is_permissive=is_permissive)
             net.add(name)
         nodes = [int(each.address.rpartition(":")[2]) for each in net.members.values()]
-        yield Target(Ports(servers, nodes, recorded).fuzz, _seeds(), head_bytes=1)
+        yield Target(Ports(servers, nodes, collector).fuzz, _seeds(), head_bytes=1)
 
 
 def _seeds() -> list[bytes]:

@@ -52,10 +52,10 @@ IDENTIFY = codec.encode_identify(CLUSTER, "a", 1)
 class FakePeer:
     """A fake peer that both calls a node and responds to its calls."""
 
-    def __init__(self, port: int, caller: Caller, recorded: TracebackCollector) -> None:
+    def __init__(self, port: int, caller: Caller, collector: TracebackCollector) -> None:
         self._port = port
         self._caller = caller
-        self._collector = recorded
+        self._collector = collector
         self._response = b""
         self._server = StreamServer(("127.0.0.1", 0), self._handle_connection)
         self._server.start()
@@ -110,13 +110,13 @@ class FakePeer:
 def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with valid calls and responses as seeds."""
     options = TransportOptions(silence_timeout_ms=60_000)
-    with collecting_tracebacks() as recorded, running_network("b", options=options) as net:
+    with collecting_tracebacks() as collector, running_network("b", options=options) as net:
         net.add_remote("a", 1)
         net.share_members()
         port = int(net.members["b"].address.rpartition(":")[2])
         with (
             closing(Caller(net.members["b"].address)) as caller,
-            closing(FakePeer(port, caller, recorded)) as peer,
+            closing(FakePeer(port, caller, collector)) as peer,
         ):
             yield Target(peer.fuzz, _seeds(), head_bytes=1, mutations=[mutate_frame])
 

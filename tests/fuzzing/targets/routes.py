@@ -84,8 +84,8 @@ EXTRA_REQUESTS: list[tuple[str, str, str, str | bytes]] = [
 class AppClient:
     """Sends requests to a WSGI application that it recreates periodically."""
 
-    def __init__(self, recorded: TracebackCollector) -> None:
-        self._collector = recorded
+    def __init__(self, collector: TracebackCollector) -> None:
+        self._collector = collector
         self._tried = 0
 
     def fuzz(self, data: bytes) -> set[str]:
@@ -177,13 +177,13 @@ def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with a seed for each route and with all waits shortened."""
     extend_status()
     with (
-        collecting_tracebacks() as recorded,
+        collecting_tracebacks() as collector,
         mock.patch.object(queries, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "KEEP_ALIVE_SECONDS", 0.0001),
         mock.patch.object(etcd_gateway, "_FIRST_RESPONSE_SECONDS", 0.001),
     ):
-        yield Target(AppClient(recorded).fuzz, _seeds(), head_bytes=1)
+        yield Target(AppClient(collector).fuzz, _seeds(), head_bytes=1)
 
 
 def _seeds() -> list[bytes]:
