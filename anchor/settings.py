@@ -9,9 +9,8 @@ from __future__ import annotations
 import errno
 import ipaddress
 import re
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -58,7 +57,7 @@ _HOST_NAME = re.compile(  # DNS labels have at most 63 characters
 )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CredentialFiles:
     """Paths of a node's certificate, private key and trusted CA certificate, all in PEM.
 
@@ -72,7 +71,7 @@ class CredentialFiles:
     admin_hash: Path | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Settings:
     """A node's settings. Units are in the names; addresses are ``host:port``.
 

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.settings import MAX_VALUE_BYTES
 
 if TYPE_CHECKING:
     from anchor.settings import Settings
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Limits:
     """Bounds on sizes and times. All times are in seconds."""
 

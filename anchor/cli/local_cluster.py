@@ -28,7 +28,6 @@ from anchor.cli.preflight import StartError
 from anchor.cli.process.children import Child, Printer, describe_exit
 from anchor.cli.process.event_queue import EventQueue
 from anchor.client import Client, ClientError
-from anchor.frozen import frozen
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 
 if TYPE_CHECKING:
@@ -108,35 +107,35 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
     return [f"--{name}={value}" for name, value in flags.items()]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _SignalReceived:
     """The supervisor received a signal."""
 
     number: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _ChildExited:
     """A child process exited."""
 
     child: Child
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _Ready:
     """All nodes are voters and agree on the leader."""
 
     leader: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _SlowStart:
     """The nodes are still not ready after ``SLOW_START_SECONDS``."""
 
     reason: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _OutputBroken:
     """Standard output was closed by its reader."""
 

@@ -18,11 +18,10 @@ import select
 import ssl
 import threading
 import time
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.frozen import frozen
 from anchor.settings import HTTP_PORT_OFFSET
 
 if TYPE_CHECKING:
@@ -55,7 +54,7 @@ class NotHTTP(ConnectionBroken):
     """The response was not HTTP."""
 
 
-@frozen
+@dataclass(slots=True)  # not frozen, which would slow down every request
 class Response:
     """An HTTP response."""
 
@@ -74,7 +73,7 @@ class RetrySafety(enum.Enum):
     UNSAFE = "it could be applied twice and overwrite another client's write"
 
 
-@frozen
+@dataclass(slots=True)  # not frozen, which would slow down every request
 class Request:
     """An HTTP request. ``path`` is already percent-encoded."""
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import base64
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote_from_bytes
 
 from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor, revision_of
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.client.connections import Response
@@ -19,7 +18,7 @@ def _uncompared_field() -> int:
     return field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Entry:
     """A key with its value and metadata.
 
@@ -37,7 +36,7 @@ class Entry:
     mod_revision: int = _uncompared_field()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Change:
     """A change to a key. ``entry`` is the new state, or None if the key was deleted.
 
@@ -59,7 +58,7 @@ class Change:
         return None if self.entry is None else self.entry.value
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ListedKey:
     """A key in a listing, without its value; or a group of keys if ``is_prefix``.
 
@@ -79,7 +78,7 @@ class ListedKey:
     session: str | None = field(default=None, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class KeyPage:
     """One page of sorted keys from a consistent snapshot. ``next`` is None on the last page.
 

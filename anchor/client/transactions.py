@@ -16,11 +16,11 @@ Conditions and operations are dicts in the JSON format of ``POST /txn``, so pars
 from __future__ import annotations
 
 import base64
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
 from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
 from anchor.client.entries import Entry, bytes_of, entry_in
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -121,7 +121,7 @@ class Key:
         return {field: self._text, **self._encoding}
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Result:
     """The result of one operation: the ``entry`` that it read, or the count that it ``deleted``.
 
@@ -134,7 +134,7 @@ class Result:
     deleted: int = 0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Outcome:
     """The result of a transaction: whether its conditions were true, and each operation's result.
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.fsm import Compact
 from anchor.node.backups.options import BackupOptions
 from anchor.settings import NEWEST_PROTOCOL
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from anchor.transport import Transport
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class NodeDependencies:
     """Created by :func:`anchor.node.open_node`."""
 

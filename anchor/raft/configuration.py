@@ -7,10 +7,9 @@ entry is truncated.
 from __future__ import annotations
 
 import json
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.raft.errors import InvalidConfiguration
 
 if TYPE_CHECKING:
@@ -19,7 +18,7 @@ if TYPE_CHECKING:
 FORMAT_VERSION = 1
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Member:
     """One member of a configuration. Raft itself does not use the addresses.
 
@@ -35,7 +34,7 @@ class Member:
     promote: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Configuration:
     """The members of a cluster, divided into voters and learners.
 

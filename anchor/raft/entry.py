@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -25,7 +24,7 @@ class EntryKind(IntEnum):
 _KINDS = {int(kind): kind for kind in EntryKind}
 
 
-@frozen
+@dataclass(slots=True)  # not frozen, which would slow down every request
 class Entry:
     """A log entry. ``kind`` determines how ``payload`` is interpreted."""
 

@@ -6,8 +6,6 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.frozen import frozen
-
 if TYPE_CHECKING:
     from collections.abc import Hashable, Sequence
 
@@ -24,7 +22,7 @@ class Role(Enum):
     LEADER = "leader"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HardState:
     """The state that must be durable in addition to the log (Figure 2: persistent state)."""
 
@@ -32,7 +30,7 @@ class HardState:
     voted_for: str | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Options:
     """Timeouts in ticks and size limits in bytes."""
 
@@ -87,7 +85,7 @@ class LogStorage(Protocol):
         """Return all CONFIGURATION entries in the log, oldest first."""
 
 
-@frozen
+@dataclass(slots=True)  # not frozen, which would slow down every request
 class ReadState:
     """The read identified by ``context`` may be served once ``index`` has been applied."""
 
@@ -95,7 +93,7 @@ class ReadState:
     index: int
 
 
-@frozen
+@dataclass(slots=True)  # not frozen, which would slow down every request
 class Proposed:
     """The log position of proposed entries. A leader of a later term may overwrite them."""
 

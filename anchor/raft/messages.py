@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.raft.configuration import Configuration
@@ -21,7 +20,9 @@ class FreeSpace(IntEnum):
     PLENTY = 3
 
 
-@frozen
+# Messages must not be modified. They are not frozen only because that would make them up to five
+# times slower to construct.
+@dataclass(slots=True)
 class Message:
     """The fields common to all messages."""
 
@@ -30,7 +31,7 @@ class Message:
     recipient: str
 
 
-@frozen
+@dataclass(slots=True)
 class RequestVote(Message):
     """A vote request (§5.2, §5.4.1).
 
@@ -45,7 +46,7 @@ class RequestVote(Message):
     incarnation: int = 0
 
 
-@frozen
+@dataclass(slots=True)
 class RequestVoteResponse(Message):
     """A granted pre-vote echoes the requested term; other responses carry the voter's term.
 
@@ -57,7 +58,7 @@ class RequestVoteResponse(Message):
     incarnation: int = 0
 
 
-@frozen
+@dataclass(slots=True)
 class AppendEntries(Message):
     """Log replication (§5.3). Without entries it is a heartbeat, probe or commit update."""
 
@@ -69,7 +70,7 @@ class AppendEntries(Message):
     epoch: int  # the sender's replication epoch for this member; echoed
 
 
-@frozen
+@dataclass(slots=True)
 class AppendEntriesResponse(Message):
     """Acknowledges entries up to ``match_index``, or rejects them with a hint where to probe.
 
@@ -88,7 +89,7 @@ class AppendEntriesResponse(Message):
     eager: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SnapshotMetadata:
     """Describes a snapshot that covers all entries up to ``last_included_index`` (§7).
 
@@ -102,7 +103,7 @@ class SnapshotMetadata:
     configuration_index: int
 
 
-@frozen
+@dataclass(slots=True)
 class InstallSnapshot(Message):
     """Announces a snapshot (§7). The caller transfers the files; the core sees only metadata."""
 
@@ -110,7 +111,7 @@ class InstallSnapshot(Message):
     epoch: int
 
 
-@frozen
+@dataclass(slots=True)
 class InstallSnapshotResponse(Message):
     """On success, the follower has installed the snapshot or already had ``match_index``."""
 
@@ -119,6 +120,6 @@ class InstallSnapshotResponse(Message):
     epoch: int
 
 
-@frozen
+@dataclass(slots=True)
 class TimeoutNow(Message):
     """Tells the target of a leadership transfer to campaign immediately (thesis §3.10)."""

@@ -36,12 +36,12 @@ has a new incarnation, for which no records exist.
 
 from __future__ import annotations
 
-from anchor.frozen import frozen
+from dataclasses import dataclass
 
 MAX_INCARNATIONS = 100  # more than any cluster has; bounded because non-members can request votes
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AckedState:
     """The latest state that one incarnation has acknowledged."""
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import ipaddress
 import secrets
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
@@ -20,7 +21,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from anchor.frozen import frozen
 from anchor.security.names import ANY_NODE, NODE_URI, USER_URI
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ _USER_PURPOSES = [ExtendedKeyUsageOID.CLIENT_AUTH]
 _NODE_PURPOSES = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class KeyPair:
     """A certificate and its key, both in PEM."""
 

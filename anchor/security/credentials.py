@@ -10,9 +10,9 @@ from __future__ import annotations
 import logging
 import ssl
 import time
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, NoReturn
 
-from anchor.frozen import frozen
 from anchor.security.cert_chain import preload_chain
 from anchor.security.client_hello import prefers_x25519
 from anchor.security.expiry import ChainCertificate, first_to_expire
@@ -45,7 +45,7 @@ class BadCredentials(Exception):  # noqa: N818 - the name already says that it i
     """The files cannot be used. The message is one line with the file and a hint."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TlsContexts:
     """The TLS contexts built from the files. They never change, so open connections keep theirs."""
 

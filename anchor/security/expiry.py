@@ -13,9 +13,8 @@ from __future__ import annotations
 import re
 import ssl
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -30,7 +29,7 @@ _ISSUER_KEY_ID = re.compile(
 )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ChainCertificate:
     """The fields of a certificate that determine its chain. Key ids are empty if it has none."""
 

@@ -7,9 +7,9 @@ requested range must lie entirely within the grants; it is never trimmed to fit.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.fsm import key_range_of, prefix_end
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ def contains_key(key_ranges: tuple[KeyRange, ...], key: bytes) -> bool:
     return False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Permissions:
     """What a user may do. The field names are stored in the access records.
 

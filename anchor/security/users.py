@@ -23,7 +23,6 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from anchor.frozen import frozen
 from anchor.security.passwords import LOGIN_PREFIX, is_login_token
 from anchor.security.permissions import NO_PERMISSIONS, Permissions, combine_permissions
 
@@ -54,7 +53,7 @@ def hash_token(token: bytes) -> bytes:
     return hashlib.sha256(token).digest()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class User:
     """A user. ``grants`` are stored as given, and combined with those of the roles when used."""
 
@@ -69,7 +68,7 @@ class User:
         )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Token:
     """A token that authenticates as ``user``. ``created`` is in seconds since 1970."""
 
@@ -86,7 +85,7 @@ def encode_role(grants: Permissions) -> bytes:
     return _encode(_permission_fields(grants))
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LoginKeys:
     """The current key that signs login tokens, followed by the previous one."""
 

@@ -6,11 +6,10 @@ import random
 import shutil
 from collections import deque
 from contextlib import ExitStack, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
@@ -57,7 +56,7 @@ SNAPSHOTS = "snapshots"
 _OWN_FILES = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HOLDER_FILE}
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Installation:
     """A snapshot that has been prepared as a state generation, and can be made live."""
 

@@ -6,10 +6,10 @@ Operators send them, and so does a member whose address has changed. The class n
 
 from __future__ import annotations
 
-from anchor.frozen import frozen
+from dataclasses import dataclass
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TargetMember:
     """The desired state of a member.
 
@@ -22,21 +22,21 @@ class TargetMember:
     voter: bool = True
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Promote:
     """Promote a learner to a voter once it has caught up."""
 
     member_id: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Transfer:
     """Transfer leadership to this voter, or to any other voter if the ID is empty."""
 
     member_id: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Replace:
     """Replace the membership with ``targets``."""
 
@@ -44,7 +44,7 @@ class Replace:
     force: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Move:
     """Update the addresses of the member that has this incarnation."""
 
@@ -57,7 +57,7 @@ class Move:
 AdminOperation = Promote | Transfer | Replace | Move
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AdminRequest:
     """An operation for the leader to execute. See ``JoinRequest`` for ``forwarded``."""
 
@@ -65,7 +65,7 @@ class AdminRequest:
     forwarded: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AdminResponse:
     """The result of an admin request. ``error_code`` is empty on success."""
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     import random
@@ -16,7 +15,7 @@ if TYPE_CHECKING:
     from anchor.transport.peer_auth import PeerAuthenticator
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TransportDependencies:
     """Constructor arguments that the transport passes to each of its components."""
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.transport.mtls import PeerTls
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LocalMember:
     """This node's identity. ``cluster_id`` is empty until known; ``tls`` enables mutual TLS."""
 
@@ -20,7 +19,7 @@ class LocalMember:
     tls: PeerTls | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TransportOptions:
     """Limits and timeouts. The defaults suit an election timeout of one second."""
 

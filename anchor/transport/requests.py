@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from anchor.frozen import frozen
+from dataclasses import dataclass
+
 from anchor.raft.peer_acks import NO_ACKS, AckedState
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Identification:
     """A node's response to Identify. ``cluster_id`` is empty while it is not in a cluster.
 
@@ -32,7 +33,7 @@ class Identification:
     last_contacts: tuple[tuple[str, int], ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JoinRequest:
     """Add a member. If ``incarnation`` is 0, the leader dials ``address`` to learn it.
 
@@ -51,7 +52,7 @@ class JoinRequest:
     replace_lost: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JoinResponse:
     """The result of a join. ``error_code`` is empty once the node is in the configuration.
 
@@ -66,7 +67,7 @@ class JoinResponse:
     promoted: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RemoveRequest:
     """Remove a member. See ``JoinRequest`` for ``forwarded``."""
 
@@ -74,7 +75,7 @@ class RemoveRequest:
     forwarded: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RemoveResponse:
     """The result of a removal. ``error_code`` is empty on success."""
 
@@ -82,7 +83,7 @@ class RemoveResponse:
     error_detail: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CompareDigest:
     """Requests the state digest at an applied index. A second round carries the majority's digest.
 
@@ -95,7 +96,7 @@ class CompareDigest:
     held_by: tuple[int, ...] = ()
 
 
-@frozen
+@dataclass(slots=True)  # not frozen, which would slow down every request
 class ForwardRequest:
     """A follower's request to the leader: batches to propose, or a ReadIndex request."""
 
@@ -108,7 +109,7 @@ class ForwardRequest:
     renewals: bool = False  # with one batch of KeepAlive commands: respond with their TTLs
 
 
-@frozen
+@dataclass(slots=True)  # not frozen, which would slow down every request
 class ForwardResponse:
     """The leader's response. With an ``error_code``, nothing was proposed and there is no index."""
 

@@ -10,15 +10,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.frozen import frozen
-
 if TYPE_CHECKING:
     from anchor.raft.messages import InstallSnapshot
 
 MAX_CHUNK_BYTES = 1 << 20
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SnapshotFile:
     """A file of a snapshot. ``name`` has no directory; ``sha256`` is its 32-byte digest."""
 
@@ -35,7 +33,7 @@ class SnapshotPosition:
     offset: int = 0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SnapshotManifest:
     """The files of a snapshot, in the order in which they are sent."""
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import shlex
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client, CommitUnknown
-from anchor.frozen import frozen
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.confirm import ConfirmDialog
 from anchor.tui.widgets.text import format_count
@@ -22,7 +22,7 @@ MEMBERSHIP_TIMEOUT_SECONDS = 35.0
 """Longer than a node's 30 s timeout for a membership change, so that its response arrives."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Command:
     """A command's syntax and help text. ``operands`` is their minimum and maximum number."""
 

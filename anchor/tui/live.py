@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import datetime as dt
 import time
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Self
 
-from anchor.frozen import frozen
 from anchor.tui.dashboard import Dashboard
 from anchor.tui.model.collector import Collector
 from anchor.tui.model.poller import EventsReceived, PollerGroup, PollResult
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Quit:
     """A message that tells the UI thread to exit."""
 

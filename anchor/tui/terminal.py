@@ -14,12 +14,12 @@ import signal
 import struct
 import sys
 import termios
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
 from asciimatics.event import KeyboardEvent, MouseEvent
 from asciimatics.screen import Screen
 
-from anchor.frozen import frozen
 from anchor.tui.widgets.keyboard import key_name
 from anchor.tui.widgets.themes import theme_of, to_ascii
 
@@ -38,7 +38,7 @@ _REQUIRED_CAPABILITIES = (
 """The terminfo capabilities that asciimatics assumes."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Click:
     """A left click on a cell."""
 

@@ -31,7 +31,7 @@ def imported(source: Path) -> set[str]:
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.stem)
 def test_the_core_imports_no_io_modules(source: Path) -> None:
     for name in imported(source):
-        own = name in {"anchor.raft", "anchor.frozen"} or name.startswith("anchor.raft.")
+        own = name == "anchor.raft" or name.startswith("anchor.raft.")
         assert own or name.split(".")[0] in ALLOWED, f"{source.name} imports {name}"
 
 

@@ -25,7 +25,6 @@ from anchor.cli.config.options import (
     WATCH_VARIABLES,
 )
 from anchor.cli.config.value_types import printable
-from anchor.frozen import frozen
 from anchor.system import failpoints
 
 if TYPE_CHECKING:
@@ -35,7 +34,7 @@ if TYPE_CHECKING:
     from anchor.cli.config.options import Option
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class OptionValue:
     """A parsed value. ``label`` names its source in messages, such as ``--port 7001``.
 
@@ -48,7 +47,7 @@ class OptionValue:
     warning: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Flags:
     """A parsed command line. Switches are flags without a value."""
 

@@ -5,17 +5,17 @@ This module runs before gevent's monkey-patching, so it must not use sockets, th
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.cli.config import value_types
-from anchor.frozen import frozen
 from anchor.settings import MAX_VALUE_BYTES_LIMIT, NEWEST_PROTOCOL, OLDEST_PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Option:
     """An option: ``--name``, ``ANCHOR_NAME``, or ``name`` in the configuration file.
 

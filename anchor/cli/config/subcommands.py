@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from anchor.cli.config.options import (
     GRANT_OPTIONS,
     LOCK_TTL_OPTION,
@@ -13,10 +15,9 @@ from anchor.cli.config.options import (
     WAIT_OPTION,
     Option,
 )
-from anchor.frozen import frozen
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Subcommand:
     """A subcommand's syntax and help text; ``operands`` is the minimum and maximum count."""
 

@@ -20,7 +20,7 @@ from __future__ import annotations
 import codecs
 import json
 import re
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -28,7 +28,6 @@ from anchor.api.kv.format_hints import is_utf_16
 from anchor.cli.importers.bbolt import is_bbolt
 from anchor.cli.importers.csv_env import CSV_START, ENV_START, convert_csv, convert_env
 from anchor.cli.importers.json_exports import ImportFormatError, LeaseCounter, convert_json
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -37,7 +36,7 @@ if TYPE_CHECKING:
 __all__ = ["ImportFormatError", "ImportSource", "read_source"]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ImportSource:
     """An import file as chunks of JSON lines. Converted chunks consist of whole lines.
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeAlias
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -13,7 +12,7 @@ if TYPE_CHECKING:
     from anchor.settings import Settings
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Show:
     """Print a text and exit. A manual page (``is_page``) goes through a pager on a terminal."""
 
@@ -21,7 +20,7 @@ class Show:
     is_page: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UsageErrors:
     """Print usage errors, one per line, and exit with code 2."""
 
@@ -30,7 +29,7 @@ class UsageErrors:
     warnings: tuple[str, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunNode:
     """Run one node."""
 
@@ -38,7 +37,7 @@ class RunNode:
     warnings: tuple[str, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunCluster:
     """Run several nodes as child processes. Their settings are complete except for ``peers``."""
 
@@ -55,7 +54,7 @@ DEFAULT_CONNECT_TIMEOUT_MS = 1_500
 """How long to retry while no endpoint accepts a connection, unless ``--timeout`` is given."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunSubcommand:
     """Run a client subcommand against a cluster. ``operands`` are its positional arguments."""
 
@@ -80,7 +79,7 @@ class RunSubcommand:
     warnings: tuple[str, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunRecover:
     """Force a new membership on a stopped node's data directory, or only ``show`` its state."""
 
@@ -92,7 +91,7 @@ class RunRecover:
     warnings: tuple[str, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunSnapshot:
     """Run ``snapshot save``, ``info`` or ``restore`` (the ``action``) on ``file``."""
 
@@ -106,7 +105,7 @@ class RunSnapshot:
     warnings: tuple[str, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunSecure:
     """Run ``secure ACTION`` on ``directory``. ``nodes`` maps node IDs to host names."""
 
@@ -117,7 +116,7 @@ class RunSecure:
     warnings: tuple[str, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunDashboard:
     """Run the dashboard, and with ``--tui`` also the node or cluster in ``background``."""
 
@@ -136,7 +135,7 @@ Setting: TypeAlias = str | int | bool | list[str]
 """A value in the TOML configuration file."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunInstall:
     """Install a node as a systemd service.
 
@@ -151,7 +150,7 @@ class RunInstall:
     warnings: tuple[str, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunUninstall:
     """Remove the systemd service and keep its data."""
 

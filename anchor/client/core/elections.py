@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.client.core.responses import is_transient
 from anchor.client.core.retry import TimeBudget
 from anchor.client.errors import ClientError, Compacted
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.client.connections import Stream
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from anchor.client.entries import Entry
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Leader:
     """An election's leader: its campaign value, and a fencing token that grows with each leader."""
 

@@ -16,6 +16,7 @@ Any other write is retried only if it certainly had no effect.
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -29,7 +30,6 @@ from anchor.client.core.responses import (
     more_informative,
 )
 from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     import random
@@ -72,7 +72,7 @@ _DISCOVERY_PATHS = (STATUS.path, MEMBERS.path)
 _DATA_PATHS = ("/kv/", "/txn", "/watch")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TimeBudget:
     """The time limits of one call, on the client's clock."""
 

@@ -18,11 +18,9 @@ from __future__ import annotations
 import errno
 import os
 import re
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -38,7 +36,7 @@ _NAME = re.compile(
 _UNFINISHED = re.compile(rf"\.(?P<backup>{_NAME.pattern})\.(then|\d+\.part)")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BackupFile:
     """A backup file. ``started_at`` and ``modified_at`` are Unix times."""
 
@@ -50,7 +48,7 @@ class BackupFile:
     command_pending: bool
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BackupListing:
     """This cluster's files in the directory. ``files`` are the finished backups, oldest first."""
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -12,7 +11,7 @@ if TYPE_CHECKING:
     from anchor.settings import Settings
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BackupOptions:
     """Scheduled backups are off if ``directory`` is None."""
 

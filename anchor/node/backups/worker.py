@@ -14,12 +14,11 @@ import subprocess
 import sys
 import threading
 import time
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from hashlib import sha256
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
-from anchor.frozen import frozen
 from anchor.storage.backup.writer import Backup
 from anchor.storage.errors import StorageError
 from anchor.storage.log.stable import Identity
@@ -49,7 +48,7 @@ REPORT_SECONDS = 1.0
 OUTPUT_BYTES = 4096  # how much of the end of the command's output is kept
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Task:
     """The worker's input. If ``state`` is empty, the backup exists and only the command is run."""
 

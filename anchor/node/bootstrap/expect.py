@@ -54,11 +54,11 @@ import hashlib
 import logging
 import socket
 import time
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.frozen import frozen
 from anchor.raft import Configuration, Member
 from anchor.settings import join_address, split_address
 from anchor.transport import TransportError
@@ -77,7 +77,7 @@ PERSIST_POLL_SECONDS = 0.01  # poll interval while entry 1 is being synced
 JOINED_POLL_SECONDS = 0.02
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DiscoveryResult:
     """The result of sending ``Identify`` to all peer addresses once."""
 

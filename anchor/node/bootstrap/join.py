@@ -5,11 +5,11 @@ from __future__ import annotations
 import logging
 import random
 import time
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.frozen import frozen
 from anchor.node.bootstrap.expect import ExpectBootstrap
 from anchor.transport import JoinRequest, TransportError
 
@@ -24,7 +24,7 @@ WARN_AFTER_SECONDS = 2.0
 RPC_TIMEOUT_SECONDS = 5.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JoinOptions:
     """How a node without data enters a cluster."""
 

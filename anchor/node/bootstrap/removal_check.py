@@ -27,11 +27,11 @@ from __future__ import annotations
 
 import logging
 import time
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.frozen import frozen
 from anchor.raft import Configuration
 from anchor.system import aligned_timers
 from anchor.transport import TransportError
@@ -55,7 +55,7 @@ REMOVED_MESSAGE = (
 )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ConfigurationReport:
     """The current configuration as reported by one node."""
 

@@ -7,10 +7,8 @@ entry threshold, and over a quarter of the byte threshold.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.raft import Configuration
@@ -31,7 +29,7 @@ def max_log_bytes(spare_bytes: int) -> int:
     return max(MIN_LOG_BYTES, spare_bytes // FREE_SPACE_DIVISOR)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Thresholds:
     """How much log may follow a snapshot before the next one is due."""
 

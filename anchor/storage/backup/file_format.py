@@ -22,10 +22,10 @@ from __future__ import annotations
 import json
 import struct
 import zlib
+from dataclasses import dataclass
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.raft import Configuration
 from anchor.storage.errors import StorageError
 
@@ -49,7 +49,7 @@ class BackupError(StorageError):
     """The file is not a backup, or is truncated or corrupt. The message is one line."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BackupHeader:
     """The origin and position of a backup.
 

@@ -39,10 +39,9 @@ Guarantees that are lost
 from __future__ import annotations
 
 from contextlib import ExitStack, closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, HardState, Member
 from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL, join_address, split_address
@@ -72,7 +71,7 @@ if TYPE_CHECKING:
     from anchor.storage.log.stable import Identity
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Survivor:
     """The contents of a stopped node's directory. At least ``applied_index`` is committed."""
 

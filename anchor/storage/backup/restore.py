@@ -14,9 +14,9 @@ from __future__ import annotations
 
 import shutil
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, HardState, Member, SnapshotMetadata
 from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 _GENERATION = 2  # generation 1 is the new directory's empty state
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class InitialMember:
     """The only member of the new cluster, and the cluster's id."""
 

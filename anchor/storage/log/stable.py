@@ -16,8 +16,8 @@ from __future__ import annotations
 
 import json
 import struct
+from dataclasses import dataclass
 
-from anchor.frozen import frozen
 from anchor.raft import Configuration, HardState, SnapshotMetadata
 
 # One format number covers the whole directory: these records, the state's, entries, manifests and
@@ -41,7 +41,7 @@ _SNAPSHOT = struct.Struct(">BQQQ")
 _GENERATION = struct.Struct(">BQ")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Identity:
     """The node and cluster that own a directory. ``cluster_id`` is empty until the node joins.
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import hashlib
 import json
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from anchor.frozen import frozen
 from anchor.raft import Configuration, SnapshotMetadata
 from anchor.storage.errors import CorruptionError, UnsupportedFormatError
 
@@ -22,7 +22,7 @@ _CHUNK_BYTES = 1 << 20
 TABLE_SUFFIX = ".sst"  # RocksDB never changes these once they are written
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SnapshotFile:
     """One file of a snapshot. ``name`` is a plain name, never a path."""
 
@@ -31,7 +31,7 @@ class SnapshotFile:
     sha256: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SnapshotManifest:
     """The cluster, log position and files of a snapshot."""
 

@@ -23,9 +23,9 @@ import re
 import shutil
 from collections import Counter
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.fsm import read_position
 from anchor.raft import Configuration, SnapshotMetadata
 from anchor.storage.errors import (
@@ -61,7 +61,7 @@ _RECEIVING = "receiving"
 _NAME = re.compile(r"[0-9]{20}-[0-9]{20}")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Snapshot:
     """A snapshot on this disk."""
 

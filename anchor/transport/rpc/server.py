@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import gevent
@@ -10,7 +11,6 @@ from gevent.event import Event
 from gevent.pool import Group
 from gevent.socket import socket as Socket  # noqa: N812 - a class
 
-from anchor.frozen import frozen
 from anchor.http2.frames import CANCEL, END_STREAM, INADEQUATE_SECURITY, NO_ERROR
 from anchor.http2.grpc_framing import RESPONSE_HEADERS, timeout_seconds, trailers
 from anchor.http2.grpc_status import STOPPING, CallFailed, Status
@@ -35,7 +35,7 @@ MAX_CONNECTIONS = 64
 MAX_HANDSHAKES = 256
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Method:
     """The handler of a path. ``serve`` may block only if ``blocks``, which gives it a greenlet."""
 

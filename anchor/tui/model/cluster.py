@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import enum
 import re
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -27,7 +26,7 @@ CATCHING_UP_ENTRIES = 1000
 """A member that lags by more entries than this is shown as catching up."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Sample:
     """The result of polling one endpoint. Times are on the dashboard's monotonic clock."""
 
@@ -66,7 +65,7 @@ class MemberState(enum.Enum):
     DOWN = "down"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Member:
     """Everything known about one member."""
 
@@ -111,7 +110,7 @@ class Health(enum.Enum):
     UNKNOWN = "no node responds"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Cluster:
     """All members, and the quorum arithmetic derived from them."""
 

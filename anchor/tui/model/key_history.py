@@ -7,11 +7,10 @@ however many other keys have been written since.
 from __future__ import annotations
 
 import enum
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.client import Compacted
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.client import Entry, KeyPage
@@ -23,7 +22,7 @@ KEPT_BYTES = 4 << 10
 """The bytes kept of each value. A longer value is read again when the user selects it."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class KeyVersion:
     """The state of a key from ``revision`` until its next change.
 
@@ -56,7 +55,7 @@ class PageEnd(enum.Enum):
     COMPACTED = "history is compacted"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HistoryPage:
     """Consecutive versions of a key, newest first."""
 

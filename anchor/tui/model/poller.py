@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import threading
 import time
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from anchor.client import Client, ClientError, Refused
-from anchor.frozen import frozen
 from anchor.tui.model.status import Event, Status, parse_events, parse_status
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ NO_EVENTS_SECONDS = 60.0
 """The retry delay for an older node that has no ``/events``."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusReceived:
     """A node returned its status."""
 
@@ -42,7 +42,7 @@ class StatusReceived:
     status: Status
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PollFailed:
     """A status request failed."""
 
@@ -51,7 +51,7 @@ class PollFailed:
     error: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EventsReceived:
     """A node returned new events."""
 

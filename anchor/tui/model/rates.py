@@ -6,8 +6,6 @@ import math
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
-
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
@@ -117,7 +115,7 @@ class ClusterRates:
         )  # fmt: skip
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Total:
     """The summed rate of several nodes, and the latencies of the slowest."""
 

@@ -6,15 +6,14 @@ A node of another version may omit a field or give it another type. Such a field
 from __future__ import annotations
 
 import datetime as dt
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
-
-from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Latency:
     """Recent request latencies."""
 
@@ -22,7 +21,7 @@ class Latency:
     p99_ms: float | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Requests:
     """A node's request counts since it started, and its recent latencies."""
 
@@ -32,7 +31,7 @@ class Requests:
     read: Latency = Latency()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Disk:
     """A node's disk usage and limits."""
 
@@ -44,7 +43,7 @@ class Disk:
     is_over_quota: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Peer:
     """Another member, as the reporting node sees it."""
 
@@ -58,7 +57,7 @@ class Peer:
     http_address: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Status:
     """One response of ``/status``."""
 
@@ -91,7 +90,7 @@ class Status:
         return next((peer for peer in self.peers if peer.id == member_id), None)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Event:
     """One entry of a node's event log."""
 

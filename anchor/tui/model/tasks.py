@@ -7,9 +7,9 @@ replaces the queued ones: a user who scrolls through a list only needs the last 
 from __future__ import annotations
 
 import threading
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from anchor.frozen import frozen
 from anchor.tui.model.client import DashboardClient
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ class TaskRunner(Protocol):
         """Start or queue a job. ``on_done`` is called later, on the UI thread."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TaskDone:
     """A message that a task has finished. ``deliver`` calls its callback."""
 

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.tui.model.cluster import Cluster
 from anchor.tui.model.rates import ClusterRates
 
@@ -15,7 +14,7 @@ if TYPE_CHECKING:
     from anchor.tui.model.status import Event
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ViewModel:
     """The state at one instant. ``now`` is monotonic time and ``clock`` is wall-clock time."""
 

@@ -14,12 +14,12 @@ import socket
 import threading
 import time
 from contextlib import closing
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlencode
 
 from anchor.client.core.responses import PARSE_ERRORS
 from anchor.client.entries import bytes_of
-from anchor.frozen import frozen
 from anchor.settings import split_address
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ NO_WATCH_SECONDS = 60.0
 """The retry delay for a node that does not support watches, or not yet."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class KeysChanged:
     """Keys under a prefix have changed. ``keys`` is None if any of them may have.
 

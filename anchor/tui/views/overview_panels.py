@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from statistics import median
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.tui.model.rates import p99_columns, rate_columns, total_of
 from anchor.tui.views.event_list import draw_events, without_duplicates
 from anchor.tui.widgets.canvas import Style
@@ -40,7 +40,7 @@ LATEST_CONSIDERED = 200  # events examined before duplicates are dropped
 MIN_EVENT_ROWS = 3
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Panel:
     """A drawing function and its height in rows."""
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.text import clip, width_of
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 Text = tuple[str, Style]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Column:
     """One column. If the table is too wide, the column with the lowest ``priority`` goes first."""
 

@@ -6,9 +6,9 @@ than 256 colours gets the nearest of the basic eight.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.frozen import frozen
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.text import width_of
 
@@ -22,7 +22,7 @@ Colours = tuple[int, int, int]
 """Foreground, attribute, background."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Theme:
     """The foreground and attribute of each style, and the background of highlighted cells."""
 
