@@ -181,6 +181,7 @@ def run_node(plan: RunNode) -> int:
     )
     sanitize.clean_environment()
     later.put_off(*later.OF_A_NODE)
+    from anchor.api.frontend.arbiter import arbiter_for  # noqa: PLC0415 - only for a node
     from anchor.api.limits import Limits  # noqa: PLC0415 - the same
     from anchor.api.server import application  # noqa: PLC0415 - heavy, and only for a node
 
@@ -191,7 +192,8 @@ def run_node(plan: RunNode) -> int:
             _tls_acceptor(settings, credentials), _origin_policy(settings, credentials)
         )
         limits, frontend_count = Limits.from_settings(settings), worker_count(settings)
-        status = application.serve(limits, starter, listener, directory, guards, frontend_count)
+        arbiter = arbiter_for(frontend_count)
+        status = application.serve(limits, starter, listener, directory, guards, arbiter)
     if status == DISK_FULL_EXIT_CODE:
         _restart_when_space_is_free(settings, manager)
     return status

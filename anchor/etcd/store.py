@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import Compact, encode_command
 from anchor.node.consistency import Consistency
+from anchor.node.requests.request import Submitter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -65,7 +66,7 @@ class Watches(Protocol):
     def cancel_all(self, error: NodeError) -> None: ...
 
 
-class Store(Protocol):
+class Store(Submitter, Protocol):
     """A running node. Except for ``submit``, its methods may block and raise ``NodeError``."""
 
     @property

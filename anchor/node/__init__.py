@@ -1,48 +1,42 @@
-"""A node of the cluster: the greenlets that drive the core, and what clients may ask of it.
+"""A cluster node: runs the replica on greenlets and serves client requests.
 
-The caller, :mod:`anchor.cli`, in order
-=======================================
+The caller's duties, in order
+=============================
 
-1. Monkey-patch with gevent, before anything here is imported.
-2. ``open_node(settings, fatal, version)`` opens the data directory, binds the peer port and starts
-   the node. Whatever cannot be mended by waiting raises a ``StorageError`` or ``TransportError``
-   whose text is the line for the operator.
-3. Serve clients: ``write``, ``read``, ``status``, ``watches``, and what ``membership`` offers. Each
-   blocks the calling greenlet at most for the timeout it is given and raises a :class:`NodeError`.
-4. ``stop(grace_seconds)``. If ``fatal(line)`` was called meanwhile, the node has stopped taking
-   part already: say the line, and exit with 1.
+1. Monkey-patch with gevent before importing anything from here.
+2. Call ``open_node(settings, fatal, version)``, which opens the data directory, binds the peer port
+   and starts the node. A permanent failure raises a ``StorageError`` or ``TransportError`` whose
+   text is meant for the operator.
+3. Serve clients with ``submit``, or with the blocking calls (``read``, ``write``, ``keys``, those
+   of ``membership`` and so on), which wait at most for their timeout and raise :class:`NodeError`.
+4. Call ``stop(grace_seconds)``. If the node has called ``fatal(message)``, it has already stopped
+   participating: log the message and exit.
 
 The files
 =========
 
-==================  ================================================================================
-``startup.py``      makes a node from its settings; ``dependencies.py`` lists what it is made of
-``node.py``         the greenlets, and which does what
-``requests/blocking.py``      the calls of clients: write, read, list (``reads/listing.py``), back up
-``requests/batched.py``     the same for many at a time: front processes, and ``requests/callbacks.py``
-``consistency.py``  how fresh a read has to be
-``peer_handler.py``     receives what other nodes send, and calls the part that deals with it
-``requests/forwarding.py``   passes writes and reads on to the leader, and takes those of others as leader
-``requests/renewals.py``     renews sessions and leases from the leader's result
-``monitoring/apply_stall.py``  detects that the node cannot apply, and fails its requests
-``log_sync.py``         syncs the log in a native thread or in the kernel
-``batching/policy.py``    when the next round of writes or reads begins; so does ``batching/idle_flush.py``
-``batching/wan_pipelining.py``     has rounds overlap where members are far apart
-``diskspace/monitor.py``        free disk space and the quota: which writes are refused
-``diskspace/storage_load.py`` the backlog of the databases, for back-pressure
-``diskspace/manager.py``     what is done about it, with ``diskspace/compactor.py`` and ``diskspace/history_trim.py``
-``diskspace/reclaim.py``  returns the disk space of deleted and overwritten data
-``watch/fan_out.py``      tells those who follow changes; ``watch/leader_loss.py`` sends them elsewhere
-``watch/unsynced.py``  what those are told who are behind
-``sync.py``      how greenlets wait for each other
-``reads/``          large reads: chunked responses within node-wide budgets
-``membership/``     who belongs to the cluster, who leads it, and every change of either
-``snapshots/``      snapshots: taken, sent, received; and backups
-``backups/``        backups that a node makes by itself, in a folder of their own
-``monitoring/``     what a node measures and says of itself
-==================  ================================================================================
+===================  ===============================================================================
+``startup.py``       builds a node from its settings; ``dependencies.py`` lists what it needs
+``node.py``          wires the components together and runs their background tasks
+``work_loop.py``     drives the replica, and knows whether the node is serving
+``peer_handler.py``  dispatches the messages of other nodes
+``log_sync.py``      syncs the log without blocking the event loop
+``consistency.py``   the consistency levels of a read
+``events.py``        the node's event log
+``sync.py``          synchronization between greenlets
+``requests/``        the request pipeline, and forwarding to the leader
+``batching/``        group commit: when the next round of writes or reads starts
+``reads/``           ranges, listings and exports, within node-wide memory budgets
+``watch/``           watch fan-out
+``bootstrap/``       creating or joining a cluster
+``membership/``      adding, removing and promoting members; leadership transfer
+``snapshots/``       taking, sending and receiving snapshots
+``backups/``         scheduled backups
+``diskspace/``       the free-space reserve, the quota and space reclamation
+``monitoring/``      status, health and metrics
+===================  ===============================================================================
 
-What the core decides is carried out by :mod:`anchor.replica`, which has no greenlets.
+:mod:`anchor.replica`, which has no greenlets, carries out the decisions of the Raft core.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How fresh a read has to be."""
+"""The consistency levels of a read."""
 
 from __future__ import annotations
 
@@ -8,10 +8,8 @@ from enum import Enum
 class Consistency(Enum):
     """The values of ``X-Consistency``."""
 
-    LINEARIZABLE = (
-        "linearizable"  # sees every write answered before it was asked, whatever clocks do
-    )
-    LEASE = "lease"  # the same, as long as clocks drift from each other within bounds
-    STALE = "stale"  # what this node happens to have
+    LINEARIZABLE = "linearizable"  # sees every write that completed before it began
+    LEASE = "lease"  # the same, provided that clock drift is bounded
+    STALE = "stale"  # the local state, however old
 
-    __hash__ = object.__hash__  # each read looks one up, and Enum's own is written in Python
+    __hash__ = object.__hash__  # every read hashes one, and Enum's hash is slow

@@ -45,17 +45,17 @@ class PeerHandler:
     def on_forward(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
         """Handle writes or a read-index request from a node that considers this one the leader."""
         if request.lease:
-            self._node.catch_up_with_time()
+            self._node.loop.advance_clock()
         self._node.forwarding.on_request(request, reply)
-        self._node.wake()
+        self._node.loop.wake()
 
     def on_forward_response(self, leader_id: str, response: ForwardResponse) -> None:
         self._node.forwarding.on_response(leader_id, response)
-        self._node.wake()
+        self._node.loop.wake()
 
     def on_forward_broken(self, leader_id: str) -> None:
         self._node.forwarding.on_stream_broken(leader_id)
-        self._node.wake()
+        self._node.loop.wake()
 
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         return self._node.membership.on_join(request, timeout_seconds)

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 from gevent import get_hub, getcurrent
 
 from anchor.replica.errors import NodeError
-from anchor.system import direct_switch
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -89,11 +88,6 @@ class Waiter:
         self._outcome: Any = None
         self._parked: greenlet | None = None
 
-    @property
-    def is_decided(self) -> bool:
-        """Whether there is an outcome."""
-        return self._decided
-
     def resolve(self, outcome: object) -> None:
         """Set the outcome, unless there is one. A NodeError is raised in the waiting greenlet."""
         if self._decided:
@@ -102,7 +96,6 @@ class Waiter:
         self._outcome = outcome
         if self._parked is not None:
             get_hub().loop.run_callback(self._resume)
-            answered.append(self)
 
     def wait(self) -> Any:  # noqa: ANN401 - the type depends on the request
         """Block until ``resolve``; return the outcome, or raise it if it is an error."""
@@ -124,14 +117,3 @@ class Waiter:
     def _resume(self) -> None:
         if self._parked is not None:
             self._parked.switch()
-
-
-answered: list[Waiter] = []  # since ``hurry_if_alone`` was called last
-
-
-def hurry_if_alone() -> None:
-    """Let who was answered go on at once, if it is a single one."""
-    waiters = answered[:]
-    answered.clear()
-    if len(waiters) == 1 and (parked := waiters[0]._parked) is not None:  # noqa: SLF001 - its own
-        direct_switch.go_on(parked)

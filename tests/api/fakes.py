@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections import deque
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
+
+import gevent
 
 from anchor.fsm import (
     KEY_PREFIX,
@@ -26,6 +29,7 @@ from anchor.node.monitoring.histograms import Histogram
 from anchor.node.monitoring.metrics import Family, family
 from anchor.node.reads.listing import ReadPosition, page_of, page_of_locks
 from anchor.node.reads.snapshot import read_at_once
+from anchor.node.requests.request import Read, ReadGroup, Txn, Write, WriteAll
 from anchor.node.watch.fan_out import WatchHub
 from anchor.raft import Configuration
 from anchor.raft.entry import Entry
@@ -42,6 +46,7 @@ if TYPE_CHECKING:
     from anchor.node.consistency import Consistency
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.listing import KeyPage, LockPage
+    from anchor.node.requests.request import OnDone, Request
     from anchor.transport import TargetMember
 
 __all__ = ["PIECE_BYTES", "FakeBackup", "FakeStore"]
@@ -142,6 +147,33 @@ class FakeStore:
         keys = [key[1:] for key, _ in self.records.iterate(b"k")]
         found = {key: self.machine.get(key) for key in keys}
         return {key: value for key, value in found.items() if value is not None}
+
+    def submit(self, request: Request, on_done: OnDone) -> None:
+        """Run the blocking method on a greenlet, where a test may sleep, then call back."""
+
+        def run() -> None:
+            try:
+                outcome = self._execute(request)
+            except Exception as error:  # noqa: BLE001 - it is the outcome
+                outcome = error
+            gevent.get_hub().loop.run_callback(on_done, outcome)
+
+        gevent.spawn(run)
+
+    def _execute(self, request: Request) -> object:
+        if isinstance(request, Read):
+            return self.read(*request), self.revision
+        if isinstance(request, Write):
+            return self.write(*request)
+        if isinstance(request, Txn):
+            return self.transact(*request)
+        if isinstance(request, WriteAll):
+            return SimpleNamespace(revision=self.write_all(*request))
+        if isinstance(request, ReadGroup):
+            for key in request.keys:
+                self.read(key, request.consistency, request.timeout_seconds)
+            return self.machine.get_records(request.keys), self.revision
+        return None  # a WriteGroup must be split
 
     def write(
         self, command: bytes, key: bytes | None, timeout_seconds: float

@@ -3,8 +3,6 @@
 ``python -m tests.api.serving '{"idle_timeout": 1}'`` prints its port and serves. Keys that begin
 with ``sleep-`` take as many seconds as they say, and its log tells when that begins.
 
-With ``TEST_TOGETHER`` it serves clients as if there were always others.
-
 With ``TEST_USERS`` it knows users, whose tokens are their names: each may read and write the keys
 that begin so. Who writes the key ``expel-NAME`` takes that one's rights back. ``TEST_ADMIN`` may do
 everything.
@@ -255,15 +253,12 @@ def _start_node() -> Store:
 
     store.before = before
     store.stop = stop  # type: ignore[method-assign]
-    if "TEST_TOGETHER" in os.environ:
-        from tests.api.at_a_time import FakeTogether  # noqa: PLC0415
-
-        store.together = FakeTogether(store)  # type: ignore[attr-defined]
     return with_test_users(store)
 
 
 def main() -> int:
     """Serve."""
+    from anchor.api.frontend.arbiter import arbiter_for  # noqa: PLC0415
     from anchor.api.limits import Limits  # noqa: PLC0415
     from anchor.api.server.application import ClientSecurity, serve  # noqa: PLC0415
 
@@ -286,8 +281,8 @@ def main() -> int:
     if detours.VARIABLE in os.environ:
         detours.have_all()
     limits = Limits(**json.loads(sys.argv[1]))
-    fronts = int(os.environ.get("TEST_FRONTS", "0"))
-    return serve(limits, _start_node, listener, security=ClientSecurity(entrance), frontends=fronts)
+    arbiter = arbiter_for(int(os.environ.get("TEST_FRONTS", "0")))
+    return serve(limits, _start_node, listener, security=ClientSecurity(entrance), arbiter=arbiter)
 
 
 if __name__ == "__main__":

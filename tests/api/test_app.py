@@ -386,7 +386,7 @@ def test_a_refused_change_says_why(client: TestClient, store: FakeStore) -> None
         (b'{"id": "n2", "addr": "h:1", "voter": 1}', '"voter" is not a boolean'),
         (b'{"id": "n2", "addr": "h:1", "voter": "true"}', '"voter" is not a boolean'),
         (b'{"id": "n2", "addr": "h:1", "address": "x"}', 'no field "address"'),
-        (b'{"id": "n2", "id": "n3", "addr": "h:1"}', 'field "id" is there twice'),
+        (b'{"id": "n2", "id": "n3", "addr": "h:1"}', 'field "id" appears twice'),
         (b'{"id": "", "addr": "h:1"}', '"id" is not'),
         (b'{"id": "a b", "addr": "h:1"}', '"id" is not'),
         (b'{"id": "a\\nb", "addr": "h:1"}', '"id" is not'),

@@ -1,91 +1,68 @@
-"""What the owner answers its front processes, without any process."""
+"""The main process's responses to a frontend's batches, without any process."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
-import gevent
-import pytest
-
-from anchor.api.frontend.backend import Front
-from anchor.api.frontend.remote_store import DONE, WRITE
+from anchor.api.frontend.backend import FrontendLink
+from anchor.api.frontend.remote_store import STATE, WRITE, WRITE_RESULT
 from anchor.fsm import Result, encode_delete, encode_put
-from anchor.replica.errors import CommitUnknown, DiskFull, NodeError
-from tests.api.test_front_store import PUT_DONE, Said
+from anchor.node.requests.request import Write
+from anchor.replica.errors import CommitUnknown, DiskFull, PermissionsChanged
+from tests.api.fakes import FakeStore
+from tests.api.test_front_store import PUT_DONE, RecordingChannel
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from anchor.api.ipc.channel import Channel
-    from anchor.api.store import Store
-    from anchor.node.requests.batched import Outcome
+    from anchor.node.requests.request import OnDone, Request
 
 GROUPS = [[encode_put(b"a", b"v"), encode_delete(b"b")], [encode_put(b"a", b"w")]]
 
 
-class Node:
-    """One whose disk is full: it takes deletions. ``outcome`` is that of all groups."""
+class FullStore(FakeStore):
+    """Completes every group with one outcome. Of single writes it accepts only deletions."""
 
-    def __init__(self, outcome: Outcome | None) -> None:
-        self.outcome = outcome
-        self.together = self
-        self.counted: list[tuple[int, NodeError | None]] = []
-        self.access_records = SimpleNamespace(access_version=0)
-        self.applied_index = self.revision = self.term = self.compacted = 7
-        self.leader_id = self.cluster_id = self.member_id = "n1"
-        self.speaks_sessions = self.speaks_history = True
+    def __init__(self, group_outcome: object) -> None:
+        super().__init__()
+        self._group_outcome = group_outcome
 
-    def write(self, what: Any, whose: Any, answer: Any) -> Any:  # noqa: ANN401 - two in one
-        """Write groups, or a single command."""
-        if isinstance(what, list):
-            return self._write_groups(what, answer)
-        if what[0] == GROUPS[0][0][0]:
-            raise DiskFull(f"no room for {whose.decode()}")
-        return Result(existed=True, create_index=7, mod_index=9, version=2, revision=5)
-
-    def _write_groups(self, groups: list[list[bytes]], answer: Callable[[int, Any], None]) -> bool:
-        if self.outcome is None:
-            return False
-        for place in range(len(groups)):
-            answer(place, self.outcome)
-        return True
-
-    def count_writes(self, _began: float, times: int, error: NodeError | None) -> None:
-        """Remember it."""
-        self.counted.append((times, error))
+    def submit(self, request: Request, on_done: OnDone) -> None:
+        if not isinstance(request, Write):
+            on_done(self._group_outcome)
+        elif request.key == b"a":
+            on_done(DiskFull("no space"))
+        else:
+            on_done(Result(existed=True, create_index=7, mod_index=9, version=2, revision=5))
 
 
-def answers_of(node: Node) -> list[tuple[Any, ...]]:
-    """Write two groups; give what is answered, in order."""
-    said = Said()
-    front = Front(cast("Store", node), cast("Channel", said), judges=False)
-    front.hear(WRITE, 3, 0, 5.0, GROUPS)
-    gevent.sleep(0.001)
-    answers = [message[1:] for message in said.messages if message[0] == DONE]
-    return sorted(answers)
+def responses_to_groups(group_outcome: object, access_version: int = 0) -> list[tuple[Any, ...]]:
+    """Send two groups of writes, and return the responses that follow the node's state."""
+    channel = RecordingChannel()
+    link = FrontendLink(FullStore(group_outcome), cast("Channel", channel), authorizes=False)
+    link.on_message(WRITE, 3, access_version, 5.0, GROUPS)
+    state, *responses = channel.messages
+    assert state[0] == STATE
+    assert {response[:2] for response in responses} == {(WRITE_RESULT, 3)}
+    return [response[2:] for response in responses]
 
 
-def test_what_became_of_a_group_is_passed_on_as_it_is() -> None:
-    """And counted."""
-    node = Node([PUT_DONE])
-    assert answers_of(node) == [(3, 0, 0, [PUT_DONE]), (3, 1, 0, [PUT_DONE])]
-    assert node.counted == [(2, None), (1, None)]
+def test_the_results_of_a_group_are_forwarded_unchanged() -> None:
+    outcome = SimpleNamespace(raw_results=[PUT_DONE])
+    assert responses_to_groups(outcome) == [(0, 0, [PUT_DONE]), (1, 0, [PUT_DONE])]
 
 
-def test_an_error_is_told_to_all_of_a_group() -> None:
-    """Each of them has somebody who waits."""
-    unknown = CommitUnknown("nobody knows")
-    node, why = Node(unknown), ("commit_unknown", "nobody knows")
-    assert answers_of(node) == [(3, 0, 0, [why, why]), (3, 1, 0, [why])]
-    assert node.counted == [(2, unknown), (1, unknown)]
+def test_an_error_is_reported_for_every_write_of_a_group() -> None:
+    error = "commit_unknown", "unknown"
+    assert responses_to_groups(CommitUnknown("unknown")) == [(0, 0, [error] * 2), (1, 0, [error])]
 
 
-@pytest.mark.parametrize("outcome", [None, DiskFull("no room for one of them")])
-def test_a_full_disk_refuses_only_what_needs_room(outcome: Outcome | None) -> None:
-    """So whoever is in a group with others makes room all the same."""
-    refused = [("disk_full", "no room for a")]
-    answers = answers_of(Node(outcome))
-    assert answers[:2] == [(3, 0, 0, refused), (3, 0, 1, [PUT_DONE])]
-    assert answers[2][:3] == (3, 1, 0)
-    assert answers[2][3][0][0] == "disk_full"
+def test_a_split_group_lets_a_deletion_through_on_a_full_disk() -> None:
+    rejected = [("disk_full", "no space")]
+    assert responses_to_groups(None) == [(0, 0, rejected), (0, 1, [PUT_DONE]), (1, 0, rejected)]
+
+
+def test_writes_authorized_with_other_permissions_are_rejected() -> None:
+    responses = responses_to_groups(None, access_version=9)
+    codes = [code for _, _, errors in responses for code, _ in errors]
+    assert codes == [PermissionsChanged.code] * 3

@@ -1,4 +1,4 @@
-"""What a front process does when it and its node do not understand each other."""
+"""A frontend exits when it cannot process a message of the main process."""
 
 from __future__ import annotations
 
@@ -13,21 +13,23 @@ from anchor.api.frontend.process import FrontendProcess
 from anchor.api.ipc.process_table import ORPHANED_STATUS
 
 
-def test_who_does_not_understand_its_node_ends(
+def test_a_frontend_exits_after_an_invalid_message(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Its clients would wait for ever; another takes its place."""
+    """Otherwise its clients would wait for ever. The parent restarts it."""
 
-    def listen(_hear: object) -> NoReturn:
+    def listen(_on_message: object) -> NoReturn:
         raise KeyError(7)
 
     def end_process(status: int) -> NoReturn:
         raise SystemExit(status)
 
     monkeypatch.setattr(process, "exit_immediately", end_process)
-    store, worker = SimpleNamespace(hear=None), SimpleNamespace(alive=True)
-    deaf = SimpleNamespace(_channel=SimpleNamespace(listen=listen), _store=store, _worker=worker)
+    store, worker = SimpleNamespace(on_message=None), SimpleNamespace(alive=True)
+    frontend = SimpleNamespace(
+        _channel=SimpleNamespace(listen=listen), _store=store, _worker=worker
+    )
     with caplog.at_level(logging.ERROR), pytest.raises(SystemExit) as ended:
-        FrontendProcess._listen(cast("FrontendProcess", deaf))
+        FrontendProcess._listen(cast("FrontendProcess", frontend))
     assert ended.value.code == ORPHANED_STATUS
-    assert "the node was not understood: KeyError(7)" in caplog.text
+    assert "invalid message from the main process: KeyError(7)" in caplog.text

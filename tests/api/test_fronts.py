@@ -213,9 +213,7 @@ def test_a_front_process_that_dies_is_replaced() -> None:
         assert server.ask(put("a", b"x")).status == 200
         for client in clients:
             client.sock.close()
-        said = (
-            f"WARNING a front process ({fronts[0]}) was ended by SIGKILL: another takes its place"
-        )
+        said = f"WARNING front-end process {fronts[0]} was terminated by SIGKILL; restarting it"
         assert server.log == [said]
 
 

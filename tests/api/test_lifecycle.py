@@ -20,7 +20,7 @@ from tests.stopwatch import Stopwatch
 GET = b"GET /kv/none HTTP/1.1\r\nHost: h\r\n\r\n"
 SLEEP = b"GET /kv/sleep-%s HTTP/1.1\r\nHost: h\r\n\r\n"
 
-STOPS = "stops, as it was told to"
+STOPS = "shutdown requested"
 STOPPED = [f"INFO {STOPS}", "INFO the store stops"]
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
@@ -147,7 +147,7 @@ def test_a_killed_worker_takes_its_parent_along() -> None:
         os.kill(worker, signal.SIGKILL)
         assert server.wait() == 1
         assert server.log == [
-            f"CRITICAL the node's process {worker} was ended by SIGKILL; stopping"
+            f"CRITICAL the node's process {worker} was terminated by SIGKILL; stopping"
         ]
 
 

@@ -32,6 +32,7 @@ from anchor.fsm import (
     encode_command,
     revisions_suffix,
 )
+from anchor.node.requests.request import OnDone, Request, Write
 from anchor.node.startup import ENTRIES_PER_STATE_WRITE
 from anchor.raft import Entry, EntryKind
 from anchor.storage import RocksState
@@ -62,15 +63,11 @@ class RecordingStore(FakeStore):
         """A revision of a state that has revisions enabled."""
         return 7
 
-    def write(
-        self,
-        command: bytes,
-        key: bytes | None,  # noqa: ARG002
-        timeout_seconds: float,  # noqa: ARG002
-    ) -> Result | SessionResult:
+    def submit(self, request: Request, on_done: OnDone) -> None:
         """Record the command."""
-        self.command = command
-        return self.result
+        assert isinstance(request, Write)
+        self.command = request.command
+        on_done(self.result)
 
 
 class Kind:

@@ -12,7 +12,6 @@ from anchor.node.batching.wan_pipelining import (
     MIN_INTERVAL_SECONDS,
     IntervalPolicy,
     WanPipelining,
-    share_a_machine,
 )
 from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, MAX_TRACKED_PROPOSALS
 from anchor.raft import Configuration, Member
@@ -122,23 +121,3 @@ def test_another_pace_decides_where_members_are_near() -> None:
     assert pace.may_begin(1)
     pace.round_ended(2, 3)
     assert told == [(2, 3)]
-
-
-@pytest.mark.parametrize(
-    ("addresses", "expected"),
-    [
-        (["127.0.0.1:9001", "127.0.0.2:9001", "localhost:9003", "[::1]:9004"], True),
-        (["10.0.0.5:9001", "10.0.0.5:9002"], True),
-        (["[fd00::5]:9001", "[fd00::5]:9002"], True),
-        (["10.0.0.5:9001", "10.0.0.6:9001"], False),
-        (["anchor-0.anchor:9001", "anchor-1.anchor:9001"], False),
-        (["10.0.0.5:9001", "127.0.0.1:9001"], False),
-    ],
-)
-def test_members_share_a_machine_if_their_addresses_say_so(
-    addresses: list[str],
-    expected: bool,  # noqa: FBT001 - a column of the table
-) -> None:
-    """One host for all of them, or none but names for the machine itself."""
-    members = {f"n{i}": Member(f"n{i}", address, "") for i, address in enumerate(addresses)}
-    assert share_a_machine(Configuration(members, frozenset(members))) is expected

@@ -5,13 +5,16 @@ from __future__ import annotations
 import math
 from functools import partial
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import gevent
 import pytest
+from gevent.event import AsyncResult
 
 from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
+from anchor.node.requests.completions import CompletionQueue, PendingRequest, call_back
 from anchor.node.requests.forwarding import Forwarding
+from anchor.node.requests.request import Write
 from anchor.replica.errors import CommitUnknown
 from anchor.transport import ForwardRequest, TransportError
 from tests.replica.replicas import World
@@ -56,10 +59,13 @@ class Pair:
         """Let one client for each command call the follower; nothing is replicated yet."""
 
         def call(command: Command) -> SessionResult | CommitUnknown | None:
-            try:
-                return self.follower.renewals.renew(encode_command(command), deadline)
-            except CommitUnknown as error:
-                return error
+            outcome: AsyncResult[Any] = AsyncResult()
+            request = Write(encode_command(command), None, 0)
+            pending = PendingRequest(request, outcome.set, CompletionQueue(call_back))
+            pending.deadline = deadline
+            if self.follower.renewals.renew(request.command, pending, outcome.set):
+                return outcome.get()
+            return None  # as after a fall-back
 
         clients = [gevent.spawn(call, command) for command in commands]
         gevent.idle()

@@ -1,52 +1,39 @@
-"""Time reaches the core whatever else there is to do."""
+"""Raft gets its ticks however busy the node is, and periodic timers fire together."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from unittest.mock import Mock
 
 import pytest
 
 from anchor.node.node import Node
 from anchor.system import aligned_timers
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
+def test_a_tick_runs_the_replica_immediately() -> None:
+    """The work loop may be queued behind a thousand clients, and a heartbeat must not wait."""
+    steps: list[str] = []
 
-@pytest.mark.parametrize("more", [False, True])
-def test_a_tick_is_acted_on_at_once(*, more: bool) -> None:
-    """The owner stands in line behind a thousand clients; a heartbeat may not.
+    def step() -> None:
+        steps.append("step")
+        loop.is_dead = True  # one tick is enough
 
-    It is woken only for what is left to do.
-    """
-    done: list[str] = []
-
-    def note(what: str) -> Callable[..., None]:
-        return lambda *_: done.append(what)
-
-    def work() -> bool:
-        done.append("work")
-        node._dead = True  # one tick is enough
-        return more
-
-    node = SimpleNamespace(
-        _dead=False,
-        _beat_seconds=0.001,
-        _patience_seconds=lambda: 1.0,
-        _next_sweep=float("inf"),
-        _work=work,
-        _wake=SimpleNamespace(set=note("wake")),
-        catch_up_with_time=note("time"),
-        vitals=SimpleNamespace(timer_fired=note("lag")),
-        _distance=SimpleNamespace(record_timer_lag=lambda _seconds: None),
+    loop = SimpleNamespace(
+        is_dead=False,
+        heartbeat_seconds=0.001,
+        advance_clock=lambda: steps.append("clock"),
+        step=step,
     )
-    Node._tick(cast("Node", node))
-    assert done == ["lag", "time", "work", *(["wake"] if more else [])]
+    node = Mock(loop=loop, _next_sweep=float("inf"))
+    node.raft.ticks_until_election = 10
+    node._dependencies.tick_seconds = 0.1
+    Node._tick(node)
+    assert steps == ["clock", "step"]
 
 
-def test_those_who_look_round_do_it_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whenever they begin to wait, and however long their work took."""
+def test_periodic_timers_fire_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Regardless of when each starts waiting."""
     monkeypatch.setattr(aligned_timers, "_EPOCH", 3.25)
     wake_ups = set()
     for now in (50.0, 50.02, 50.07):
@@ -55,8 +42,8 @@ def test_those_who_look_round_do_it_together(monkeypatch: pytest.MonkeyPatch) ->
     assert wake_ups == {50.05, 50.15, 50.25}
 
 
-def test_who_comes_early_waits_for_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A timer may ring a moment too soon: that must not make two of one."""
+def test_an_early_wake_up_waits_for_the_next_period(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A timer that fires slightly early must not fire twice in one period."""
     monkeypatch.setattr(aligned_timers, "_EPOCH", 0.0)
     monkeypatch.setattr("time.monotonic", lambda: 99.999)
     assert aligned_timers.until(0.1) == pytest.approx(0.101)

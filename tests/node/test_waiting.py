@@ -9,9 +9,8 @@ import weakref
 import gevent
 import pytest
 
-from anchor.node.sync import Signal, Timer, Waiter, hurry_if_alone
+from anchor.node.sync import Signal, Timer, Waiter
 from anchor.replica.errors import NoLeader, Stopping
-from anchor.system import direct_switch
 
 
 def test_a_signal_set_before_the_wait_is_not_lost() -> None:
@@ -130,40 +129,3 @@ def test_an_error_holds_nothing_of_what_was_asked() -> None:
         assert ask()() is None
     finally:
         gc.enable()
-
-
-@pytest.mark.parametrize("count", [1, 2])
-def test_who_was_answered_alone_goes_on_before_all_others(count: int) -> None:
-    """Then whoever answered it does; and many get their turns in the order in which they came."""
-    hurry_if_alone()
-    steps: list[str] = []
-    waiters = [Waiter(0.0) for _ in range(count)]
-
-    def ask(waiter: Waiter) -> None:
-        waiter.wait()
-        steps.append("at once" if direct_switch.is_called_for() else "in its turn")
-
-    for waiter in waiters:
-        gevent.spawn(ask, waiter)
-    gevent.idle()
-    gevent.get_hub().loop.run_callback(steps.append, "others")
-    for waiter in waiters:
-        waiter.resolve(None)
-    hurry_if_alone()
-    steps.append("who answered")
-    gevent.idle()
-    alone = ["at once", "others", "who answered"]
-    assert steps == (alone if count == 1 else ["who answered", "others", *["in its turn"] * count])
-    assert not direct_switch.is_called_for()
-
-
-def test_who_was_killed_while_it_was_answered_is_not_woken() -> None:
-    """Whoever answers goes on then, and has waited for nothing."""
-    hurry_if_alone()
-    waiter = Waiter(0.0)
-    asker = gevent.spawn(waiter.wait)
-    gevent.idle()
-    waiter.resolve(None)
-    asker.kill()
-    hurry_if_alone()
-    assert asker.value is None or isinstance(asker.value, gevent.GreenletExit)

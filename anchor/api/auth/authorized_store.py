@@ -15,8 +15,11 @@ It sits between all handlers and the node, so no handler can bypass it. The call
 from __future__ import annotations
 
 import time
+from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING
+
+from gevent import get_hub, spawn_raw
 
 from anchor.api.auth.authorized_watches import AuthorizedWatches
 from anchor.api.auth.authorizer import Authorizer
@@ -35,6 +38,8 @@ from anchor.fsm import (
     keys_written,
     write_options_offset,
 )
+from anchor.node.requests.blocking import BlockingCalls, execute
+from anchor.node.requests.request import Read, Txn, Write, WriteAll
 from anchor.replica.errors import PermissionsChanged
 from anchor.security.access_policy import AccessPolicy, current_caller
 from anchor.security.permissions import (
@@ -57,9 +62,7 @@ if TYPE_CHECKING:
         KeyRange,
         KeyValue,
         ListQuery,
-        Result,
         SessionInfo,
-        SessionResult,
     )
     from anchor.node.consistency import Consistency
     from anchor.node.events import Events
@@ -67,10 +70,10 @@ if TYPE_CHECKING:
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.listing import KeyPage, LockPage
+    from anchor.node.requests.request import OnDone, Request
     from anchor.security.access_policy import AccessRecords, Policy
 
     _T = TypeVar("_T")
-    _Authorized = TypeVar("_Authorized")
 
 # Bound once, because on the hot path the attribute lookup costs as much as the call.
 _get_caller = current_caller.get
@@ -97,7 +100,12 @@ def with_authorization(
     )
 
 
-class AuthorizedStore:
+def _spawn(task: Callable[[], None]) -> None:
+    """Run a task on a new greenlet with the current caller. ``gevent.spawn`` costs more."""
+    spawn_raw(copy_context().run, task)
+
+
+class AuthorizedStore(BlockingCalls):
     """An :class:`anchor.api.store.Store` that enforces the current caller's permissions."""
 
     def __init__(
@@ -112,27 +120,72 @@ class AuthorizedStore:
         self.user_admin = user_admin
         self.authorizer = self._authorizer = authorizer
         self._records = authorizer.access.records
-        self._read, self._write = store.read, store.write  # bound once for the hot path
         self._authorized_watches = AuthorizedWatches(store, authorizer)
         self._ownership = SessionOwnership(store, authorizer)
 
-    # ----------------------------------------------------------------- reads
+    # ----------------------------------------------------------------- submitted requests
 
-    def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        """Read a key. An empty key only waits for the latest state and needs no permission."""
-        if not key:
-            self._read(key, consistency, timeout_seconds)
-            return None
-        # Hot path: an inlined form of ``check_reads``.
-        caller, records = _get_caller(), self._records
-        version = records.access_version
-        if caller.version != version or not key.startswith(caller.reads):
-            self._authorizer.check_reads(single_key_range(key))
-        result = self._read(key, consistency, timeout_seconds)
-        # Not ``caller.version``: a concurrent request of the same caller may have refreshed it.
-        if version != records.access_version:
-            self._authorizer.check_reads(single_key_range(key))
-        return result
+    def submit(self, request: Request, on_done: OnDone) -> None:
+        """Authorize a request and pass it on. ``on_done`` runs in the caller's context.
+
+        The full check may have to wait for the leader, so it runs on a greenlet of its own.
+        """
+        if self._is_known_allowed(request):
+            self._forward(request, on_done)
+        else:
+            _spawn(partial(self._authorize_and_submit, request, on_done))
+
+    def _is_known_allowed(self, request: Request) -> bool:
+        """Whether the caller's cached prefixes allow a read or write of one key."""
+        caller = _get_caller()
+        is_current = caller.version == self._records.access_version
+        if isinstance(request, Read):  # A barrier read returns no data and needs no permission.
+            return not request.key or (is_current and request.key.startswith(caller.reads))
+        if not (isinstance(request, Write) and request.key is not None and is_current):
+            return False
+        command = request.command
+        has_no_options = len(command) == 2 + command[1]  # recognizes only short commands
+        return request.key.startswith(caller.writes) and (
+            has_no_options
+            or self._ownership.is_known_allowed(caller, command[write_options_offset(command) :])
+        )
+
+    def _forward(self, request: Request, on_done: OnDone) -> None:
+        version = self._records.access_version
+        run: Callable[..., None] = copy_context().run
+        self._store.submit(request, partial(run, self._recheck, request, on_done, version))
+
+    def _recheck(self, request: Request, on_done: OnDone, version: int, outcome: object) -> None:
+        """Complete a forwarded request, unless a change of permissions has overtaken it."""
+        if isinstance(request, Read):
+            # Not ``caller.version``: a concurrent request of the same caller may have refreshed it.
+            has_changed = version != self._records.access_version
+            is_outdated = has_changed and request.key and not self._authorizer.may_read(request.key)
+        else:
+            is_outdated = isinstance(outcome, PermissionsChanged)
+        if is_outdated:
+            _spawn(partial(self._authorize_and_submit, request, on_done, is_retry=True))
+        else:
+            on_done(outcome)
+
+    def _authorize_and_submit(
+        self, request: Request, on_done: OnDone, *, is_retry: bool = False
+    ) -> None:
+        """Run the full check, which blocks the greenlet, and then the request."""
+        run_on_loop: Callable[..., object] = get_hub().loop.run_callback
+        complete = partial(run_on_loop, copy_context().run, on_done)
+        try:
+            if isinstance(request, Read):
+                self._authorizer.check_reads(single_key_range(request.key))
+                self._forward(request, on_done)
+                return
+            if is_retry:
+                self._authorizer.catch_up()
+            complete(self._write_authorized(request))
+        except Exception as error:  # noqa: BLE001 - it is the request's outcome
+            complete(error)
+
+    # ----------------------------------------------------------------- other reads
 
     def _read_authorized(self, key_range: KeyRange, read: Callable[[], _T]) -> _T:
         """Call ``read``, authorizing the key range before and, if necessary, afterwards."""
@@ -225,32 +278,19 @@ class AuthorizedStore:
 
     # ----------------------------------------------------------------- writes
 
-    def write(
-        self, command: bytes, key: bytes | None, timeout_seconds: float
-    ) -> Result | SessionResult:
-        """Apply a write to ``key``, or another command if ``key`` is None."""
-        if key is None:
-            return self._write_authorized(
-                partial(self._authorize_command, command),
-                lambda checked: self._write(checked, None, timeout_seconds),
-                timeout_seconds,
-            )
-        caller = _get_caller()
-        may_write = caller.version == self._records.access_version and key.startswith(caller.writes)
-        has_no_options = len(command) == 2 + command[1]  # recognizes only short commands
-        if may_write and (
-            has_no_options
-            or self._ownership.is_known_allowed(caller, command[write_options_offset(command) :])
-        ):
-            try:
-                return self._write(command, key, timeout_seconds)
-            except PermissionsChanged:
-                self._authorizer.catch_up()
-        return self._write_authorized(
-            partial(self._authorize_write, command, key),
-            lambda checked: self._write(checked, key, timeout_seconds),
-            timeout_seconds,
-        )
+    def _authorized(self, request: Request, check: RequestCheck) -> Request:
+        """Return a write request as the caller may submit it; raises NodeError if it is denied."""
+        if isinstance(request, Write) and request.key is not None:
+            command = self._authorize_write(request.command, request.key, check)
+            return request._replace(command=command)
+        if isinstance(request, Write | Txn):
+            return request._replace(command=self._authorize_command(request.command, check))
+        if not isinstance(request, WriteAll):
+            raise TypeError(f"a {type(request).__name__} has no single caller to authorize")
+        permissions = self._authorizer.permissions()
+        if permissions is None or permissions.writes != (ALL_KEYS,):
+            self._authorizer.check_writes(*map(single_key_range, keys_written(request.commands)))
+        return request._replace(commands=[*map(check.check_write, request.commands)])
 
     def _authorize_write(self, command: bytes, key: bytes, check: RequestCheck) -> bytes:
         """Return the write as the caller may apply it; raises NodeError if it is denied."""
@@ -261,12 +301,7 @@ class AuthorizedStore:
                 self._authorizer.check_reads(single_key_range(key), reason=_BY_CONDITION)
         return check.check_write(command)
 
-    def _write_authorized(
-        self,
-        authorize: Callable[[RequestCheck], _Authorized],
-        write: Callable[[_Authorized], _T],
-        timeout_seconds: float,
-    ) -> _T:
+    def _write_authorized(self, request: Request) -> object:
         """Authorize and write, retrying until the timeout if this node's state was stale.
 
         The state was stale if permissions changed during the write, or if a session named only by
@@ -276,14 +311,14 @@ class AuthorizedStore:
         Raises ``PermissionsChanged`` if permissions keep changing faster than a write reaches the
         leader.
         """
-        deadline = time.monotonic() + timeout_seconds
+        deadline = time.monotonic() + request.timeout_seconds
         while True:
             version, check = self._records.access_version, self._ownership.begin_request()
-            checked = authorize(check)
+            checked = self._authorized(request, check)
             if version != self._records.access_version:  # some checks used older permissions
                 continue
             try:
-                result = write(checked)
+                result = execute(self._store, checked)
             except PermissionsChanged:
                 if time.monotonic() >= deadline:
                     raise
@@ -292,28 +327,6 @@ class AuthorizedStore:
                 if not was_stale or time.monotonic() >= deadline:
                     return result
             self._authorizer.catch_up()
-
-    def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
-        def authorize_all(check: RequestCheck) -> list[bytes]:
-            permissions = self._authorizer.permissions()
-            if permissions is None or permissions.writes != (ALL_KEYS,):
-                self._authorizer.check_writes(*map(single_key_range, keys_written(commands)))
-            return [*map(check.check_write, commands)]
-
-        return self._write_authorized(
-            authorize_all,
-            lambda checked: self._store.write_all(checked, timeout_seconds),
-            timeout_seconds,
-        )
-
-    def transact(
-        self, command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
-    ) -> Result | SessionResult:
-        return self._write_authorized(
-            partial(self._authorize_command, command),
-            lambda checked: self._store.transact(checked, keys, timeout_seconds),
-            timeout_seconds,
-        )
 
     def _authorize_command(self, encoded: bytes, check: RequestCheck) -> bytes:
         """Return any other command as the caller may apply it; raises NodeError if denied."""

@@ -6,6 +6,7 @@ be newer than its local state.
 
 from __future__ import annotations
 
+from contextvars import Context
 from typing import TYPE_CHECKING
 
 from anchor.api.auth.audit import AuditLog
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
     from anchor.api.net.grpc_socket import GrpcSocket as Line
     from anchor.api.store import Store
     from anchor.fsm import KeyRange
-    from anchor.security.access_policy import Caller
 
 
 # Bound once, because on the hot path the attribute lookup costs as much as the call.
@@ -125,13 +125,18 @@ class Authorizer:
                 action=action,
             )
 
-    def authorize_key_locally(
-        self, token: bytes | None, cert_user: str, key: bytes, *, writes: bool
-    ) -> Caller | None:
-        """Return the caller if local state lets it read (or write) the key; otherwise None."""
+    def context_of(self, token: bytes | None, cert_user: str, host: str) -> Context | None:
+        """Return a context whose caller is this client, for a request without a greenlet.
+
+        Returns None unless local state knows the user, because deciding that may block.
+        """
         caller = self.access.caller(token, cert_user)
-        prefixes = caller.writes if writes else caller.reads
-        return caller if caller.name and key.startswith(prefixes) else None
+        if not caller.name or caller.permissions is None:
+            return None
+        context = Context()
+        context.run(current_caller.set, caller)
+        context.run(client_address.set, host)
+        return context
 
     def permissions(self) -> Permissions | None:
         """Return the current caller's permissions according to local state."""

@@ -22,8 +22,8 @@ Rules
 =====
 
 1. **When in doubt, hand off.** Whatever a frontend cannot do, or would have to deny, raises
-   ``Elsewhere``, and the main process serves the request from the beginning. It must therefore be
-   raised before anything is written.
+   ``NeedsMainProcess``, and the main process serves the request from the beginning. It must
+   therefore be raised before anything is written.
 2. **State precedes responses.** The node's state (leader, applied index, access records) is sent
    before the first response that may depend on it.
 3. **A write is sent once.** If the main process exits, the outcome of the write is unknown.

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.api.frontend.workers import FrontendWorker
-from anchor.api.server.application import NodeArbiter
+from anchor.api.ipc.process_table import FrontendTable
+from anchor.api.server.arbiter import NodeArbiter
 
 if TYPE_CHECKING:
-    from anchor.api.ipc.process_table import FrontendTable
+    from collections.abc import Callable
+
     from anchor.api.server.application import NodeApplication
+
+
+def arbiter_for(frontend_count: int) -> Callable[[NodeApplication], NodeArbiter]:
+    """Return the ``arbiter`` argument of ``serve`` for a node with this many frontends."""
+    return partial(FrontendArbiter, count=frontend_count) if frontend_count else NodeArbiter
 
 
 class FrontendArbiter(NodeArbiter):
@@ -18,8 +26,9 @@ class FrontendArbiter(NodeArbiter):
     If the main process exits, all processes do.
     """
 
-    def __init__(self, app: NodeApplication, frontends: FrontendTable) -> None:
-        self._frontends = frontends
+    def __init__(self, app: NodeApplication, count: int) -> None:
+        self._frontends = FrontendTable(count)
+        app.add_frontends(self._frontends)
         self._main_pid = 0
         super().__init__(app)
 
@@ -28,7 +37,7 @@ class FrontendArbiter(NodeArbiter):
         if not self._main_pid:
             self._main_pid = self.spawn_worker()
         while (slot := self._frontends.free_slot(self.WORKERS)) is not None:
-            self.worker_class = type("FrontWorker", (FrontendWorker,), {"place": slot})
+            self.worker_class = type("FrontendWorker", (FrontendWorker,), {"slot": slot})
             self._frontends.record_start(self.spawn_worker(), slot)
 
     def on_worker_exit(self, pid: int, status: int) -> None:

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, NoReturn, cast
 from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.user_admin import UserAdmin
-from anchor.api.frontend.remote_store import Elsewhere
+from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.security.access_policy import AccessPolicy, Policy
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.frontend.remote_store import FrontStore
+    from anchor.api.frontend.remote_store import RemoteStore
     from anchor.api.store import Store
     from anchor.fsm import KeyRange
 
@@ -28,11 +28,11 @@ class FrontendAuthorizer(Authorizer):
     def _confirm_or_deny(
         self, _allows: Callable[..., bool], description: str, *_ranges: KeyRange, action: str = ""
     ) -> NoReturn:
-        raise Elsewhere(action or description)
+        raise NeedsMainProcess(action or description)
 
 
 def with_frontend_authorization(
-    remote_store: FrontStore, timeout_seconds: float
+    remote_store: RemoteStore, timeout_seconds: float
 ) -> AuthorizedStore:
     """Wrap the store of a frontend with authorization.
 

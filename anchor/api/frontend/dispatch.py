@@ -6,8 +6,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from anchor.api.frontend import balancing
-from anchor.api.frontend.remote_store import Elsewhere
 from anchor.api.http.fast_parser import GATEWAY_PREFIX
+from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.ipc.tls_relay import Relays
 from anchor.api.net.connections import NEVER, Connection
 from anchor.api.server.dispatch import Dispatcher
@@ -19,8 +19,7 @@ if TYPE_CHECKING:
     from anchor.api.ipc.fd_passing import Handoff, HandoffSocket
     from anchor.api.net.connections import Connections
     from anchor.api.net.shared_counters import SharedConnections
-    from anchor.api.net.tls_accept import TlsAcceptor
-    from anchor.api.server.callback_path import Server
+    from anchor.api.server.context import ServerContext
     from anchor.api.server.dispatch import GunicornWorker
     from anchor.etcd.grpc import GrpcServer
 
@@ -31,12 +30,12 @@ class FrontendDispatcher(Dispatcher):
     def __init__(
         self,
         worker: GunicornWorker,
+        context: ServerContext,
         connections: SharedConnections,
         grpc_server: GrpcServer,
-        tls_acceptor: TlsAcceptor | None,
         handoff_socket: HandoffSocket,
     ) -> None:
-        super().__init__(worker, connections, grpc_server, tls_acceptor)
+        super().__init__(worker, context, connections, grpc_server)
         self._shared, self._shared_counters = connections, connections.shared
         self._handoff_socket = handoff_socket
         self._relays = Relays(handoff_socket)
@@ -51,22 +50,14 @@ class FrontendDispatcher(Dispatcher):
         else:
             super().serve(listener, client, address)
 
-    def serve_together(self, server: Server, *, only_raw: bool = False) -> None:
-        """Do so, but let greenlets look now and then who should be the owner's."""
-        super().serve_together(server, only_raw=only_raw)
-        take = self._take
-        assert take is not None  # noqa: S101 - it was just made
-
-        def take_most(connection: Connection, received: bytes) -> bool:
-            check_due = (connection.request_count + 1) % balancing.CHECK_EVERY_REQUESTS == 0
-            return not (check_due and balancing.has_few_clients(self._shared_counters)) and take(
-                connection, received
-            )
-
-        self._take = take_most
+    def _submit_from_loop(self, connection: Connection, data: bytes) -> bool:
+        is_due = (connection.request_count + 1) % balancing.CHECK_EVERY_REQUESTS == 0
+        if is_due and balancing.has_few_clients(self._shared_counters):
+            return False  # the greenlet offers the connection to the main process
+        return super()._submit_from_loop(connection, data)
 
     def _offer(self, connection: Connection, received: bytes | None = None) -> bool:
-        """Hand a connection to the main process if few clients are active and that does not block."""
+        """Hand a connection to the main process if few clients are active. Never blocks."""
         if self._shared.offered >= balancing.FEW_CLIENTS or not balancing.has_few_clients(
             self._shared_counters
         ):
@@ -90,7 +81,7 @@ class FrontendDispatcher(Dispatcher):
             buffer = self._await_body(connection, buffer, end)
         try:
             return super()._serve_fast(connection, buffer, head)
-        except Elsewhere:
+        except NeedsMainProcess:
             connection.release_body()
             return self._hand_off(connection, buffer, pinned=True)
 
@@ -102,7 +93,7 @@ class FrontendDispatcher(Dispatcher):
     def _hand_off(
         self, connection: Connection, buffer: bytes, *, pinned: bool = False
     ) -> bytes | None:
-        """Hand the connection and its unprocessed bytes to the main process; ``pinned``: for good."""
+        """Hand the connection and its unread bytes to the main process; ``pinned``: for good."""
         connection.request_count -= 1
         if connection.is_tls:
             return self._relays.serve(connection, buffer, pinned=pinned)
@@ -145,16 +136,22 @@ class MainDispatcher(Dispatcher):
     def __init__(
         self,
         worker: GunicornWorker,
+        context: ServerContext,
         connections: SharedConnections,
         grpc_server: GrpcServer,
-        tls_acceptor: TlsAcceptor | None = None,
     ) -> None:
-        super().__init__(worker, connections, grpc_server, tls_acceptor)
+        super().__init__(worker, context, connections, grpc_server)
         self._shared_counters = connections.shared
         self._handed_off: set[HandedOffConnection] = set()
 
-    def serve_together(self, others: Server, *, only_raw: bool = False) -> None:
-        """Leave that to front processes: they have most requests for single keys."""
+    def _submit_from_loop(self, connection: Connection, data: bytes) -> bool:
+        assert isinstance(connection, HandedOffConnection)  # noqa: S101 - narrows the type
+        is_due = (connection.single_key_requests + 1) % balancing.HAND_BACK_AFTER_REQUESTS == 0
+        if is_due and self._should_hand_back(connection):
+            return False  # the greenlet hands the connection back
+        is_submitted = super()._submit_from_loop(connection, data)
+        connection.single_key_requests += is_submitted
+        return is_submitted
 
     def take_over(
         self, listener: socket.socket, handoff: Handoff, handoff_socket: HandoffSocket

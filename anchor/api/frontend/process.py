@@ -13,16 +13,17 @@ from gevent.event import Event
 
 from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.frontend.authorizer import with_frontend_authorization
-from anchor.api.frontend.callback_path import FrontAmongOthers
 from anchor.api.frontend.dispatch import FrontendDispatcher
-from anchor.api.frontend.remote_store import Elsewhere, FrontStore
+from anchor.api.frontend.remote_store import RemoteStore
 from anchor.api.ipc.channel import Channel
+from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.ipc.fd_passing import HandoffSocket, send_files
 from anchor.api.ipc.process_table import ORPHANED_STATUS
 from anchor.api.kv.single_key import KeyValues
 from anchor.api.net.connections import SWEEP_SECONDS
 from anchor.api.net.request_counters import RequestCounters
 from anchor.api.net.shared_counters import SharedConnections
+from anchor.api.server.context import ServerContext
 from anchor.api.server.worker import GIL_SWITCH_SECONDS, POLL_SECONDS, STOP_SECONDS
 from anchor.system import aligned_timers, gc_tuning
 from anchor.system.process_exit import exit_immediately
@@ -30,9 +31,10 @@ from anchor.system.process_exit import exit_immediately
 if TYPE_CHECKING:
     from collections.abc import MutableSequence
 
-    from anchor.api.frontend.workers import FrontendWorker
+    from anchor.api.etcd_gateway import UnaryGateway
     from anchor.api.http.responses import Response
     from anchor.api.net.tls_accept import TlsAcceptor
+    from anchor.api.server.worker import NodeWorker
     from anchor.api.store import Store
     from anchor.etcd.grpc import GrpcServer
 
@@ -42,12 +44,9 @@ _log = logging.getLogger("anchor.api")
 class FrontendKeyValues(KeyValues):
     """Serves single keys, and lets hand-offs to the main process propagate."""
 
-    def _revision_read(self) -> int:
-        return cast("FrontStore", self._node).revision_read
-
     def refuse(self, error: Exception) -> Response:
-        """Convert an exception to a response, but re-raise ``Elsewhere``."""
-        if isinstance(error, Elsewhere):
+        """Convert an exception to a response, but re-raise ``NeedsMainProcess``."""
+        if isinstance(error, NeedsMainProcess):
             raise error
         return super().refuse(error)
 
@@ -55,13 +54,13 @@ class FrontendKeyValues(KeyValues):
 class FrontendProcess:
     """One front-end process."""
 
-    def __init__(self, worker: FrontendWorker) -> None:
+    def __init__(self, worker: NodeWorker, slot: int) -> None:
         self._worker = worker
         frontends = worker.app.frontends
         assert frontends is not None  # noqa: S101 - narrows the type
         self._shared_counters, self._row = (
             frontends.shared_counters,
-            frontends.shared_counters.frontends[worker.slot],
+            frontends.shared_counters.frontends[slot],
         )
         channel, remote_channel = socket.socketpair()
         handoff_socket, remote_handoff_socket = socket.socketpair(
@@ -74,13 +73,13 @@ class FrontendProcess:
                 [remote_channel.fileno(), remote_handoff_socket.fileno()],
             )
         self._channel, self._handoff_socket = Channel(channel), HandoffSocket(handoff_socket)
-        self._store = FrontStore(self._channel)
+        self._store = RemoteStore(self._channel)
 
     def run(self) -> None:
         """Wait until the node has started, then serve until signalled to stop."""
         gc_tuning.freeze_and_enable()
         worker, has_state = self._worker, Event()
-        self._store.when_told = has_state.set
+        self._store.on_state = has_state.set
         gevent.spawn(self._listen)
         while not has_state.wait(POLL_SECONDS):
             worker.notify()
@@ -92,37 +91,39 @@ class FrontendProcess:
             worker.notify()
             self._row.set_cpu_seconds(time.process_time())
             gevent.sleep(aligned_timers.until(POLL_SECONDS))
-        worker.stop_serving(servers, time.monotonic() + STOP_SECONDS)
+        for server in servers:
+            server.close()
+        worker.drain(time.monotonic() + STOP_SECONDS)
 
     def _listen(self) -> None:
         """Process the main process's messages. If it disconnects outside a shutdown, exit."""
         try:
-            self._channel.listen(self._store.hear)
+            self._channel.listen(self._store.on_message)
         except Exception as error:  # noqa: BLE001 - without the channel, clients would wait for ever
             _log.error("invalid message from the main process: %r", error, exc_info=error)
         if self._worker.alive:
             exit_immediately(ORPHANED_STATUS)
-        self._store.end()
+        self._store.close()
 
     def _prepare(self) -> None:
         worker = self._worker
-        app, limits, tls_acceptor = worker.app, worker.app.limits, worker.app.security.tls_acceptor
+        limits, tls_acceptor = worker.app.limits, worker.app.security.tls_acceptor
         store = cast("Store", self._store)
-        if self._store.judges:
+        if self._store.authorizes:
             store = with_frontend_authorization(self._store, limits.request_timeout)
-        app.judge = store.authorizer if isinstance(store, AuthorizedStore) else None
-        app.key_values = FrontendKeyValues(store, limits)
-        app.traffic = RequestCounters()
-        app.traffic.by_status = cast("MutableSequence[int]", self._row.by_status)
-        app.calls = None  # type: ignore[assignment] # the owner has them, and the door
+        authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
+        counters = RequestCounters()
+        counters.by_status = cast("MutableSequence[int]", self._row.by_status)
+        # etcd's API is served by the main process.
+        gateway, grpc_server = cast("UnaryGateway", None), cast("GrpcServer", None)
+        key_values = FrontendKeyValues(store, limits)
+        context = ServerContext(store, authorizer, tls_acceptor, key_values, gateway, counters)
         limits = limits.shared_by(len(self._shared_counters.frontends))
         connections = SharedConnections(limits, self._shared_counters, self._row)
         dispatcher = FrontendDispatcher(
-            worker, connections, cast("GrpcServer", None), tls_acceptor, self._handoff_socket
+            worker, context, connections, grpc_server, self._handoff_socket
         )
         worker.dispatcher = dispatcher
-        # Who wants a document may have to wait for more than the record.
-        dispatcher.serve_together(FrontAmongOthers(self._store), only_raw=True)
         gevent.spawn(connections.sweep_forever)
         gevent.spawn(dispatcher.refresh_date)
         gevent.spawn(self._take_back, dispatcher)

@@ -1,158 +1,118 @@
-"""The node as a front process sees it: what single keys need of it, gathered into batches."""
+"""The node as a frontend sees it: ``submit`` sends requests to the main process in batches."""
 
 from __future__ import annotations
 
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from gevent import get_hub, getcurrent
+
 from anchor.api.frontend.batcher import Batcher
 from anchor.api.frontend.batches import ReadBatch, WriteBatch
-from anchor.api.ipc.errors import decode_error
-from anchor.fsm import Expiry, KeyValue, SessionInfo, decode_value, result_from_fields
+from anchor.api.ipc.errors import NeedsMainProcess, decode_error
+from anchor.fsm import FsmError, SessionInfo, decode_value, result_from_fields
 from anchor.node.consistency import Consistency
-from anchor.node.sync import Waiter, answered, hurry_if_alone
+from anchor.node.requests.blocking import BlockingCalls
+from anchor.node.requests.completions import CompletionQueue, PendingRequest, call_back
+from anchor.node.requests.request import NOT_READ, Read, Write
+from anchor.node.sync import Waiter
 from anchor.replica.errors import CommitUnknown, PermissionsChanged, Stopping
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from anchor.api.ipc.channel import Channel
-    from anchor.fsm import Result, ResultFields
-    from anchor.replica.writes import Pending
+    from anchor.fsm import Expiry, ResultFields
+    from anchor.node.requests.request import OnDone, Request
 
-WRITE, READ, ASK = range(3)
-"""What a front process says; the first thing after that is the message's number."""
-STATE, ACCESS, DONE, FOUND, TOLD = range(5)
-"""What the owner says: how the node is, who may do what, and answers by these numbers."""
-
-NOT_READ = False
-"""Stands for a record that did not fit into its batch. The owner serves that request itself."""
+WRITE, READ, QUERY = range(3)
+"""The kinds of a frontend's messages. The second field of each is its number."""
+STATE, ACCESS, WRITE_RESULT, READ_RESULT, QUERY_RESULT = range(5)
+"""The kinds of the main process's messages. A result repeats the number of its request."""
 
 CONSISTENCIES = tuple(Consistency)
-_PLACES = {consistency: place for place, consistency in enumerate(CONSISTENCIES)}
+_CONSISTENCY_INDEXES = {consistency: index for index, consistency in enumerate(CONSISTENCIES)}
+_STOPPING = "the node is stopping; nothing was done"
 
 
-class Elsewhere(Exception):  # noqa: N818 - named for what it is
-    """The owner has to do this, from the beginning. Nothing was written."""
-
-
-class Records:
-    """The access records, as the owner told them last."""
+class AccessRecordsCopy:
+    """The access records that the main process has sent last."""
 
     def __init__(self) -> None:
         self.access_version = 0
-        self._records: Mapping[bytes, bytes] = {}
+        self.records: Mapping[bytes, bytes] = {}
 
     def access(self) -> Mapping[bytes, bytes]:
-        """Give all of them by their names."""
-        return self._records
-
-    def change(self, version: int, records: Mapping[bytes, bytes]) -> None:
-        """Take new ones."""
-        self._records = records
-        self.access_version = version
+        """Return all records by name."""
+        return self.records
 
 
-class FrontStore:
-    """As much of an :class:`anchor.api.store.Store` as single keys need.
+class RemoteStore(BlockingCalls):
+    """The part of :class:`anchor.api.store.Store` that single-key requests need.
 
-    Whatever else is asked of it raises Elsewhere.
+    Any other attribute raises NeedsMainProcess.
     """
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
-        self.access_records = Records()
+        self.access_records = AccessRecordsCopy()
         self.when_rights_change: list[Callable[[], None]] = []
-        self.events = self.watches = None  # nothing that is answered here needs them
+        self.events = self.watches = None  # no request served here needs them
         self.cluster_id = self.member_id = ""
         self.leader_id: str | None = None
         self.term = self.applied_index = self.revision = self.compacted = 0
         self.speaks_sessions = self.speaks_history = False
-        self.judges = False  # its callers
-        self.when_told: Callable[[], None] = lambda: None  # how the node is
+        self.authorizes = False
+        self.on_state: Callable[[], None] = lambda: None  # called after each state message
         self._last_number = 0
         self._writes = Batcher(WriteBatch, self._send_writes)
         self._reads = Batcher(ReadBatch, self._send_reads)
-        self._written: dict[int, WriteBatch] = {}  # what has left, by its number
-        self._read: dict[int, ReadBatch] = {}
-        self._asked: dict[int, Waiter] = {}
-        self._is_over = False
-        self.revision_read = 0  # that the last read was as of
-        self.serves_one = False  # client: nobody else was answered together with it
-        self.greenlets_answered = 0  # so far
-        self._heard = self._state, self._access, self._done, self._found, self._told
+        self._sent_writes: dict[int, WriteBatch] = {}  # by message number
+        self._sent_reads: dict[int, ReadBatch] = {}
+        self._queries: dict[int, Waiter] = {}
+        self._completions = CompletionQueue(call_back)
+        self._is_closed = False
+        self._handlers = (
+            self._on_state, self._on_access, self._on_written, self._on_read, self._on_query_result,
+        )  # fmt: skip
 
     def __getattr__(self, name: str) -> NoReturn:
-        """Let the owner do what this cannot."""
-        raise Elsewhere(name)
+        """Leave everything else to the main process."""
+        raise NeedsMainProcess(name)
 
-    # ----------------------------------------------------------------- what is asked
+    # ----------------------------------------------------------------- requests
 
-    def write(self, command: bytes, key: bytes | None, timeout_seconds: float) -> Result:
-        """Have one serialized command applied, which writes a key; raises a NodeError."""
-        if key is None:
-            raise Elsewhere("write")
-        self._check()
-        waiter = Waiter(0)
-        self._writes.add(waiter, timeout_seconds, key, command)
-        result: Result = waiter.wait()
-        return result
-
-    def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        """Read a key as fresh as asked; None where it is not there. Raises a NodeError."""
-        self._check()
-        waiter = Waiter(0)
-        self._reads.add(waiter, (consistency, timeout_seconds), key)
-        record: bytes | tuple[Any, ...] | bool | None
-        # The owner may have said more meanwhile: then the state is newer than the record.
-        record, self.revision_read = waiter.wait()
-        if isinstance(record, bytes):
-            return decode_value(record)
-        if record is None:
-            return None
-        if isinstance(record, bool):
-            raise Elsewhere("read")
-        *fields, ending = record
-        return KeyValue._make((*fields, None if ending is None else Expiry(*ending)))
-
-    def write_for(
-        self, waiter: Pending, command: bytes, key: bytes, timeout_seconds: float
-    ) -> bool:
-        """Do what ``write`` does for somebody who is told the result; False if it is over."""
-        if not self._is_over:
-            self._writes.add(waiter, timeout_seconds, key, command)
-        return not self._is_over
-
-    def read_for(
-        self, waiter: Pending, key: bytes, consistency: Consistency, timeout_seconds: float
-    ) -> bool:
-        """Do what ``read`` does for somebody who is told the record; False if it is over."""
-        if not self._is_over:
-            self._reads.add(waiter, (consistency, timeout_seconds), key)
-        return not self._is_over
+    def submit(self, request: Request, on_done: OnDone) -> None:
+        """Add a read or write of one key to the next batch: see :mod:`anchor.node.requests`."""
+        pending = PendingRequest(request, on_done, self._completions)
+        if self._is_closed:
+            pending.resolve(Stopping(_STOPPING))
+        elif isinstance(request, Read):
+            self._reads.add(pending, request[1:], request.key)
+        elif isinstance(request, Write) and request.key is not None:
+            self._writes.add(pending, request.timeout_seconds, request.key, request.command)
+        else:
+            pending.resolve(NeedsMainProcess("submit"))
 
     def session(self, number: int) -> SessionInfo | None:
-        """Give the session that has this number."""
-        found = self._ask("session", number)
+        """Return the session with this number."""
+        found = self._query("session", number)
         return None if found is None else SessionInfo(*found)
 
     def seconds_left(self, ending: Expiry) -> float:
-        """Say in about how many seconds a key that has this ends."""
-        left: float = self._ask("seconds_left", tuple(ending))
-        return left
+        """Estimate the seconds until a key with this expiry is deleted."""
+        seconds: float = self._query("seconds_left", tuple(ending))
+        return seconds
 
-    def _ask(self, name: str, argument: object) -> Any:  # noqa: ANN401 - as the node has it
-        self._check()
+    def _query(self, name: str, argument: object) -> Any:  # noqa: ANN401 - depends on the query
+        if self._is_closed:
+            raise Stopping(_STOPPING)
+        if getcurrent() is get_hub():  # It cannot wait; the request is retried on a greenlet first.
+            raise NeedsMainProcess(name)
         number, waiter = self._next_number(), Waiter(0)
-        self._asked[number] = waiter
-        self._channel.send((ASK, number, name, argument))
+        self._queries[number] = waiter
+        self._channel.send((QUERY, number, name, argument))
         return waiter.wait()
-
-    # ----------------------------------------------------------------- how it leaves
-
-    def _check(self) -> None:
-        if self._is_over:
-            raise Stopping("the node is stopping; nothing was done")
 
     def _next_number(self) -> int:
         self._last_number += 1
@@ -161,86 +121,85 @@ class FrontStore:
     def _send_writes(self, timeout_seconds: float, writes: WriteBatch) -> None:
         version, number = self.access_records.access_version, self._next_number()
         writes.remaining = writes.count
-        self._written[number] = writes
+        self._sent_writes[number] = writes
         self._channel.send((WRITE, number, version, timeout_seconds, writes.commands))
         self._channel.flush()
 
     def _send_reads(self, kind: tuple[Consistency, float], reads: ReadBatch) -> None:
         consistency, timeout_seconds = kind
-        number = self._next_number()
-        self._read[number] = reads
-        self._channel.send((READ, number, _PLACES[consistency], timeout_seconds, [*reads.waiters]))
+        number, index = self._next_number(), _CONSISTENCY_INDEXES[consistency]
+        self._sent_reads[number] = reads
+        self._channel.send((READ, number, index, timeout_seconds, [*reads.waiters]))
         self._channel.flush()
 
-    # ----------------------------------------------------------------- what is heard
+    # ----------------------------------------------------------------- from the main process
 
-    def hear(self, kind: int, *said: Any) -> None:  # noqa: ANN401 - each kind has its own
-        """Take in what the owner says."""
-        self._heard[kind](*said)
+    def on_message(self, kind: int, *fields: Any) -> None:  # noqa: ANN401 - depends on the kind
+        """Process a message of the main process."""
+        self._handlers[kind](*fields)
 
-    def _state(self, *state: Any) -> None:  # noqa: ANN401 - see ``state_of``
+    def _on_state(self, *state: Any) -> None:  # noqa: ANN401 - see backend.py
         (
             self.applied_index, self.revision, self.leader_id, self.term, self.compacted,
             self.speaks_sessions, self.speaks_history, self.cluster_id, self.member_id,
-            self.judges,
+            self.authorizes,
         ) = state  # fmt: skip
-        self.when_told()
+        self.on_state()
 
-    def _access(self, version: int, records: Mapping[bytes, bytes]) -> None:
-        """Take new access records. What gathers was judged by the old ones: have it judged anew."""
+    def _on_access(self, version: int, records: Mapping[bytes, bytes]) -> None:
+        """Install new access records. The unsent writes must be authorized again."""
         for writes in self._writes.take_unsent().values():
-            writes.resolve(PermissionsChanged("rights have changed meanwhile; nothing was written"))
-        self.access_records.change(version, records)
+            writes.resolve(PermissionsChanged("permissions changed meanwhile; nothing was written"))
+        self.access_records.records, self.access_records.access_version = records, version
 
-    def _done(
-        self, number: int, group: int, place: int, outcomes: list[ResultFields | tuple[str, str]]
+    def _on_written(
+        self, number: int, group: int, start: int, outcomes: list[ResultFields | tuple[str, str]]
     ) -> None:
-        """Writes of a group, from this place on, were done, or were not."""
-        writes = self._written[number]
+        """Complete the writes of a group from position ``start`` on."""
+        writes = self._sent_writes[number]
         writes.remaining -= len(outcomes)
         if not writes.remaining:
-            del self._written[number]
+            del self._sent_writes[number]
             self._writes.completed(writes)
-        waiters = writes.waiters[group]
-        for waiter, outcome in zip(islice(waiters, place, None), outcomes, strict=False):
+        waiters = islice(writes.waiters[group], start, None)
+        for waiter, outcome in zip(waiters, outcomes, strict=False):
             is_result = len(outcome) > 2
             waiter.resolve(result_from_fields(outcome) if is_result else decode_error(outcome))  # type: ignore[arg-type]
-        self._hurry()
 
-    def _found(self, number: int, records: list[bytes | None] | tuple[str, str]) -> None:
-        """A batch of reads was answered."""
-        reads = self._read.pop(number)
+    def _on_read(self, number: int, records: list[Any] | tuple[str, str], revision: int) -> None:
+        """Complete a batch of reads with its records, or with an encoded error."""
+        reads = self._sent_reads.pop(number)
         self._reads.completed(reads)
         if isinstance(records, tuple):
             reads.resolve(decode_error(records))
-        else:
-            for waiters, record in zip(reads.waiters.values(), records, strict=True):
-                for waiter in waiters:
-                    waiter.resolve((record, self.revision))
-        self._hurry()
+            return
+        for waiters, record in zip(reads.waiters.values(), records, strict=True):
+            outcome: object
+            try:
+                outcome = (decode_value(record) if record else None), revision
+            except FsmError:  # The main process finds the corrupt record too, and stops.
+                outcome = None
+            if outcome is None or record is NOT_READ:
+                outcome = NeedsMainProcess("read")
+            for waiter in waiters:
+                waiter.resolve(outcome)
 
-    def _hurry(self) -> None:
-        if answered:
-            self.serves_one = len(answered) == 1
-            self.greenlets_answered += len(answered)
-            hurry_if_alone()
+    def _on_query_result(self, number: int, result: object) -> None:
+        self._queries.pop(number).resolve(result)
 
-    def _told(self, number: int, answer: object) -> None:
-        self._asked.pop(number).resolve(answer)
-
-    def end(self) -> None:
-        """Answer all who wait, as the owner is gone; nothing can be asked any more."""
-        self._is_over = True
-        nothing = Stopping("the node is stopping; nothing was done")
+    def close(self) -> None:
+        """Fail all pending and future requests, because the main process has exited."""
+        self._is_closed = True
+        stopping = Stopping(_STOPPING)
         unknown = CommitUnknown("the node stopped; whether the write was done is not known")
-        for writes in self._written.values():
+        for writes in self._sent_writes.values():
             writes.resolve(unknown)
         for writes in self._writes.take_unsent().values():
-            writes.resolve(nothing)
-        for reads in chain(self._reads.take_unsent().values(), self._read.values()):
-            reads.resolve(nothing)
-        for waiter in self._asked.values():
-            waiter.resolve(nothing)
-        self._written.clear()
-        self._read.clear()
-        self._asked.clear()
+            writes.resolve(stopping)
+        for reads in chain(self._reads.take_unsent().values(), self._sent_reads.values()):
+            reads.resolve(stopping)
+        for waiter in self._queries.values():
+            waiter.resolve(stopping)
+        self._sent_writes.clear()
+        self._sent_reads.clear()
+        self._queries.clear()

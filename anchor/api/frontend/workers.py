@@ -28,7 +28,7 @@ class MainWorker(NodeWorker):
     """
 
     def _create_connections(self) -> Connections:
-        counters = self.app.traffic.shared = self.app.shared_counters
+        counters = self.app.context.counters.shared = self.app.shared_counters
         return SharedConnections(self.app.limits, counters, counters.main)
 
     def _dispatcher_class(self) -> type[Dispatcher]:
@@ -38,12 +38,12 @@ class MainWorker(NodeWorker):
 
     def accept(self) -> list[Acceptor]:
         """Start listening for frontends instead of clients."""
-        from anchor.api.frontend.backend import Fronts  # noqa: PLC0415 - see above
+        from anchor.api.frontend.backend import Backend  # noqa: PLC0415 - see above
 
         assert self.app.frontends is not None  # noqa: S101 - narrows the type
-        self._frontends = Fronts(self.app.store, self.dispatcher, self.sockets[0])
-        gevent.spawn(self._frontends.listen, self.app.frontends.main_socket.detach())
-        gevent.spawn(self._frontends.keep_telling)
+        self._backend = Backend(self.app.context.store, self.dispatcher, self.sockets[0])
+        gevent.spawn(self._backend.listen, self.app.frontends.main_socket.detach())
+        gevent.spawn(self._backend.send_state_periodically)
         if self.app.security.tls_acceptor is not None:
             gevent.spawn(self._count_handshakes, self.app.security.tls_acceptor.failed_handshakes)
         return []
@@ -57,11 +57,11 @@ class MainWorker(NodeWorker):
             failed["client"] += total - counted
             counted = total
 
-    def _drain(self, deadline: float) -> None:
+    def drain(self, deadline: float) -> None:
         """Also wait for the frontends, which exit once they have responded to their clients."""
-        self._frontends.end_relays()
-        super()._drain(deadline)
-        while self._frontends.are_there and time.monotonic() < deadline:
+        self._backend.close_idle_relays()
+        super().drain(deadline)
+        while self._backend.has_frontends and time.monotonic() < deadline:
             gevent.sleep(0.01)
 
 
@@ -74,7 +74,7 @@ class FrontendWorker(NodeWorker):
         """Connect to the main process."""
         from anchor.api.frontend.process import FrontendProcess  # noqa: PLC0415 - see above
 
-        self._process = FrontendProcess(self)
+        self._process = FrontendProcess(self, self.slot)
 
     def run(self) -> None:
         """Wait until the node has started, then serve until signalled to stop."""
@@ -86,9 +86,3 @@ class FrontendWorker(NodeWorker):
         for server in servers:
             server.max_accept = 1
         return servers
-
-    def stop_serving(self, servers: list[Acceptor], deadline: float) -> None:
-        """Stop accepting connections and finish the pending requests."""
-        for server in servers:
-            server.close()
-        self._drain(deadline)

@@ -31,6 +31,10 @@ _OWN_CODES: dict[type[Exception], str] = {
 _BY_CODE |= {code: kind for kind, code in _OWN_CODES.items() if issubclass(kind, NodeError)}
 
 
+class NeedsMainProcess(Exception):  # noqa: N818 - it is a hand-off, not a failure
+    """A frontend cannot serve this request. Nothing was written; the main process takes over."""
+
+
 def encode_error(error: Exception) -> tuple[str, str]:
     """Return the error's code and message."""
     code = error.code if isinstance(error, NodeError) and error.code in _BY_CODE else NodeError.code

@@ -1,11 +1,11 @@
-"""Answers requests for single keys, ``/kv/{key}``, whichever path they come by."""
+"""The HTTP adapter for single keys, ``/kv/{key}``: decodes requests and encodes their outcomes."""
 
 from __future__ import annotations
 
 import logging
 import re
-from functools import lru_cache
-from typing import TYPE_CHECKING, TypeAlias
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.http.etags import parse_read_conditions
@@ -29,30 +29,33 @@ from anchor.api.kv.ttl import (
     parse_expiry,
 )
 from anchor.api.sessions import require_sessions
-from anchor.fsm import Result, Status, encode_delete, encode_lifetime, encode_put
+from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
+from anchor.node.requests.blocking import wait_for
+from anchor.node.requests.request import Read, Write
 from anchor.replica.errors import NodeError, Unauthenticated
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.http.etags import ReadConditions
-    from anchor.api.http.request_headers import ConditionHeaders, HeaderValues, WriteConditions
+    from anchor.api.http.request_headers import HeaderValues, WriteConditions
     from anchor.api.limits import Limits
     from anchor.api.store import Store
-    from anchor.fsm import KeyValue, Lifetime, SessionResult
+    from anchor.fsm import KeyValue, Lifetime, Result
 
 _log = logging.getLogger("anchor.api")
 
 METHODS = "GET, HEAD, PUT, POST, DELETE"
 
+_READS, _PUTS = frozenset((b"GET", b"HEAD")), frozenset((b"PUT", b"POST"))
 _CONSISTENCIES = {consistency.value.encode(): consistency for consistency in Consistency}
 _CONSISTENCY_LINES = {
     consistency: f"X-Consistency: {consistency.value}\r\n".encode() for consistency in Consistency
 }
 _RAW_LINE = b"Content-Type: application/octet-stream\r\n"
 _JSON_LINE = b"Content-Type: application/json\r\n"
-# The value and the document of it have one tag: what tells them apart is what was asked for.
+# The raw value and its JSON form share an ETag; the Accept header tells them apart.
 _READ_LINES = (
     b'%sCache-Control: no-store\r\nVary: Accept\r\nETag: "%d"\r\nX-Applied-Index: %d\r\n%s%s'
 )
@@ -61,74 +64,135 @@ _NOT_IN_A_HEADER = re.compile(r"[^\x21-\x7e]")
 
 
 Wanted: TypeAlias = "tuple[ReadConditions | None, bool, Consistency]"
-"""How a read is to be answered: on which conditions, whether as JSON, and how fresh it is."""
+"""How to respond to a read: its conditions, whether as JSON, and its consistency."""
+
+Encoder: TypeAlias = "Callable[[Any], Response]"
+"""Converts the outcome of a request, a result or an exception, to a response. Never raises."""
 
 
 class KeyValues:
-    """Reads and writes keys of a store on behalf of HTTP clients."""
+    """Serves ``/kv/{key}`` for both HTTP parsers."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
         self._store = store
-        # What all answers say of the node is no secret, and asked for with each: without a detour.
+        # The node's state in the response headers needs no authorization, so skip the wrapper.
         self._node = store.node if isinstance(store, AuthorizedStore) else store
-        self.judge = store.authorizer if isinstance(store, AuthorizedStore) else None
-        self.limits = limits
-        self.is_spoken = False  # once all members know of conditions, they do for good
+        self._authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
+        self._limits = limits
+        self._supports_conditions = False  # once all members do, that never changes
         self._leader: tuple[str | None, int] = (None, -1)
         self._revision = -1
         self._leader_lines = self._lines = b""
 
     def handle(
-        self,
-        method: bytes,
-        target: bytes,
-        asked: HeaderValues,
-        read_body: Callable[[], bytes],
+        self, method: bytes, target: bytes, options: HeaderValues, read_body: Callable[[], bytes]
     ) -> Response:
-        """Answer a request for a ``/kv/`` target in origin form; never raises.
-
-        ``read_body`` is called for a write whose target and fields make sense; it may raise a
-        Problem.
-        """
+        """Decode a request, wait for its outcome and return the response. Never raises."""
         consistency = None
         try:
-            asked_consistency, as_json, fields = asked
-            consistency = consistency_of(asked_consistency)
-            if method in {b"GET", b"HEAD"}:
-                return self._get(target, consistency, fields, as_json=as_json)
-            if method in {b"PUT", b"POST"}:
-                put = self._put_ending if b"?" in target else self._put
-                return put(target, fields, read_body)
-            if method == b"DELETE":
-                return self._delete(target, fields)
-            return self.refuse(method_not_allowed(method.decode("latin-1"), METHODS))
-        except Exception as error:  # noqa: BLE001 - whatever it is, it becomes an answer
-            if consistency is not None and method in {b"GET", b"HEAD"}:
+            consistency = consistency_of(options[0])
+            request, encode = self.decode(method, target, options, read_body)
+        except Exception as error:  # noqa: BLE001 - every error becomes a response
+            if consistency is not None and method in _READS:
                 return self.refuse_read(error, consistency)
             return self.refuse(error)
+        return encode(wait_for(self._store, request))
 
-    def answer_put(
-        self,
-        result: Result | SessionResult,
-        conditions: WriteConditions | None,
-        ends: Lifetime | None = None,
+    def decode(
+        self, method: bytes, target: bytes, options: HeaderValues, read_body: Callable[[], bytes]
+    ) -> tuple[Read | Write, Encoder]:
+        """Return the request to submit for a target in origin form, and its encoder.
+
+        ``read_body`` is called only for a valid put. Raises a Problem or a NodeError. This blocks
+        only until the node knows that the cluster supports the request's conditions or TTL.
+        """
+        header, as_json, fields = options
+        consistency, limits = consistency_of(header), self._limits
+        if method in _READS:
+            key = parse_key(target, limits.max_key_bytes)
+            wanted = None if fields is None else parse_read_conditions(fields), as_json, consistency
+            read = make_named_tuple(Read, (key, consistency, limits.request_timeout))
+            return read, partial(self._encode_read, key, wanted)
+        is_put, expiry = method in _PUTS, None
+        if not is_put and method != b"DELETE":
+            raise method_not_allowed(method.decode("latin-1"), METHODS)
+        if is_put and b"?" in target:
+            target, _, query = target.partition(b"?")
+            expiry = _expiry_in(query)
+            require_revisions(self._store, limits.request_timeout)
+        key = parse_key(target, limits.max_key_bytes)
+        conditions = None if fields is None else parse_write_conditions(fields)
+        if is_put:
+            value = read_body()
+            if len(value) > limits.max_value_bytes:
+                raise value_too_large(limits.max_value_bytes)
+            command = encode_put(key, value)
+        else:
+            command = encode_delete(key)
+        if conditions is not None or expiry is not None:
+            command = self._with_options(command, conditions, expiry)
+        write = make_named_tuple(Write, (command, key, limits.request_timeout))
+        return write, partial(self._encode_write, is_put, conditions, expiry)
+
+    def _with_options(
+        self, command: bytes, conditions: WriteConditions | None, expiry: Lifetime | None
+    ) -> bytes:
+        suffix = b"" if expiry is None else encode_lifetime(expiry)
+        if conditions is None:
+            return command + suffix
+        if not self._supports_conditions:
+            require_sessions(self._store, self._limits.request_timeout)
+            self._supports_conditions = True
+        return with_conditions(conditions, command, suffix)
+
+    def _encode_read(
+        self, key: bytes, wanted: Wanted, outcome: tuple[KeyValue | None, int] | Exception
     ) -> Response:
-        """Answer a write of a value that was applied; raises a Problem if it did nothing."""
-        if result.status is _IMPOSSIBLE and isinstance(result, Result):
-            raise attach_error(result.version, ends, self._store)
-        return self._written(result, conditions, tagged=True)
+        if isinstance(outcome, Exception):
+            return self.refuse_read(outcome, wanted[2])
+        try:
+            return self.answer_with(key, outcome[0], wanted, outcome[1])
+        except Exception as error:  # noqa: BLE001 - every error becomes a response
+            return self.refuse_read(error, wanted[2])
+
+    def _encode_write(
+        self,
+        is_put: bool,  # noqa: FBT001 - a keyword would slow down every write
+        conditions: WriteConditions | None,
+        expiry: Lifetime | None,
+        outcome: Result | Exception,
+    ) -> Response:
+        if isinstance(outcome, Exception):
+            return self.refuse(outcome)
+        _, _, mod_index, version, status, replayed, revision, _ = outcome
+        if is_put and status is _IMPOSSIBLE:
+            return self.refuse(attach_error(version, expiry, self._store))
+        if conditions is not None and status is not _DONE:
+            return self.refuse(result_to_problem(conditions, outcome, self._store))
+        more_lines = b'ETag: "%d"\r\n' % mod_index if is_put else b""
+        if replayed:
+            more_lines += REPLAYED_HEADER
+        headers = b"Content-Type: text/plain; charset=utf-8\r\n%sX-Applied-Index: %d\r\n%s" % (
+            more_lines,
+            self._node.applied_index,
+            self._state_lines(revision),
+        )
+        answer: Response = make_named_tuple(Response, (200, headers, b"OK"))
+        return answer
 
     def refuse_read(self, error: Exception, consistency: Consistency) -> Response:
-        """Do what ``refuse`` does, and say what was asked for."""
+        """Like ``refuse``, with the X-Consistency header."""
         answer = self.refuse(error)
         return answer._replace(headers=answer.headers + _CONSISTENCY_LINES[consistency])
 
     def refuse(self, error: Exception) -> Response:
-        """Turn an exception into an answer that gives nothing away but what it means."""
+        """Convert an exception to a response that reveals no internal details."""
         store = self._store
         problem = as_problem(error)
-        if self.judge is not None and self.judge.permissions() is None:
-            return problem.to_response(None)  # who is not known is told nothing of the cluster
+        if self._authorizer is not None and self._authorizer.permissions() is None:
+            return problem.to_response(
+                None
+            )  # an unauthenticated client learns nothing about the cluster
         answer = problem.to_response(store.leader_id)
         state = b"X-Applied-Index: %d\r\n%s" % (
             store.applied_index,
@@ -136,31 +200,12 @@ class KeyValues:
         )
         return answer._replace(headers=answer.headers + state)
 
-    def _get(
-        self,
-        target: bytes,
-        consistency: Consistency,
-        fields: ConditionHeaders | WriteConditions | None,
-        *,
-        as_json: bool,
-    ) -> Response:
-        store = self._store
-        key = parse_key(target, self.limits.max_key_bytes)
-        conditions = None if fields is None else parse_read_conditions(fields)
-        found = store.read(key, consistency, self.limits.request_timeout)
-        wanted = conditions, as_json, consistency
-        return self.answer_with(key, found, wanted, self._revision_read())
-
-    def _revision_read(self) -> int:
-        """Give the revision that the last read was as of."""
-        return self._node.revision
-
     def answer_with(
         self, key: bytes, found: KeyValue | None, wanted: Wanted, revision: int
     ) -> Response:
-        """Answer with what a key is, or was at a revision; raises a Problem if it is nothing."""
+        """Encode a key that was read at a revision. Raises a Problem for 404 and 412."""
         conditions, as_json, consistency = wanted
-        if found is None:  # RFC 9110 §13.2.1: whatever the conditions
+        if found is None:  # RFC 9110 §13.2.1: 404 takes precedence over conditions
             raise not_found("there is no such key")
         status, type_line, body = 200, _RAW_LINE, found.value
         if conditions is not None and not conditions.should_send(found.mod_index):
@@ -183,77 +228,8 @@ class KeyValues:
         answer: Response = make_named_tuple(Response, (status, headers, body))
         return answer
 
-    def _put_ending(
-        self,
-        target: bytes,
-        fields: ConditionHeaders | WriteConditions | None,
-        read_body: Callable[[], bytes],
-    ) -> Response:
-        path, _, query = target.partition(b"?")
-        ends = _ends_in(query)
-        if ends is None:
-            raise bad_request("give either ttl or session; a ? in a key is written %3F")
-        require_revisions(self._store, self.limits.request_timeout)
-        return self._put(path, fields, read_body, ends)
-
-    def _put(
-        self,
-        target: bytes,
-        fields: ConditionHeaders | WriteConditions | None,
-        read_body: Callable[[], bytes],
-        ends: Lifetime | None = None,
-    ) -> Response:
-        key = parse_key(target, self.limits.max_key_bytes)
-        conditions = None if fields is None else parse_write_conditions(fields)
-        value = read_body()
-        if len(value) > self.limits.max_value_bytes:
-            raise value_too_large(self.limits.max_value_bytes)
-        command = encode_put(key, value)
-        ending = b"" if ends is None else encode_lifetime(ends)
-        if conditions is not None:
-            self._check_spoken()
-            command = with_conditions(conditions, command, ending)
-        elif ending:
-            command += ending
-        result = self._store.write(command, key, self.limits.request_timeout)
-        return self.answer_put(result, conditions, ends)
-
-    def _delete(self, target: bytes, fields: ConditionHeaders | WriteConditions | None) -> Response:
-        key = parse_key(target, self.limits.max_key_bytes)
-        conditions = None if fields is None else parse_write_conditions(fields)
-        command = encode_delete(key)
-        if conditions is not None:
-            self._check_spoken()
-            command = with_conditions(conditions, command)
-        result = self._store.write(command, key, self.limits.request_timeout)
-        return self._written(result, conditions, tagged=False)
-
-    def _check_spoken(self) -> None:
-        if not self.is_spoken:
-            require_sessions(self._store, self.limits.request_timeout)
-            self.is_spoken = True
-
-    def _written(
-        self, result: Result | SessionResult, conditions: WriteConditions | None, *, tagged: bool
-    ) -> Response:
-        if not isinstance(result, Result):
-            raise TypeError(f"a write was answered {result}")
-        _, _, mod_index, _, status, replayed, revision, _ = result
-        if conditions is not None and status is not _DONE:
-            raise result_to_problem(conditions, result, self._store)
-        more_lines = b'ETag: "%d"\r\n' % mod_index if tagged else b""
-        if replayed:
-            more_lines += REPLAYED_HEADER
-        headers = b"Content-Type: text/plain; charset=utf-8\r\n%sX-Applied-Index: %d\r\n%s" % (
-            more_lines,
-            self._node.applied_index,
-            self._state_lines(revision),
-        )
-        answer: Response = make_named_tuple(Response, (200, headers, b"OK"))
-        return answer
-
     def _state_lines(self, revision: int) -> bytes:
-        """Give the lines about revision, leader and term: mostly those of the answer before."""
+        """Return the headers for the revision, leader and term, which are cached."""
         store = self._node
         leader = store.leader_id, store.term
         if leader != self._leader:
@@ -267,13 +243,16 @@ class KeyValues:
 
 
 @lru_cache(maxsize=1024)
-def _ends_in(query: bytes) -> Lifetime | None:
-    """Say when a key shall end by this query; who keeps keys alive asks for the same each time."""
-    return parse_expiry(parse_query(query, EXPIRY_PARAMETERS))
+def _expiry_in(query: bytes) -> Lifetime:
+    """Parse ``ttl`` or ``session``. It is cached because clients repeat the same query."""
+    expiry = parse_expiry(parse_query(query, EXPIRY_PARAMETERS))
+    if expiry is None:
+        raise bad_request("give either ttl or session; a ? in a key is written %3F")
+    return expiry
 
 
 def consistency_of(value: bytes | None) -> Consistency:
-    """Read the value of X-Consistency; raises a Problem."""
+    """Parse the value of X-Consistency. Raises a Problem."""
     if value is None:
         return Consistency.LINEARIZABLE
     try:
@@ -284,7 +263,7 @@ def consistency_of(value: bytes | None) -> Consistency:
 
 
 def as_problem(error: Exception) -> Problem:
-    """Say what an exception means to a client; one that nobody expected is logged."""
+    """Convert an exception to problem details, and log it if it is unexpected."""
     if isinstance(error, Problem):
         return error
     if isinstance(error, NodeError):
@@ -298,5 +277,5 @@ def as_problem(error: Exception) -> Problem:
 
 
 def value_too_large(max_value_bytes: int) -> Problem:
-    """Refuse a value over the limit."""
+    """Return the error for a value over the size limit."""
     return Problem(413, "value_too_large", f"a value may have at most {max_value_bytes} bytes")

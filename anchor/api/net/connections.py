@@ -29,7 +29,7 @@ from gevent.monkey import get_original
 
 from anchor.api.http.responses import Problem
 from anchor.api.net.body_budget import BodyBudget
-from anchor.system import aligned_timers, direct_switch
+from anchor.system import aligned_timers
 from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
     from greenlet import greenlet
 
+    from anchor.api.http.responses import Response
     from anchor.api.limits import Limits
     from anchor.etcd.grpc.socket_protocol import Flushable
     from anchor.security.tls import TlsStream
@@ -92,13 +93,7 @@ class Connections:
         connection.release_response()
 
     def flush_soon(self, connection: Flushable) -> None:
-        """Flush a connection at the end of this loop iteration, together with others.
-
-        If the client was the only one waiting, its response is sent immediately.
-        """
-        if direct_switch.is_called_for():
-            connection.flush()
-            return
+        """Flush a connection at the end of this loop iteration, together with others."""
         if not self._unflushed:
             get_hub().loop.run_callback(self._flush)
         self._unflushed.append(connection)
@@ -177,6 +172,7 @@ class Connection:
         "expired",
         "in_callback",
         "is_tls",
+        "large_response",
         "last_sent_at",
         "raw",
         "request_count",
@@ -201,11 +197,10 @@ class Connection:
         self.body_bytes = 0  # reserved for a large request body
         self.reserved_bytes = 0  # reserved for a large response
         self.last_sent_at = NEVER  # when the client last accepted part of a large response
-        self.request_count = self.swept_request_count = (
-            0  # request count: now, and at the last sweep
-        )
+        self.request_count = self.swept_request_count = 0  # now, and at the last sweep
         self.is_tls = False
         self.in_callback = False  # a callback is serving the request while the greenlet sleeps
+        self.large_response: Response | None = None  # that a callback left to the greenlet
         self._handler: Callable[[Connection, bytes], bool] | None = None
         self._reader: greenlet | None = None
         self._readable: Any = None
@@ -274,9 +269,7 @@ class Connection:
             background_send, self._background_send = self._background_send, None
             if not background_send.get():
                 raise ConnectionAbortedError("the client did not read its response")
-            self.sending = (
-                received == b""
-            )  # that was the last response; the client may still read it
+            self.sending = received == b""  # the client may still be reading its last response
         if received is not None:
             return received
         if not self.expired:
@@ -331,6 +324,11 @@ class Connection:
         """From the hub, make ``recv_next`` return these bytes, or read the socket if None."""
         if self._reader is not None:
             self._reader.switch(received)
+
+    def retry_on_greenlet(self, received: bytes) -> None:
+        """From the hub, leave a request that the handler has accepted to the greenlet after all."""
+        self.request_count -= 1
+        self.resume(received)
 
     def finish_request(self, payload: bytes, *, close: bool) -> None:
         """From the hub, send the response to an accepted request, then listen again or close."""

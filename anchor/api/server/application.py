@@ -10,29 +10,23 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-import signal
 import tempfile
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from gunicorn.app.base import BaseApplication
-from gunicorn.arbiter import Arbiter
-from gunicorn.errors import HaltServer
 from gunicorn.glogging import Logger
 
-from anchor.system import gc_tuning
+from anchor.api.server.arbiter import NodeArbiter
+from anchor.api.server.context import ServerContext
 from anchor.system.process_exit import exit_immediately
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable
 
-    from anchor.api.auth.authorizer import Authorizer
-    from anchor.api.etcd_gateway import UnaryGateway
     from anchor.api.http.origin_policy import OriginPolicy
     from anchor.api.ipc.process_table import FrontendTable
-    from anchor.api.kv.single_key import KeyValues
     from anchor.api.limits import Limits
-    from anchor.api.net.request_counters import RequestCounters
     from anchor.api.net.shared_counters import SharedCounters
     from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.store import Store
@@ -57,28 +51,25 @@ class ClientSecurity(NamedTuple):
     origin_policy: OriginPolicy | None = None
 
 
-def serve(  # noqa: PLR0913, PLR0917 - what a command line brings together
+def serve(  # noqa: PLR0913, PLR0917 - the settings of the command line
     limits: Limits,
     start_node: Callable[[], Store],
     listener: socket.socket,
     directory: str = "",
     security: ClientSecurity | None = None,
-    frontends: int = 0,
+    arbiter: Callable[[NodeApplication], NodeArbiter] = NodeArbiter,
 ) -> int:
     """Serve until stopped and return the exit status. Takes ownership of the bound socket.
 
-    ``directory`` must be writable; it is the last resort for temporary files.
+    ``directory`` must be writable; it is the last resort for temporary files. ``arbiter`` creates
+    the parent process; that of :mod:`anchor.api.frontend` adds front-end processes.
     """
     limits = raise_file_limit(limits)
     application = NodeApplication(
         limits, start_node, listener, directory, security or ClientSecurity()
     )
-    if frontends:
-        from anchor.api.ipc.process_table import FrontendTable  # noqa: PLC0415 - not all have them
-
-        application.add_frontends(FrontendTable(frontends))
     try:
-        application.run()
+        arbiter(application).run()
     except SystemExit as exit_error:
         return exit_error.code if isinstance(exit_error.code, int) else 1
     return 0
@@ -112,12 +103,8 @@ def raise_file_limit(limits: Limits) -> Limits:
 class NodeApplication(BaseApplication):  # type: ignore[misc]
     """The application that Gunicorn runs. Only the worker starts a node."""
 
-    store: Store
-    key_values: KeyValues
-    traffic: RequestCounters
+    context: ServerContext
     etcd: Service
-    calls: UnaryGateway
-    judge: Authorizer | None  # of its clients, if the store has one
     frontends: FrontendTable | None = None
 
     def __init__(
@@ -162,34 +149,23 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
             fatal(str(error) or type(error).__name__)
 
     def _load(self) -> object:
-        from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - Falcon: the worker's
+        from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - only in the worker
         from anchor.api.auth.authorized_store import AuthorizedStore  # noqa: PLC0415
         from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
         from anchor.api.kv.single_key import KeyValues  # noqa: PLC0415
         from anchor.api.net.request_counters import RequestCounters  # noqa: PLC0415
 
-        self.store = self._start_node()
-        self.judge = self.store.authorizer if isinstance(self.store, AuthorizedStore) else None
-        self.etcd = etcd_service(self.store, self.limits)
-        self.key_values = KeyValues(self.store, self.limits)
-        self.calls = UnaryGateway(self.etcd, self.key_values.refuse)
-        self.traffic = RequestCounters()
-        return create_app(
-            self.store,
-            self.limits,
-            self.key_values,
-            self.traffic,
-            self.etcd,
-            self.security.origin_policy,
+        store, limits, counters = self._start_node(), self.limits, RequestCounters()
+        authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
+        self.etcd = etcd_service(store, limits)
+        key_values = KeyValues(store, limits)
+        gateway = UnaryGateway(self.etcd, key_values.refuse)
+        self.context = ServerContext(
+            store, authorizer, self.security.tls_acceptor, key_values, gateway, counters
         )
-
-    def run(self) -> None:
-        if self.frontends is None:
-            NodeArbiter(self).run()
-        else:
-            from anchor.api.frontend.arbiter import FrontendArbiter  # noqa: PLC0415 - not all have them
-
-            FrontendArbiter(self, self.frontends).run()
+        return create_app(
+            store, limits, key_values, counters, self.etcd, self.security.origin_policy
+        )
 
 
 def temporary_directory(directory: str) -> str | None:
@@ -257,79 +233,3 @@ class QuietLogger(Logger):  # type: ignore[misc]
 
     def reopen_files(self) -> None:
         """Leave files to the application."""
-
-
-class NodeArbiter(Arbiter):  # type: ignore[misc]
-    """Gunicorn's parent process. It starts one worker and never restarts it."""
-
-    def __init__(self, app: NodeApplication) -> None:
-        self.is_stopping = False
-        self._survives_hangup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-        super().__init__(app)
-
-    def spawn_worker(self) -> int:
-        """Fork a worker. In the child, this never returns."""
-        parent = os.getpid()
-        gc_tuning.freeze_before_fork()
-        try:
-            pid: int = super().spawn_worker()
-        except SystemExit as exit_error:
-            if os.getpid() == parent:
-                raise
-            exit_immediately(exit_error.code if isinstance(exit_error.code, int) else 1)
-        gc_tuning.freeze_and_enable()
-        return pid
-
-    def reap_workers(self) -> None:
-        """Collect the exit status of the workers that have exited."""
-        for pid in list(self.WORKERS):
-            with contextlib.suppress(ChildProcessError):
-                exited, status = os.waitpid(pid, os.WNOHANG)
-                if not exited:
-                    continue
-                self.WORKERS.pop(pid).tmp.close()
-                self.on_worker_exit(pid, status)
-
-    def on_worker_exit(self, pid: int, status: int) -> None:
-        """Halt the parent if the worker exited unexpectedly."""
-        if not self.is_stopping:
-            code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else 1
-            raise HaltServer(_describe_exit(pid, status), code or 1)
-
-    def stop(self, graceful: bool = True) -> None:  # noqa: FBT001, FBT002 - Gunicorn's signature
-        """Stop the worker and wait for it."""
-        self.is_stopping = True
-        super().stop(graceful)
-
-    def halt(self, reason: str | None = None, exit_status: int = 0) -> NoReturn:
-        self.is_stopping = True
-        if reason:
-            self.log.critical(reason)
-        self.stop()
-        raise SystemExit(exit_status)
-
-    def handle_int(self) -> None:
-        """Shut down gracefully on Ctrl-C."""
-        raise StopIteration
-
-    handle_quit = handle_int
-
-    def handle_hup(self) -> None:
-        """Shut down when the terminal closes, unless started with nohup."""
-        if not self._survives_hangup:
-            raise StopIteration
-
-    def handle_ttin(self) -> None:
-        """Ignore the signal: the number of workers is fixed."""
-
-    handle_ttou = handle_winch = handle_usr1 = handle_usr2 = handle_ttin
-
-
-def _describe_exit(pid: int, status: int) -> str | None:
-    """Describe an unexpected exit; return None if the worker has logged the reason itself."""
-    if os.WIFSIGNALED(status):
-        name = signal.Signals(os.WTERMSIG(status)).name
-        return f"the node's process {pid} was ended by {name}; stopping"
-    if os.WEXITSTATUS(status) == 0:
-        return f"the node's process {pid} ended without being told to; stopping"
-    return None

@@ -1,10 +1,11 @@
-"""Serves a connection: one request after the other, each on the short path or on Gunicorn's.
+"""Serves a client connection, one request after another. The request decides which parser is used.
 
-A plain request (``anchor/api/http/fast_parser.py``) is answered right here, in one send. Anything else goes to Gunicorn's
-parser and Falcon, which get the bytes as if nobody had looked at them, and what follows them comes
-back. A connection that begins as HTTP/2 does is one of etcd's clients, and all of it is theirs.
-
-Where several clients ask for single keys at a time, none of this happens: ``callback_path.py``.
+- A request that the fast parser accepts (``http/fast_parser.py``) is decoded here. If it is for a
+  single key and has arrived whole, the event loop submits it and sends the response while the
+  connection's greenlet sleeps, which saves two greenlet switches. Otherwise that greenlet reads the
+  rest and waits for the outcome. Both use the same decoder, ``submit`` and encoder.
+- Any other HTTP/1 request goes, unconsumed, to Gunicorn's parser and Falcon.
+- A connection that starts with the HTTP/2 preface belongs to the gRPC server.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from anchor.api.http.fast_parser import (
     RequestHead,
     parse_head,
 )
+from anchor.api.http.key_path import KEY_PREFIX
 from anchor.api.http.responses import (
     Problem,
     Response,
@@ -38,6 +40,7 @@ from anchor.api.http.responses import (
     serialize_response,
 )
 from anchor.api.http.wsgi import CERT_USER, CONNECTION
+from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.net.body_limits import LimitedBody, ParserSource, parse_error_to_problem
 from anchor.api.net.chunked import ChunkedBody
 from anchor.api.net.connections import (
@@ -62,9 +65,8 @@ if TYPE_CHECKING:
     from gunicorn.http.message import Request
 
     from anchor.api.auth.authorizer import Authorizer
-    from anchor.api.net.tls_accept import TlsAcceptor
-    from anchor.api.server.application import NodeApplication
-    from anchor.api.server.callback_path import Server
+    from anchor.api.kv.single_key import Encoder
+    from anchor.api.server.context import ServerContext
     from anchor.etcd.grpc import GrpcServer
 
 _log = logging.getLogger("anchor.api")
@@ -100,7 +102,6 @@ _HEADER_NAMES = {
 class GunicornWorker(Protocol):
     """The part of Gunicorn's worker that is used here. Without ``alive``, connections close."""
 
-    app: NodeApplication
     alive: bool
     cfg: Any
 
@@ -116,35 +117,68 @@ class Dispatcher:
     def __init__(
         self,
         worker: GunicornWorker,
+        context: ServerContext,
         connections: Connections,
         grpc_server: GrpcServer,
-        tls_acceptor: TlsAcceptor | None = None,
     ) -> None:
         self._worker = worker
-        self._tls_acceptor = tls_acceptor
-        self._key_values = worker.app.key_values
-        self._authorizer = worker.app.judge
-        self._gateway = worker.app.calls
+        self._store = context.store
+        self._tls_acceptor = context.tls_acceptor
+        self._key_values = context.key_values
+        self._authorizer = context.authorizer
+        self._gateway = context.gateway
         self.connections = connections
         self._limits = connections.limits
-        self._counters = worker.app.traffic
+        self._counters = context.counters
         self._grpc_server = grpc_server
         self._status_counts = self._counters.by_status
         self._date_line = b""
-        self._take: Callable[[Connection, bytes], bool] | None = None
 
-    def serve_together(self, server: Server, *, only_raw: bool = False) -> None:
-        """Have what many ask at a time done without a greenlet for each."""
-        from anchor.api.server.callback_path import SingleKeys  # noqa: PLC0415 - the parent has no use for it
+    def _submit_from_loop(self, connection: Connection, data: bytes) -> bool:
+        """Submit ``data`` if it is exactly one single-key request. Runs on the event loop.
 
-        self._take = SingleKeys(
-            self._key_values, server, self._answer_taken, only_raw=only_raw
-        ).take
+        If this returns False or raises, nothing was submitted, and the connection's greenlet takes
+        the request. It can wait for more data or for authentication, and it reports the errors.
+        """
+        parsed = parse_head(data, self._limits.max_value_bytes)
+        if parsed is None:
+            return False
+        method, target, options, body_bytes, head_bytes, close, token = parsed
+        if close or len(data) != head_bytes + body_bytes or not target.startswith(KEY_PREFIX):
+            return False
+        request, encode = self._key_values.decode(
+            method, target, options, lambda: data[head_bytes:]
+        )
+        on_done = partial(self._respond_from_loop, connection, data, method, encode)
+        if self._authorizer is None:
+            self._store.submit(request, on_done)
+            return True
+        context = self._authorizer.context_of(token, connection.user, connection.host)
+        if context is not None:
+            context.run(self._store.submit, request, on_done)
+        return context is not None
 
-    def _answer_taken(self, connection: Connection, response: Response) -> None:
+    def _respond_from_loop(
+        self, connection: Connection, data: bytes, method: bytes, encode: Encoder, outcome: object
+    ) -> None:
+        try:
+            response = encode(outcome)
+        except NeedsMainProcess:
+            connection.retry_on_greenlet(data)
+            return
+        except Exception:
+            connection.resume(b"")  # closes it, so that the client does not wait for ever
+            raise
+        if len(response.body) > SMALL_BYTES and method == b"GET":
+            connection.large_response = response  # it needs a reservation, which may block
+            del response
+            connection.retry_on_greenlet(data)
+            return
         self._status_counts[response.status] += 1
         close = not self._worker.alive
-        payload = serialize_response(response, self._date_line, without_body=False, close=close)
+        payload = serialize_response(
+            response, self._date_line, without_body=method == b"HEAD", close=close
+        )
         connection.finish_request(payload, close=close)
 
     def refresh_date(self) -> None:
@@ -210,7 +244,7 @@ class Dispatcher:
         if not buffer:
             connection.serving = False
             connection.deadline = self.connections.now + self._limits.idle_timeout
-            buffer = connection.recv_next(self._take)
+            buffer = connection.recv_next(self._submit_from_loop)
             if not buffer:
                 return None
             connection.serving = True
@@ -278,11 +312,14 @@ class Dispatcher:
                 )
         response: Response | StreamedResponse
         if rejection is not None:
-            response = rejection
+            response, connection.large_response = rejection, None
         elif is_gateway:
             response = self._gateway.handle(target[len(GATEWAY_PREFIX) :].decode(), read_body)
         else:
-            response = self._key_values.handle(method, target, options, read_body)
+            response = connection.large_response or self._key_values.handle(
+                method, target, options, read_body
+            )
+            connection.large_response = None
             if len(response.body) > SMALL_BYTES and method == b"GET":
                 size = len(response.body)
                 if not try_reserve(connection, size):
@@ -452,7 +489,7 @@ class Dispatcher:
         environ: dict[str, Any],
         start_response: Callable[..., Any],
     ) -> Iterable[bytes]:
-        """Call the WSGI application, drain the request body and restore the case of header names."""
+        """Call the WSGI application, drain the request body and capitalize header names."""
         body: LimitedBody = environ["wsgi.input"]
         environ[CERT_USER] = body.user
         environ[CONNECTION] = body.connection

@@ -29,8 +29,6 @@ from anchor.system.process_exit import die_with_parent
 
 if TYPE_CHECKING:
     from anchor.api.server.application import NodeApplication
-    from anchor.etcd.services.callback_path import SingleKeys
-    from anchor.node.requests.callbacks import AmongOthers
 
 _log = logging.getLogger("anchor.api")
 
@@ -72,46 +70,27 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def load_wsgi(self) -> None:
         """Start the node and create the servers for HTTP and gRPC."""
-        from anchor.api.auth.authorizer import authorize_grpc_call  # noqa: PLC0415 - as the next one
-        from anchor.etcd.grpc import GrpcServer  # noqa: PLC0415 - the parent imports this module too
+        # Deferred, because the parent process also imports this module and must stay small.
+        from anchor.api.auth.authorizer import authorize_grpc_call  # noqa: PLC0415
+        from anchor.etcd.grpc import GrpcServer  # noqa: PLC0415
+        from anchor.etcd.services.single_key import SingleKeyService  # noqa: PLC0415
 
         application = self.app.wsgi()
-        connections = self.app.traffic.connections = self._create_connections()
-        authorizer = self.app.judge
+        context, limits = self.app.context, self.app.limits
+        counters, authorizer = context.counters, context.authorizer
+        connections = counters.connections = self._create_connections()
         admit = None if authorizer is None else partial(authorize_grpc_call, authorizer)
-        others = self._among_others()
-        self.grpc_server = self.app.traffic.grpc_server = GrpcServer(
-            self.app.etcd,
-            self.app.store,
-            admit,
-            self._single_keys(others),
-            self.app.traffic.watch_limit,
+        single_keys = SingleKeyService(
+            context.store,
+            limits.request_timeout,
+            limits.max_value_bytes,
+            None if authorizer is None else authorizer.context_of,
         )
-        served = self._dispatcher_class()
-        self.dispatcher = served(
-            self, connections, self.grpc_server, self.app.security.tls_acceptor
+        self.grpc_server = counters.grpc_server = GrpcServer(
+            self.app.etcd, context.store, admit, single_keys, counters.watch_limit
         )
-        if others is not None:
-            self.dispatcher.serve_together(others)
+        self.dispatcher = self._dispatcher_class()(self, context, connections, self.grpc_server)
         self.wsgi = partial(self.dispatcher.call_wsgi, application)
-
-    def _among_others(self) -> AmongOthers | None:
-        """Give what serves many clients at a time."""
-        from anchor.api.auth.authorized_store import AuthorizedStore  # noqa: PLC0415 - as the door
-
-        store = self.app.store
-        node = store.node if isinstance(store, AuthorizedStore) else store
-        together = getattr(node, "together", None)  # stores of tests have none
-        return None if together is None else together.among_others
-
-    def _single_keys(self, others: AmongOthers | None) -> SingleKeys | None:
-        """Make what takes such requests from etcd's clients."""
-        from anchor.etcd.services.callback_path import SingleKeys  # noqa: PLC0415 - as the door
-
-        if others is None or self.app.judge is not None:  # who judges them may have to wait
-            return None
-        limits = self.app.limits
-        return SingleKeys(self.app.store, others, limits.request_timeout, limits.max_value_bytes)
 
     def _create_connections(self) -> Connections:
         """Create the registry of open connections."""
@@ -155,18 +134,19 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         _log.info("shutdown requested")
         started_at = time.monotonic()
         self.grpc_server.stop()
-        self.app.store.events.end()  # releases long polls, which would delay the shutdown
-        self.app.store.watches.cancel_all(
+        self.app.context.store.events.end()  # releases long polls, which would delay the shutdown
+        self.app.context.store.watches.cancel_all(
             Stopping("the node is stopping; continue with another node")
         )
-        self._drain(started_at + DRAIN_SECONDS)
+        self.drain(started_at + DRAIN_SECONDS)
         try:
-            self.app.store.stop(NODE_STOP_SECONDS)
+            self.app.context.store.stop(NODE_STOP_SECONDS)
         except Exception as error:  # noqa: BLE001 - the process exits in any case
             _log.error("the node did not stop cleanly: %r", error, exc_info=error)
-        self._drain(started_at + STOP_SECONDS)
+        self.drain(started_at + STOP_SECONDS)
 
-    def _drain(self, deadline: float) -> None:
+    def drain(self, deadline: float) -> None:
+        """Wait until no request is in progress, or until a time on the monotonic clock."""
         while self.dispatcher.connections.any_serving() and time.monotonic() < deadline:
             gevent.sleep(0.01)
 

@@ -8,7 +8,7 @@ Create one :class:`GrpcServer` for a ``Service``, and pass it each connection th
 HTTP/2 preface. Sockets are read in callbacks on the hub. A complete unary request runs immediately
 in a pooled greenlet and gets its response in one write, so a request that does not block costs two
 greenlet switches. Single-key requests need no greenlet at all
-(:mod:`anchor.etcd.services.callback_path`). Each streaming call has its own greenlet, which is
+(:mod:`anchor.etcd.services.single_key`). Each streaming call has its own greenlet, which is
 killed when the client cancels the call or disconnects.
 
 ======================  ========================================================================

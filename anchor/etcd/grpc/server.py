@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from anchor.etcd.grpc.headers import RequestHead
     from anchor.etcd.grpc.socket_protocol import ClientSocket, WatchLimit
     from anchor.etcd.methods import Service
-    from anchor.etcd.services.callback_path import SingleKeys
+    from anchor.etcd.services.single_key import SingleKeyService
     from anchor.etcd.store import Store
 
     Authenticate: TypeAlias = Callable[[bytes | None, ClientSocket, str], None]
@@ -62,10 +62,10 @@ class GrpcServer:
         service: Service,
         store: Store,
         authenticate: Authenticate | None = None,
-        single_keys: SingleKeys | None = None,
+        single_keys: SingleKeyService | None = None,
         watch_limit: WatchLimit | None = None,
     ) -> None:
-        """Create the server. ``single_keys`` enables the callback path, if auth is disabled.
+        """Create the server. ``single_keys`` serves plain reads and writes of one key.
 
         ``watch_limit`` counts the watch streams. Its limit also applies, separately, to the streams
         of every other streaming method.
@@ -192,7 +192,7 @@ class GrpcServer:
         submit = self._callback_handlers.get(call.handler.name)
         if submit is None or call.requires_leader:
             return False
-        return submit(message, _AmongOthers(self, connection, call))
+        return submit(message, _CallbackCall(self, connection, call))
 
     def run_in_worker(self, connection: Connection, call: Call, message: bytes) -> None:
         """Run the call in a worker greenlet, where it may block."""
@@ -324,8 +324,8 @@ class GrpcServer:
             connection.end_stalled_calls(seconds)
 
 
-class _AmongOthers:
-    """Receives the result of a single-key call from the callback path."""
+class _CallbackCall:
+    """A call that is served without a greenlet: a ``services.single_key.UnaryCall``."""
 
     __slots__ = ("_call", "_connection", "_server")
 
@@ -334,25 +334,30 @@ class _AmongOthers:
         self._connection = connection
         self._call = call
 
-    def answer(self, answer: bytes) -> None:
+    def credentials(self) -> tuple[bytes | None, str, str]:
+        """Return the client's token, the user of its certificate, and its host."""
+        socket = self._connection.client
+        return self._call.token, socket.user, socket.host
+
+    def respond(self, response: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""
-        if not self._connection.try_respond(self._call, answer):
-            gevent.spawn(self._send, answer)
+        if not self._connection.try_respond(self._call, response):
+            gevent.spawn(self._send, response)
         self._connection.running_calls -= 1
 
-    def _send(self, answer: bytes) -> None:
+    def _send(self, response: bytes) -> None:
         connection, call = self._connection, self._call
-        connection.responses.try_reserve(call, len(answer))  # small responses always succeed
-        if connection.send(call, answer):
+        connection.responses.try_reserve(call, len(response))  # small responses always succeed
+        if connection.send(call, response):
             connection.finish(call)
         connection.responses.release(call)
 
-    def refuse(self, error: EtcdError) -> None:
+    def fail(self, error: EtcdError) -> None:
         """End the call with an error."""
         self._connection.running_calls -= 1
         self._connection.finish(self._call, error.code, error.text)
 
-    def ask_alone(self, request: bytes) -> None:
+    def run_on_greenlet(self, request: bytes) -> None:
         """Fall back to running the call in a worker greenlet."""
         self._server.run_in_worker(self._connection, self._call, request)
 

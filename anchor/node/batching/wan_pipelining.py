@@ -22,12 +22,11 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.replica.replica import ROUNDS_IN_FLIGHT
-from anchor.system.loopback import is_loopback
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.raft import Configuration, Raft
+    from anchor.raft import Raft
     from anchor.replica.batch_policy import BatchPolicy
     from anchor.replica.replica import Replica
     from anchor.transport import Transport
@@ -39,13 +38,6 @@ MAX_ROUNDS = 2 * TARGET_ROUNDS_IN_FLIGHT  # forwarding tracks at least this many
 UNKNOWN_US = 1 << 40
 MAX_LAG_SHARE = 0.2  # of the round trip; with more timer lag, the pings are not trusted
 SMOOTHING = 1 / 16
-
-
-def share_a_machine(configuration: Configuration) -> bool:
-    """Whether the members' addresses say that all of them are on one machine."""
-    addresses = {member.address for member in configuration.members.values()}
-    hosts = {address.rpartition(":")[0].strip("[]") for address in addresses}
-    return len(hosts) == 1 or all(map(is_loopback, hosts))
 
 
 class IntervalPolicy:

@@ -21,4 +21,6 @@ memory is therefore only a cache, which can be dropped and read again.
    keeps only its position. If the client reads on, the response queues again and continues from
    the history. It fails only if its revision was compacted in the meantime, and it is not the
    get of a key that is still unchanged.
+
+``queries.py`` has the node's methods for these reads.
 """

@@ -1,1 +1,16 @@
-"""TODO: describe anchor/node/requests."""
+"""The one path that client requests take through a node.
+
+Every protocol adapter decodes a request into one of the types in ``request.py`` and calls
+``store.submit(request, on_done)``. Three stores implement that method:
+
+- ``Node`` admits the request and queues it for Raft (``pipeline.py``);
+- the authorizing store of ``--secure`` checks permissions and passes the request on;
+- the store of a front-end process sends it to the main process in a batch.
+
+``submit`` never blocks and never raises. ``on_done`` is called exactly once, on the event loop
+(``completions.py``), with a result or an exception, and must not block. Code that runs on a
+greenlet uses the wrappers in ``blocking.py``, which submit and wait.
+
+On a follower, ``forwarding.py`` sends writes and read-index requests to the leader, and
+``renewals.py`` lets lease renewals bypass the local disk.
+"""

@@ -5,7 +5,7 @@ stalled, a healthy client would lose its lease. So a follower sends renewals pas
 as a batch of their own, and the leader reports the TTLs once it has applied that batch.
 
 Applying a renewal twice is harmless. The batch therefore has no origin, and every case but success
-falls back to an ordinary write: a refusal, a broken stream, a new leader or an unknown session.
+falls back to an ordinary write: a rejection, a broken stream, a new leader or an unknown session.
 """
 
 from __future__ import annotations
@@ -24,19 +24,29 @@ from anchor.fsm import (
     encode_batch,
     session_id,
 )
-from anchor.node.sync import Waiter
 from anchor.raft import Role
 from anchor.replica.errors import CommitUnknown, PermissionsChanged
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from anchor.node.requests.completions import PendingRequest
     from anchor.raft import Proposed
     from anchor.replica.replica import Replica
 
 RENEWALS_PROTOCOL = 5
 MAX_BATCH_RENEWALS = 500
-REPORT_TIMEOUT_SECONDS = 10.0  # then the leader forgets a batch that it could not apply
+REPORT_TIMEOUT_SECONDS = 10.0  # then the leader drops a batch that it could not apply
+
+
+class _Renewal(NamedTuple):
+    """One client's renewal, and the version of the access records that authorized it."""
+
+    command: bytes
+    session: int
+    access_version: int
+    pending: PendingRequest
+    fall_back: Callable[[], None]
 
 
 class _Request(NamedTuple):
@@ -44,7 +54,7 @@ class _Request(NamedTuple):
 
     leader_id: str
     term: int
-    waiters: list[Waiter]
+    renewals: list[_Renewal]
 
 
 class Renewals:
@@ -57,53 +67,60 @@ class Renewals:
         """
         self._replica = replica
         self._send = send
-        self._queued: list[tuple[bytes, Waiter, int]] = []
+        self._queued: list[_Renewal] = []
         self._sent: dict[int, _Request] = {}
 
-    def renew(self, command: bytes, deadline: float) -> SessionResult | None:
-        """Have the leader apply a serialized command if it is a renewal. Blocks the greenlet.
+    def renew(self, command: bytes, pending: PendingRequest, fall_back: Callable[[], None]) -> bool:
+        """Send a serialized command to the leader if it is a renewal; return False otherwise.
 
-        Returns None if the caller must submit the command as an ordinary write. Raises a NodeError.
+        Later, either ``pending`` is resolved or ``fall_back`` starts an ordinary write.
         """
-        raft, machine = self._replica.raft, self._replica.machine
+        raft = self._replica.raft
         if raft.leader_id in {None, raft.id} or not raft.cluster_supports(RENEWALS_PROTOCOL):
-            return None
-        renewal = decode_command(command)
-        if not isinstance(renewal, KeepAlive):
-            return None
-        waiter, access_version = Waiter(deadline), machine.access_version
+            return False
+        decoded = decode_command(command)
+        if not isinstance(decoded, KeepAlive):
+            return False
         if not self._queued:
             get_hub().loop.run_callback(self._flush)
-        self._queued.append((command, waiter, access_version))
-        if ttl_ms := waiter.wait():
-            return SessionResult(renewal.session, ttl_ms)
-        if machine.access_version != access_version:
-            raise PermissionsChanged("permissions changed during the renewal; send it again")
-        return None
+        access_version = self._replica.machine.access_version
+        self._queued.append(_Renewal(command, decoded.session, access_version, pending, fall_back))
+        return True
 
     def _flush(self) -> None:
         """Send the renewals that arrived in one iteration of the event loop."""
         queued, self._queued = self._queued, []
         raft = self._replica.raft
         for start in range(0, len(queued), MAX_BATCH_RENEWALS):
-            commands, waiters, versions = zip(
-                *queued[start : start + MAX_BATCH_RENEWALS], strict=True
-            )
+            renewals = queued[start : start + MAX_BATCH_RENEWALS]
             leader_id, number = raft.leader_id, None
             if leader_id is not None and leader_id != raft.id:
-                number = self._send(leader_id, encode_batch(0, 0, commands), min(versions))
+                batch = encode_batch(0, 0, [each.command for each in renewals])
+                number = self._send(leader_id, batch, min(each.access_version for each in renewals))
             if leader_id is None or number is None:
-                _fall_back(waiters)
+                self._fall_back(renewals)
             else:
-                self._sent[number] = _Request(leader_id, raft.term, list(waiters))
+                self._sent[number] = _Request(leader_id, raft.term, renewals)
 
     def answered(self, number: int, ttls_ms: Sequence[int]) -> None:
-        """Complete a request with the leader's TTLs; a refusal has none."""
+        """Complete a request with the leader's TTLs; a rejection has none."""
         request = self._sent.pop(number, None)
-        if request is not None:
-            for waiter, ttl_ms in zip(request.waiters, ttls_ms, strict=False):
-                waiter.resolve(ttl_ms)
-            _fall_back(request.waiters[len(ttls_ms) :])
+        if request is None:
+            return
+        for renewal, ttl_ms in zip(request.renewals, ttls_ms, strict=False):
+            if ttl_ms:
+                renewal.pending.resolve(SessionResult(renewal.session, ttl_ms))
+        # Deferred, because the replica may be in the middle of handing out its write queue.
+        get_hub().loop.run_callback(self._fall_back, request.renewals)
+
+    def _fall_back(self, renewals: list[_Renewal]) -> None:
+        """Start an ordinary write for each renewal that has no outcome."""
+        for renewal in renewals:
+            if renewal.access_version != self._replica.machine.access_version:
+                error = PermissionsChanged("permissions changed during the renewal; send it again")
+                renewal.pending.resolve(error)
+            elif not renewal.pending.is_decided:
+                renewal.fall_back()
 
     def abandon(self) -> None:
         """Stop waiting for responses, because the stream to the leader is gone."""
@@ -114,17 +131,13 @@ class Renewals:
         """Fail the renewals whose deadline has passed, and stop waiting for a former leader."""
         raft = self._replica.raft
         for number, request in list(self._sent.items()):
-            for waiter in request.waiters:
+            waiters = [renewal.pending for renewal in request.renewals]
+            for waiter in waiters:
                 if waiter.deadline <= now:
                     waiter.resolve(CommitUnknown("the leader did not confirm the renewal in time"))
             is_current = (request.leader_id, request.term) == (raft.leader_id, raft.term)
-            if not is_current or all(waiter.is_decided for waiter in request.waiters):
+            if not is_current or all(waiter.is_decided for waiter in waiters):
                 self.answered(number, ())
-
-
-def _fall_back(waiters: Sequence[Waiter]) -> None:
-    for waiter in waiters:
-        waiter.resolve(0)
 
 
 class RenewalReport:

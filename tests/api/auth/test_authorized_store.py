@@ -22,6 +22,8 @@ from anchor.fsm import (
 )
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
+from anchor.node.requests.blocking import execute
+from anchor.node.requests.request import Read
 from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import NO_PERMISSIONS
@@ -39,6 +41,7 @@ KEY_RANGE = PREFIX, b"app0"
 
 KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
     "read": lambda store: store.read(KEY, NEWEST, 1.0),
+    "submit": lambda store: execute(store, Read(KEY, NEWEST, 1.0)),
     "read_as_of": lambda store: store.read_as_of(KEY, 1, NEWEST, 1.0),
     "get_as_of": lambda store: store.get_as_of(KEY, 1),
     "deleted_before": lambda store: store.deleted_before(KEY, 1),
@@ -163,8 +166,7 @@ def test_a_write_times_out_if_permissions_keep_changing(
     def reject(*_: object) -> Result:
         raise PermissionsChanged("rights have changed meanwhile; nothing was written")
 
-    app.authorized_store._write = reject  # type: ignore[assignment]
-    app.store.transact = reject  # type: ignore[method-assign, assignment]
+    app.store.write = reject  # type: ignore[method-assign, assignment]
     response = app.request("writer", method, path)
     assert (response.status_code, response.json["code"]) == (503, "rights_changed")
     # This is the gRPC code for "not applied".

@@ -280,7 +280,7 @@ def test_a_request_cannot_use_a_lease_that_takes_its_number_after_the_check(app:
         write(encode_command(opened), None, 1)
         return write(command, key, timeout)
 
-    app.authorized_store._write = overtaken  # type: ignore[assignment]
+    app.store.write = overtaken  # type: ignore[method-assign, assignment]
     app.authorizer.authorize(b"other", "")
     result = app.authorized_store.write(encode_command(KeepAlive(9)), None, 1)
     assert isinstance(result, SessionResult)

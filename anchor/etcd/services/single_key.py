@@ -1,0 +1,151 @@
+"""The gRPC adapter for a plain Range or Put of one key, which most calls are.
+
+These calls need nothing but one request to the store, so the event loop submits them and sends the
+response without a greenlet. Calls with any other option go to ``kv.py``.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Protocol
+
+from google.protobuf.message import DecodeError
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.context import ServiceContext
+from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.responses.key_values import to_key_value
+from anchor.fsm import encode_put
+from anchor.node.consistency import Consistency
+from anchor.node.requests.request import Read, Write
+from anchor.replica.errors import NodeError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextvars import Context
+
+    from anchor.etcd.errors import EtcdError
+    from anchor.etcd.store import Store
+    from anchor.fsm import KeyValue, Result
+    from anchor.node.requests.request import OnDone
+
+_KEY_TAG = pb.RangeRequest.KEY_FIELD_NUMBER << 3 | 2
+_HEADER_BYTES = 2  # of a short key: its tag and its length
+_SHORT_KEY_BYTES = 0x80  # a smaller length is one byte long
+_LARGE_BYTES = 8 << 10  # larger values are subject to the memory budgets
+_COUNT_ONE = pb.RangeResponse(count=1).SerializeToString()
+_LINEARIZABLE = Consistency.LINEARIZABLE
+
+
+class UnaryCall(Protocol):
+    """A call that waits for its response. It is ended by one of the last three methods."""
+
+    def credentials(self) -> tuple[bytes | None, str, str]:
+        """Return the client's token, the user of its certificate, and its host."""
+
+    def respond(self, response: bytes) -> None:
+        """Send a serialized response. Never blocks."""
+
+    def fail(self, error: EtcdError) -> None:
+        """End the call with an error."""
+
+    def run_on_greenlet(self, request: bytes) -> None:
+        """Serve the call with this request through the ordinary handler."""
+
+
+class SingleKeyService:
+    """``range`` and ``put`` return False for a call that they leave to the ordinary handler.
+
+    With authorization, ``context_of`` takes a call's credentials and returns the context of an
+    authenticated user, or None.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        timeout_seconds: float,
+        max_value_bytes: int,
+        context_of: Callable[[bytes | None, str, str], Context | None] | None = None,
+    ) -> None:
+        self._store = store
+        self._member = ServiceContext(store, timeout_seconds)
+        self._timeout = timeout_seconds
+        self._max_value_bytes = min(max_value_bytes, _LARGE_BYTES)
+        self._context_of = context_of
+        self._header = b""  # the serialized header field, for the revision and term below
+        self._header_key = (0, 0)
+
+    def range(self, message: bytes, call: UnaryCall) -> bool:
+        """Submit a ``RangeRequest`` that has a short key and no other field."""
+        size = len(message) - _HEADER_BYTES
+        if not (0 < size < _SHORT_KEY_BYTES and message[0] == _KEY_TAG and message[1] == size):
+            return False
+        key = message[_HEADER_BYTES:]
+        request = Read(key, _LINEARIZABLE, self._timeout)
+        return self._submit(request, call, partial(self._on_read, call, key))
+
+    def put(self, message: bytes, call: UnaryCall) -> bool:
+        """Submit a ``PutRequest`` that has a short key, a small value and no other field."""
+        size = len(message)
+        if not _HEADER_BYTES < size < self._max_value_bytes or message[1] >= _SHORT_KEY_BYTES:
+            return False
+        try:
+            put = pb.PutRequest.FromString(message)
+        except DecodeError:
+            return False
+        command = encode_put(put.key, put.value)
+        # A command encodes its key and value as the request does, so there is no other field.
+        if not (put.key and put.value and command.endswith(message)):
+            return False
+        request = Write(command, put.key, self._timeout)
+        return self._submit(request, call, partial(self._on_written, call))
+
+    def _submit(self, request: Read | Write, call: UnaryCall, on_done: OnDone) -> bool:
+        if not self._store.revision:  # enabling revisions blocks
+            return False
+        if self._context_of is None:
+            self._store.submit(request, on_done)
+            return True
+        context = self._context_of(*call.credentials())
+        if context is not None:
+            context.run(self._store.submit, request, on_done)
+        return context is not None
+
+    def _on_read(
+        self, call: UnaryCall, key: bytes, outcome: tuple[KeyValue | None, int] | Exception
+    ) -> None:
+        if isinstance(outcome, Exception):
+            _fail(call, outcome)
+            return
+        found, revision = outcome
+        if found is not None and len(found.value) >= _LARGE_BYTES:
+            # The node has reached the read index, so a serializable read is linearizable now.
+            call.run_on_greenlet(pb.RangeRequest(key=key, serializable=True).SerializeToString())
+            return
+        header_key = revision, self._store.term
+        if header_key != self._header_key:
+            self._header_key = header_key
+            self._header = pb.RangeResponse(
+                header=self._member.header(revision)
+            ).SerializeToString()
+        if found is None:
+            call.respond(self._header)
+        else:  # Concatenated protobuf messages are merged.
+            kvs = pb.RangeResponse(kvs=(to_key_value(key, found),)).SerializeToString()
+            call.respond(self._header + kvs + _COUNT_ONE)
+
+    def _on_written(self, call: UnaryCall, outcome: Result | Exception) -> None:
+        if isinstance(outcome, Exception):
+            _fail(call, outcome)
+        else:
+            header = self._member.header(outcome.revision)
+            call.respond(pb.PutResponse(header=header).SerializeToString())
+
+
+def _fail(call: UnaryCall, error: Exception) -> None:
+    if isinstance(error, NodeError):
+        call.fail(to_etcd_error(error))
+        return
+    call.fail(server_error(Code.UNAVAILABLE, "request timed out"))  # the outcome is unknown
+    raise error  # the store logs it

@@ -1,0 +1,214 @@
+"""The reads that cover more than the current value of one key: ranges, listings and backups.
+
+Each call waits for the requested consistency with a barrier read, then reads from the local state.
+It blocks its greenlet, and raises a NodeError if it cannot complete.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING
+from weakref import WeakSet
+
+from gevent.lock import BoundedSemaphore
+
+from anchor.fsm import FsmError
+from anchor.node.consistency import Consistency
+from anchor.node.reads.context import MAX_WAIT_SECONDS, check_cancelled
+from anchor.node.reads.listing import (
+    EntryStream,
+    KeyPage,
+    LockPage,
+    ReadPosition,
+    read_locks,
+    read_page,
+    with_yields,
+)
+from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
+from anchor.node.requests.blocking import BlockingCalls
+from anchor.node.snapshots.backups import BackupStream, Downloads
+from anchor.replica.errors import Compacted, FutureRevision
+from anchor.storage import StorageError
+from anchor.storage.backup.writer import StateView
+from anchor.system.requester import current_requester
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from anchor.fsm import KeyRange, KeyValue, ListQuery
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.reads.context import ReadContext
+    from anchor.node.work_loop import WorkLoop
+
+MAX_LISTINGS = 8
+"""This many pages of keys or locks are read at a time. Each pins blocks of the state in memory."""
+
+
+class Queries(BlockingCalls):
+    """The base class of ``Node`` that has these reads."""
+
+    def __init__(self, loop: WorkLoop, dependencies: NodeDependencies) -> None:
+        self.loop = loop
+        self._machine = dependencies.machine
+        self._directory = dependencies.directory
+        self._backups = Downloads(dependencies.directory, dependencies.version)
+        self._listings = BoundedSemaphore(MAX_LISTINGS)
+        self._scanning: WeakSet[ReadContext] = WeakSet()
+
+    def read_as_of(
+        self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float
+    ) -> KeyValue | None:
+        """Read a key at a revision; return None if it did not exist."""
+        self._await_revision(revision, consistency, timeout_seconds)
+        with self._reading_storage():
+            return self._machine.get_as_of(key, revision)
+
+    def _await_readable(
+        self, revision: int, consistency: Consistency, timeout_seconds: float
+    ) -> None:
+        if revision:
+            self._await_revision(revision, consistency, timeout_seconds)
+        else:
+            self.read(b"", consistency, timeout_seconds)
+
+    def _await_revision(
+        self, revision: int, consistency: Consistency, timeout_seconds: float
+    ) -> None:
+        """Wait until a revision is applied here. Raises FutureRevision or Compacted."""
+        self.read(b"", consistency, timeout_seconds)
+        machine = self._machine
+        if revision > machine.revision and consistency is not Consistency.LINEARIZABLE:
+            self.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
+        if revision > machine.revision:
+            raise FutureRevision(f"the newest revision is {machine.revision}")
+        if revision < machine.compacted:
+            raise Compacted(machine.compacted)
+
+    def keys(
+        self,
+        key_range: ListQuery,
+        limit: int,
+        consistency: Consistency,
+        timeout_seconds: float,
+        revision: int = 0,
+    ) -> KeyPage:
+        """List keys from one snapshot, or at a revision."""
+        self._await_readable(revision, consistency, timeout_seconds)
+        with self._listings, self._reading_storage():
+            self._check_listing()
+            if 0 < revision < self._machine.compacted:  # The request may have waited.
+                raise Compacted(self._machine.compacted)
+            return read_page(
+                self._directory,
+                key_range,
+                limit,
+                ReadPosition(self._machine.applied_index, self._machine.revision, revision),
+                self._check_listing,
+            )
+
+    def _check_listing(self) -> None:
+        """Raise a NodeError if the node stops or the client of a listing has given up."""
+        self.loop.check_serving()
+        check_cancelled(current_requester.get(), others_wait=self._listings.locked())
+
+    def between(
+        self, key_range: KeyRange, revision: int, context: ReadContext
+    ) -> Iterable[tuple[bytes, bytes]]:
+        """Return the keys of a range with their records, as of a revision that is applied here.
+
+        A short range is returned as a list. For a longer one this waits for a scan slot and gives
+        the context a snapshot. Raises a NodeError, also during the iteration.
+        """
+        if context.snapshot is None:
+            with self._stopping_on_error():
+                found = read_at_once(self._machine, key_range, revision, context)
+            if found is not None:
+                return found
+            # Without a history, the revision could be gone after the wait.
+            if context.after_write or revision <= self._machine.compacted:
+                self._open_snapshot(revision, context)
+            context.take_scan_slot()
+        return self._scan(
+            context.snapshot or self._open_snapshot(revision, context), key_range, revision
+        )
+
+    def _open_snapshot(self, oldest: int, context: ReadContext) -> ReadSnapshot:
+        def check_serving() -> None:
+            self.loop.check_serving()
+            context.check_cancelled()
+
+        check_serving()
+        with self._stopping_on_error():
+            open_view = partial(StateView, self._directory.state)
+            context.snapshot = ReadSnapshot(self._machine, open_view, oldest, check_serving)
+        self._scanning.add(context)
+        return context.snapshot
+
+    def _scan(
+        self, snapshot: ReadSnapshot, key_range: KeyRange, revision: int
+    ) -> Iterator[tuple[bytes, bytes]]:
+        with self._stopping_on_error():
+            yield from snapshot.between(key_range, revision)
+
+    def keys_of_session(self, session: bytes) -> list[bytes]:
+        """Return the keys attached to the session with this id, in order."""
+        with self._stopping_on_error():
+            return self._machine.keys_of_session(session)
+
+    def locks(
+        self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
+    ) -> LockPage:
+        """List locks from one snapshot."""
+        self.read(b"", consistency, timeout_seconds)
+        with self._listings, self._reading_storage():
+            self._check_listing()
+            moment = ReadPosition(self._machine.applied_index, self._machine.revision)
+            return read_locks(self._directory, key_range, limit, moment, self._check_listing)
+
+    def entries(
+        self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
+    ) -> EntryStream:
+        """Start reading all keys with a prefix, from one snapshot or at a revision.
+
+        Like a long range, an export waits while too many others run.
+        """
+        deadline = time.monotonic() + MAX_WAIT_SECONDS
+        self._await_readable(revision, consistency, timeout_seconds)
+        while self._backups.is_full and self._backups.await_close(deadline - time.monotonic()):
+            check_cancelled(current_requester.get(), others_wait=self._backups.is_full)
+            self._await_readable(revision, consistency, timeout_seconds)
+        moment = ReadPosition(self._machine.applied_index, self._machine.revision, revision)
+        with self._reading_storage():
+            stream = self._backups.begin_entries(prefix, moment)
+            for _ in with_yields(stream.load_history(), self.loop.check_serving):
+                pass
+            return stream
+
+    def backup(self, consistency: Consistency, timeout_seconds: float) -> BackupStream:
+        """Start a backup of the whole state."""
+        self.read(b"", consistency, timeout_seconds)
+        with self._reading_storage():
+            return self._backups.begin()
+
+    def _close_readers(self, timeout_seconds: float) -> None:
+        """End the reads that still use the data directory, so that it can be closed."""
+        for context in list(self._scanning):
+            context.close()
+        self._backups.abort_all(timeout_seconds)
+
+    @contextmanager
+    def _reading_storage(self) -> Iterator[None]:
+        """Flush the write buffer, so that the block can read the database directly."""
+        with self._stopping_on_error():
+            self._machine.flush()
+            yield
+
+    @contextmanager
+    def _stopping_on_error(self) -> Iterator[None]:
+        """Stop the node if the block finds the state unreadable."""
+        try:
+            yield
+        except (StorageError, FsmError) as error:
+            raise self.loop.fail_read(error) from None

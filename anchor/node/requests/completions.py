@@ -1,0 +1,109 @@
+"""Calls the callbacks of completed requests on the event loop, a bounded number per iteration.
+
+An outcome is decided in the middle of other work, such as applying a batch, where client code must
+not run. So it is queued here first.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from gevent import get_hub
+
+from anchor.system.yielding import MIN_SLEEP_SECONDS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.node.requests.request import OnDone, Request
+
+_log = logging.getLogger("anchor.node")
+
+CHUNK_SIZE = 16  # completions; the reads among them share one storage lookup
+MAX_PER_ITERATION = 64  # completions; then the event loop polls its sockets
+BYTES_PER_COMPLETION = 64 << 10  # this much data read counts as one more completion
+
+Completion: TypeAlias = "tuple[Any, OnDone, float, Any]"
+"""A request, its callback, when it started (0 if it did not wait), and its outcome."""
+
+
+class PendingRequest:
+    """A request that waits for its outcome: a ``replica.writes.Pending``."""
+
+    __slots__ = ("_completions", "_entry", "deadline")
+
+    def __init__(self, request: Request, on_done: OnDone, completions: CompletionQueue) -> None:
+        now = time.monotonic()
+        self.deadline = now + request.timeout_seconds
+        self._completions = completions
+        self._entry: tuple[Request, OnDone, float] | None = request, on_done, now
+
+    @property
+    def is_decided(self) -> bool:
+        """Whether there is an outcome."""
+        return self._entry is None
+
+    def resolve(self, outcome: object) -> None:
+        """Queue the completion, unless there is one already, and drop the request's data."""
+        entry, self._entry = self._entry, None
+        if entry is not None:
+            self._completions.add((*entry, outcome))
+
+
+class CompletionQueue:
+    """Passes completions to ``deliver`` in chunks, in order.
+
+    ``deliver`` calls their callbacks with :func:`notify`, and returns the bytes that it has read.
+    """
+
+    def __init__(self, deliver: Callable[[list[Completion]], int]) -> None:
+        self._deliver = deliver
+        self._queue: deque[Completion] = deque()
+        self._is_scheduled = False
+        self._chunk_size = CHUNK_SIZE
+        self._loop: Any = get_hub().loop
+        self._next_iteration = self._loop.timer(MIN_SLEEP_SECONDS)
+
+    def add(self, completion: Completion) -> None:
+        """Queue a completion. It is never delivered before this returns."""
+        self._queue.append(completion)
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.run_callback(self._run, 0)
+
+    def _run(self, delivered: int) -> None:
+        queue = self._queue
+        if len(queue) <= self._chunk_size:
+            chunk = list(queue)
+            queue.clear()
+        else:
+            chunk = [queue.popleft() for _ in range(self._chunk_size)]
+        try:
+            extra = self._deliver(chunk) // BYTES_PER_COMPLETION
+            self._chunk_size = 1 if extra >= len(chunk) else CHUNK_SIZE  # large values: one by one
+            delivered += len(chunk) + extra
+        finally:
+            if not queue:
+                self._is_scheduled = False
+            elif delivered < MAX_PER_ITERATION:
+                self._loop.run_callback(self._run, delivered)
+            else:
+                self._next_iteration.start(self._run, 0)
+
+
+def notify(on_done: OnDone, outcome: object) -> None:
+    """Call a request's callback. Its failure is logged and affects no other request."""
+    try:
+        on_done(outcome)
+    except Exception as error:  # noqa: BLE001 - see above
+        _log.error("a request failed unexpectedly: %r", error, exc_info=error)
+
+
+def call_back(completions: list[Completion]) -> int:
+    """The ``deliver`` function for outcomes that are final as they are."""
+    for _, on_done, _, outcome in completions:
+        notify(on_done, outcome)
+    return 0

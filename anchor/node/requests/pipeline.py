@@ -1,0 +1,243 @@
+"""Admits client requests, queues them for Raft, and completes them.
+
+A write passes the admission checks, joins a batch in the replica's write queue, and completes when
+this node has applied that batch. A read waits for a read index, unless it is stale or covered by
+the leader lease. Its key is looked up only when its callback is about to run, so a queued read
+holds no value, and the result matches the node's revision during the callback.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from typing import TYPE_CHECKING
+
+import gevent
+
+from anchor.fsm import BatchOutcome, FsmError, decode_value
+from anchor.node.consistency import Consistency
+from anchor.node.diskspace.storage_load import DirectoryLoad
+from anchor.node.requests.completions import CompletionQueue, PendingRequest, notify
+from anchor.node.requests.request import NOT_READ, Read, ReadGroup, Txn, Write, WriteAll, WriteGroup
+from anchor.replica.errors import (
+    DiskFull,
+    NodeError,
+    PartialBatchError,
+    PermissionsChanged,
+    QuotaExceeded,
+    Stalled,
+    StalledWrite,
+    WrongCluster,
+)
+from anchor.storage import StorageError
+
+if TYPE_CHECKING:
+    from anchor.node.bootstrap.single_node import SingleNodeGuard
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.diskspace.monitor import DiskSpaceMonitor
+    from anchor.node.monitoring.apply_stall import ApplyStall
+    from anchor.node.monitoring.requests import RequestStats
+    from anchor.node.requests.completions import Completion
+    from anchor.node.requests.renewals import Renewals
+    from anchor.node.requests.request import OnDone, Request, WriteRequest
+    from anchor.node.work_loop import WorkLoop
+
+MAX_GROUP_BYTES = 4 << 20  # of the records in the result of a ReadGroup
+_KEYS_PER_LOOKUP = 16
+_READS = Read, ReadGroup
+_STALE, _LEASE = Consistency.STALE, Consistency.LEASE
+
+
+class RequestPipeline:
+    """The implementation of ``Node.submit``."""
+
+    def __init__(  # noqa: PLR0913 - one argument for each admission check
+        self,
+        loop: WorkLoop,
+        dependencies: NodeDependencies,
+        *,
+        space: DiskSpaceMonitor,
+        cluster_check: SingleNodeGuard,
+        apply_stall: ApplyStall,
+        renewals: Renewals,
+        metrics: RequestStats,
+    ) -> None:
+        self._loop = loop
+        self._replica = loop.replica
+        self._machine = dependencies.machine
+        self._load = DirectoryLoad(dependencies.directory)
+        self._space = space
+        self._cluster_check = cluster_check
+        self._apply_stall = apply_stall
+        self._renewals = renewals
+        self._metrics = metrics
+        # Separate queues, so that a lease renewal never waits behind reads of large values.
+        self._completed_writes = CompletionQueue(self._complete_writes)
+        self._completed_reads = CompletionQueue(self._complete_reads)
+
+    def submit(self, request: Request, on_done: OnDone) -> None:
+        """Start a request. ``on_done`` is called later with its result or a NodeError."""
+        if isinstance(request, _READS):
+            self._start_read(request, on_done)
+            return
+        pending = PendingRequest(request, on_done, self._completed_writes)
+        if isinstance(request, Write) and request.key is None and self._loop.is_serving:
+            fall_back = partial(self._start_write, request, pending)
+            if self._renewals.renew(request.command, pending, fall_back):
+                return
+        self._start_write(request, pending)
+
+    # ----------------------------------------------------------------- writes
+
+    def _start_write(self, request: WriteRequest, pending: PendingRequest) -> None:
+        space = self._space
+        if isinstance(request, WriteGroup) and (
+            space.needs_cleanup
+            or space.rejects_writes
+            or self._load.is_too_costly(request.commands)
+        ):
+            pending.resolve(None)
+        elif space.needs_cleanup:
+            gevent.spawn(self._wait_for_space, request, pending, self._machine.access_version)
+        else:
+            self._admit_write(request, pending)
+
+    def _wait_for_space(
+        self, request: WriteRequest, pending: PendingRequest, access_version: int
+    ) -> None:
+        """Delay a write that adds data while the node reclaims disk space. Blocks the greenlet."""
+        try:
+            self._loop.check_serving()
+            self._space.wait_for_cleanup(_commands_of(request), request.timeout_seconds)
+        except NodeError as error:
+            pending.resolve(error.with_traceback(None))
+            return
+        if self._machine.access_version == access_version:
+            self._admit_write(request, pending)
+        else:  # The write queue rejects outdated authorizations, but this write was not in it.
+            pending.resolve(
+                PermissionsChanged("permissions changed meanwhile; nothing was written")
+            )
+
+    def _admit_write(self, request: WriteRequest, pending: PendingRequest) -> None:
+        try:
+            self._check_write(request)
+            if isinstance(request, Write):
+                self._replica.write(request.command, request.key, pending)
+            elif isinstance(request, Txn):
+                self._replica.writes.add_transaction(request.command, request.keys, pending)
+            else:
+                self._replica.writes.add_batch(request.commands, pending)
+        except NodeError as error:
+            pending.resolve(error.with_traceback(None))
+        else:
+            self._loop.wake()
+
+    def _check_write(self, request: WriteRequest) -> None:
+        self._loop.check_serving()
+        if self._cluster_check.reason:
+            raise WrongCluster(self._cluster_check.reason)
+        if self._space.rejects_writes:
+            for command in _commands_of(request):
+                self._space.check(command)
+        if self._apply_stall.reason:
+            raise StalledWrite(self._apply_stall.reason)
+
+    def _complete_writes(self, completions: list[Completion]) -> int:
+        now, metrics = time.monotonic(), self._metrics
+        for request, on_done, started_at, decided in completions:
+            outcome, count = decided, 1
+            if isinstance(request, (WriteAll, WriteGroup)):
+                outcome, count = _batch_outcome(request, decided), len(request.commands)
+            if isinstance(outcome, NodeError):
+                metrics.write_failed(outcome, count)
+            elif outcome is not None:
+                metrics.writes.add(now - started_at, count)
+            notify(on_done, outcome)
+        return 0
+
+    # ----------------------------------------------------------------- reads
+
+    def _start_read(self, request: Read | ReadGroup, on_done: OnDone) -> None:
+        consistency = request.consistency
+        error: NodeError | None = None
+        if consistency is _STALE:
+            pass  # Allowed even in the wrong cluster, so that its data can be rescued.
+        elif self._cluster_check.reason:
+            error = WrongCluster(self._cluster_check.reason)
+        elif consistency is _LEASE and self._loop.lease_covers_now():
+            pass
+        elif self._apply_stall.reason:
+            error = Stalled(self._apply_stall.reason)
+        elif self._loop.is_serving:
+            pending = PendingRequest(request, on_done, self._completed_reads)
+            self._replica.read(pending, lease=consistency is _LEASE)
+            if not pending.is_decided:
+                self._loop.wake()
+            return
+        self._completed_reads.add((request, on_done, 0.0, error))
+
+    def _complete_reads(self, completions: list[Completion]) -> int:
+        try:
+            self._loop.check_serving()
+            outcomes, size_bytes = self._look_up(completions)
+        except (NodeError, StorageError, FsmError) as error:
+            failure = error if isinstance(error, NodeError) else self._loop.fail_read(error)
+            outcomes, size_bytes = [failure.with_traceback(None)] * len(completions), 0
+        for completion, outcome in zip(completions, outcomes, strict=True):
+            notify(completion[1], outcome)
+        return size_bytes
+
+    def _look_up(self, completions: list[Completion]) -> tuple[list[object], int]:
+        """Return the outcome of each read, and the total size of the records."""
+        keys = [each[0].key for each in completions if each[3] is None and type(each[0]) is Read]
+        records = iter(self._machine.get_records(keys) if keys else ())
+        now, revision, metrics = time.monotonic(), self._machine.revision, self._metrics
+        outcomes: list[object] = []
+        size_bytes = 0
+        for request, _, started_at, error in completions:
+            if error is not None:
+                outcomes.append(error)
+            elif type(request) is Read:
+                record = next(records)
+                if record is None:
+                    outcomes.append((None, revision))
+                else:
+                    size_bytes += len(record)
+                    outcomes.append((decode_value(record), revision))
+                if started_at:
+                    metrics.reads.add(now - started_at)
+                else:
+                    metrics.count_immediate_read()
+            else:
+                group, group_bytes = self._look_up_group(request.keys)
+                size_bytes += group_bytes
+                outcomes.append((group, revision))
+                metrics.reads.add(now - (started_at or now), len(group))
+        return outcomes, size_bytes
+
+    def _look_up_group(self, keys: list[bytes]) -> tuple[list[bytes | bool | None], int]:
+        """Read keys up to ``MAX_GROUP_BYTES``; the remaining ones are ``NOT_READ``."""
+        records: list[bytes | bool | None] = []
+        size_bytes = 0
+        for start in range(0, len(keys), _KEYS_PER_LOOKUP):
+            for record in self._machine.get_records(keys[start : start + _KEYS_PER_LOOKUP]):
+                records.append(record)
+                size_bytes += len(record) if record else 0
+                if size_bytes > MAX_GROUP_BYTES:
+                    return records + [NOT_READ] * (len(keys) - len(records)), size_bytes
+        return records, size_bytes
+
+
+def _commands_of(request: WriteRequest) -> list[bytes]:
+    return [request.command] if isinstance(request, Write | Txn) else request.commands
+
+
+def _batch_outcome(request: WriteAll | WriteGroup, outcome: object) -> object:
+    """Convert the write queue's outcome of a batch to what its request type promises."""
+    if isinstance(request, WriteGroup):
+        must_split = isinstance(outcome, DiskFull | QuotaExceeded) and len(request.commands) > 1
+        return None if must_split else outcome
+    if isinstance(outcome, BatchOutcome) and (failed := outcome.first_aborted()):
+        return PartialBatchError(*failed)
+    return outcome

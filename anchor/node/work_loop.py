@@ -1,0 +1,152 @@
+"""Drives a node's replica, and holds the state that says whether the node is serving.
+
+Everything runs on the event loop's thread and calls into the replica are short, so there are no
+locks. A peer message, a completed sync or a tick runs the replica at once (``step``). Client
+requests only ``wake`` the loop, so that all requests of one iteration share a batch.
+
+An error that no retry can fix (a failed fsync, corruption, diverged state, a broken invariant) ends
+in ``die``: the node stops rather than serve data that may be wrong.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from functools import partial
+from typing import TYPE_CHECKING
+
+from anchor.raft import Role
+from anchor.replica.errors import NodeError, Removed, Stopping
+from anchor.settings import DISK_FULL_EXIT_CODE
+from anchor.storage import DiskFullError
+from anchor.system import aligned_timers
+from anchor.system.yielding import yield_to_loop
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.node.sync import Signal
+    from anchor.replica.replica import Replica
+
+_log = logging.getLogger("anchor.node")
+
+clock: Callable[[], float] = time.monotonic
+"""A monotonic clock that, where the system has one, also counts the time of a suspend."""
+if hasattr(time, "CLOCK_BOOTTIME"):
+    clock = partial(time.clock_gettime, time.CLOCK_BOOTTIME)
+
+
+class WorkLoop:
+    """Runs the replica whenever ``signal`` is set.
+
+    ``after_work`` is called after each run of the replica. ``on_fatal`` is called at most once,
+    with the reason and the exit status.
+    """
+
+    def __init__(
+        self,
+        replica: Replica,
+        signal: Signal,
+        tick_seconds: float,
+        after_work: Callable[[], None],
+        on_fatal: Callable[[str, int], None],
+    ) -> None:
+        self.replica = replica
+        self.wake = signal.set
+        self.is_stopping = self.is_dead = False
+        self.heartbeat_seconds = tick_seconds * replica.raft.options.heartbeat_ticks
+        self._raft = replica.raft
+        self._signal = signal
+        self._tick_seconds = tick_seconds
+        self._after_work = after_work
+        self._on_fatal = on_fatal
+        self._is_working = False
+        self._ticks_done = 0
+        # Each heartbeat timer then fires in the middle of a tick, a constant number of ticks apart.
+        self._started_at = clock() - aligned_timers.since(self.heartbeat_seconds) - tick_seconds / 2
+
+    def run(self) -> None:
+        """Run the replica after each ``wake``, until the node dies."""
+        while not self.is_dead:
+            self._signal.wait()
+            while self._work():
+                yield_to_loop()
+
+    def step(self) -> None:
+        """Run the replica once now, for work that must not wait behind a thousand clients."""
+        if self._work():
+            self.wake()
+
+    def _work(self) -> bool:
+        """Run the replica once, unless it is running already. Return whether work remains."""
+        if self._is_working or self.is_dead:
+            return False
+        self._is_working = True
+        try:
+            return self.replica.work()
+        finally:
+            self._is_working = False
+            self._after_work()
+
+    # ----------------------------------------------------------------- time
+
+    @property
+    def uptime_seconds(self) -> float:
+        """How long the node has been running."""
+        return clock() - self._started_at
+
+    def advance_clock(self) -> None:
+        """Give Raft the ticks that are due. This must precede any use of the leader lease."""
+        due = int((clock() - self._started_at) / self._tick_seconds)
+        if due > self._ticks_done:
+            self.replica.tick(due - self._ticks_done)
+            self._ticks_done = due
+
+    def lease_covers_now(self) -> bool:
+        """Whether a lease read may be served without waiting."""
+        if self._raft.role is not Role.LEADER:
+            return False
+        self.advance_clock()
+        return self.replica.lease_covers_now()
+
+    # ----------------------------------------------------------------- serving state
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the node accepts client requests."""
+        return not (self.is_stopping or self.is_dead or self._raft.is_removed)
+
+    def check_serving(self) -> None:
+        """Raise a NodeError unless the node accepts client requests."""
+        if self.is_stopping or self.is_dead:
+            raise Stopping("the node is stopping; nothing was done")
+        if self._raft.is_removed:
+            raise Removed("this node was removed from its cluster")
+
+    def die(self, reason: str, status: int = 1) -> None:
+        """Stop the node immediately because of an unrecoverable error."""
+        if not (self.is_dead or self.is_stopping):
+            self.is_dead = True
+            self._on_fatal(reason, status)
+
+    def die_of(self, error: Exception) -> None:
+        """Stop the node because of an exception.
+
+        RocksDB recovers from a full disk only when reopened, so that case asks for a restart.
+        """
+        status = DISK_FULL_EXIT_CODE if isinstance(error, DiskFullError) else 1
+        self.die(f"{error}" or type(error).__name__, status)
+
+    def fail_read(self, error: Exception) -> NodeError:
+        """Stop the node because its state is unreadable, and return the error for the client."""
+        self.die_of(error)
+        return Stopping("the node is stopping; nothing was read")
+
+    def guard(self, task: Callable[[], None]) -> None:
+        """Run a background task, and stop the node if it fails."""
+        try:
+            task()
+        except Exception as error:  # noqa: BLE001 - the node must not run without one of its tasks
+            if not isinstance(error, NodeError):
+                _log.debug("fatal", exc_info=True)
+            self.die_of(error)

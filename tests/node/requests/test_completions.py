@@ -1,0 +1,66 @@
+"""Callbacks run once each, in order, and in chunks of bounded size."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import gevent
+import pytest
+
+from anchor.node.requests.completions import (
+    BYTES_PER_COMPLETION,
+    CHUNK_SIZE,
+    CompletionQueue,
+    PendingRequest,
+    call_back,
+)
+from anchor.node.requests.request import Write
+
+if TYPE_CHECKING:
+    from anchor.node.requests.completions import Completion
+
+REQUEST = Write(b"", None, 1.0)
+
+
+def test_only_the_first_outcome_counts() -> None:
+    outcomes: list[object] = []
+    pending = PendingRequest(REQUEST, outcomes.append, CompletionQueue(call_back))
+    pending.resolve(1)
+    pending.resolve(2)
+    gevent.idle()
+    pending.resolve(3)
+    gevent.idle()
+    assert outcomes == [1]
+
+
+def test_a_failing_callback_affects_no_other(caplog: pytest.LogCaptureFixture) -> None:
+    queue, results = CompletionQueue(call_back), []
+    for divisor in (1, 0, 2):
+        PendingRequest(REQUEST, lambda outcome: results.append(2 // outcome), queue).resolve(
+            divisor
+        )
+    gevent.idle()
+    assert results == [2, 1]
+    assert "ZeroDivisionError" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("value_bytes", "chunk_sizes"),
+    [(1, [CHUNK_SIZE] * 5 + [3]), (BYTES_PER_COMPLETION, [CHUNK_SIZE, 1, 1, 1])],
+)
+def test_large_values_are_delivered_one_by_one(value_bytes: int, chunk_sizes: list[int]) -> None:
+    sizes: list[int] = []
+    outcomes: list[int] = []
+
+    def deliver(chunk: list[Completion]) -> int:
+        sizes.append(len(chunk))
+        call_back(chunk)
+        return len(chunk) * value_bytes
+
+    queue, count = CompletionQueue(deliver), sum(chunk_sizes)
+    for number in range(count):
+        PendingRequest(REQUEST, outcomes.append, queue).resolve(number)
+    with gevent.Timeout(10):
+        while len(outcomes) < count:
+            gevent.sleep(0)
+    assert (sizes, outcomes) == (chunk_sizes, list(range(count)))

@@ -1,0 +1,156 @@
+"""``Node.submit`` on a real single-node cluster."""
+
+from __future__ import annotations
+
+import gc
+import weakref
+from typing import TYPE_CHECKING
+
+import gevent
+import pytest
+from gevent.exceptions import BlockingSwitchOutError
+
+from anchor.fsm import Result, decode_value, encode_delete, encode_put
+from anchor.node.consistency import Consistency
+from anchor.node.requests import pipeline
+from anchor.node.requests.blocking import execute, wait_for
+from anchor.node.requests.request import (
+    NOT_READ,
+    Read,
+    ReadGroup,
+    Txn,
+    Write,
+    WriteAll,
+    WriteGroup,
+)
+from anchor.replica.errors import (
+    PermissionsChanged,
+    QuotaExceeded,
+    Stalled,
+    StalledWrite,
+    Stopping,
+)
+from tests.etcd.nodes import running_node
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from anchor.node.node import Node
+    from anchor.node.requests.request import Request
+
+TIMEOUT = 60.0
+PUT = encode_put(b"k", b"v")
+WRITE = Write(PUT, b"k", TIMEOUT)
+WRITES: list[Request] = [WRITE, Txn(PUT, frozenset([b"k"]), TIMEOUT), WriteAll([PUT], TIMEOUT)]
+GROUP = WriteGroup([PUT, encode_delete(b"other")], TIMEOUT)
+READS: list[Request] = [Read(b"k", level, TIMEOUT) for level in Consistency]
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
+    """A node whose periodic checks do not reset the conditions that a test sets."""
+    with running_node(tmp_path) as running:
+        running.write(*WRITE)
+        monkeypatch.setattr(running, "_sweep", lambda: None)
+        yield running
+
+
+def test_every_request_completes_once_later_and_on_the_event_loop(node: Node) -> None:
+    requests: list[Request] = [*WRITES, GROUP, *READS, ReadGroup([b"k"], Consistency.STALE, 1)]
+    calls: list[tuple[object, object]] = []
+    for request in requests:
+        node.submit(request, lambda outcome: calls.append((gevent.getcurrent(), outcome)))
+    assert not calls
+    node.write(*WRITE)
+    gevent.idle()
+    assert [greenlet for greenlet, _ in calls] == [gevent.get_hub()] * len(requests)
+    assert not any(isinstance(outcome, Exception) for _, outcome in calls)
+
+
+def test_a_read_returns_the_revision_of_its_value(node: Node) -> None:
+    result = execute(node, Write(encode_put(b"k", b"new"), b"k", TIMEOUT))
+    for read in READS:
+        found, revision = execute(node, read)
+        assert (found.value, revision) == (b"new", result.revision)
+
+
+def test_a_read_group_is_limited_in_bytes(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pipeline, "MAX_GROUP_BYTES", 1)
+    records, _ = execute(node, ReadGroup([b"absent", b"k", b"k"], Consistency.LEASE, TIMEOUT))
+    assert (records[0], decode_value(records[1]).value, records[2]) == (None, b"v", NOT_READ)
+
+
+def test_the_quota_rejects_every_kind_of_write_and_splits_groups(node: Node) -> None:
+    node.space.rejects_writes = node.space.is_over_quota = True
+    assert [type(wait_for(node, write)) for write in WRITES] == [QuotaExceeded] * len(WRITES)
+    assert wait_for(node, GROUP) is None
+    assert isinstance(node.write(encode_delete(b"k"), b"k", TIMEOUT), Result)
+    assert node.vitals.requests.failed_writes == {QuotaExceeded.code: len(WRITES)}
+
+
+def test_a_stalled_node_serves_no_write_and_no_linearizable_read(node: Node) -> None:
+    node.apply_stall.reason = "stalled"
+    assert {type(wait_for(node, write)) for write in [*WRITES, GROUP]} == {StalledWrite}
+    assert isinstance(wait_for(node, Read(b"k", Consistency.LINEARIZABLE, TIMEOUT)), Stalled)
+    assert node.read(b"k", Consistency.STALE, TIMEOUT) is not None
+
+
+@pytest.mark.parametrize("permissions_change", [False, True])
+def test_a_write_waits_for_disk_cleanup(node: Node, *, permissions_change: bool) -> None:
+    """It is not in the write queue meanwhile, which would notice a change of permissions."""
+    node.space.needs_cleanup = True
+    node.space._cleanup_done.clear()
+    writer = gevent.spawn(wait_for, node, WRITE)
+    node.write(encode_delete(b"k"), b"k", TIMEOUT)  # a deletion does not wait
+    assert not writer.ready()
+    node.access_records.access_version += permissions_change
+    node.space.release_waiters()
+    assert type(writer.get()) is (PermissionsChanged if permissions_change else Result)
+
+
+def test_a_stop_fails_the_writes_that_wait_for_cleanup_and_all_later_requests(node: Node) -> None:
+    node.space.needs_cleanup = True
+    node.space._cleanup_done.clear()
+    writer = gevent.spawn(wait_for, node, WRITE)
+    gevent.idle()
+    node.stop()
+    node.space._cleanup_done.clear()
+    with gevent.Timeout(10):
+        outcomes = [writer.get(), *(wait_for(node, request) for request in [*WRITES, *READS])]
+    assert {type(outcome) for outcome in outcomes} == {Stopping}
+
+
+def test_the_event_loop_cannot_wait_and_submits_nothing(node: Node) -> None:
+    revision, errors = node.revision, []
+
+    def write() -> None:
+        with pytest.raises(BlockingSwitchOutError) as error:
+            node.write(*WRITE)
+        errors.append(error)
+
+    gevent.get_hub().loop.run_callback(write)
+    gevent.idle()
+    assert errors
+    assert execute(node, WRITE).revision == revision + 1
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_a_completed_request_is_freed_without_the_garbage_collector(
+    node: Node, *, is_rejected: bool
+) -> None:
+    class Commands(list[bytes]):
+        """A list that can be referenced weakly."""
+
+    node.space.rejects_writes = node.space.is_over_quota = is_rejected
+    commands = Commands([PUT])
+    reference = weakref.ref(commands)
+    gc.disable()
+    try:
+        outcome = wait_for(node, WriteAll(commands, TIMEOUT))
+        del commands
+        gevent.idle()
+        assert isinstance(outcome, QuotaExceeded) is is_rejected
+        assert reference() is None
+    finally:
+        gc.enable()
