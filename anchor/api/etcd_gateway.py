@@ -34,7 +34,6 @@ from anchor.etcd.gateway import (
     parse_requests,
     too_large,
 )
-from anchor.etcd.methods import get_handler
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
@@ -80,7 +79,7 @@ class UnaryGateway:
         """Serve a request for a path below ``/v3/``. Never raises."""
         try:
             kind, name, _ = PATHS[path]
-            response = get_handler(self._service, name)(parse_request(kind, read_body()))
+            response = getattr(self._service, name)(parse_request(kind, read_body()))
             if isinstance(response, LargeResponse):
                 return StreamedResponse(_JSON_LINES, encode_large_response(response))
             return Response(200, _JSON_LINES, encode_response(response))

@@ -1,10 +1,10 @@
 """The table of RPC methods by gRPC path, which the gRPC server and the JSON gateway share.
 
-Each entry names a method of :class:`Service`. A streaming method receives a blocking iterator of
-requests, which ends when the client half-closes, and a ``send`` function, which blocks while the
-client is not reading. The stream ends when the method returns or raises, not at the last request.
-If the client disconnects, the method's greenlet is killed with GreenletExit, so clean up in
-``finally``.
+Each entry names a function of the service. A unary one returns a message, or a ``LargeResponse``
+that the server sends in chunks. A streaming one receives a blocking iterator of requests, which
+ends when the client half-closes, and a ``send`` function, which blocks while the client is not
+reading. The stream ends when the function returns or raises, not at the last request. If the client
+disconnects, its greenlet is killed with GreenletExit, so clean up in ``finally``.
 
 The server handles metadata. With ``hasleader: true`` it runs a streaming method inside
 ``require_leader``, and calls ``check_leader`` before a unary one
@@ -13,17 +13,15 @@ The server handles metadata. With ``hasleader: true`` it runs a streaming method
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.services.txn_limits import parse_txn
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from google.protobuf.message import Message
-
-    from anchor.etcd.watch.sending import Send
 
 
 class Method(NamedTuple):
@@ -88,40 +86,5 @@ AUTH_METHODS = {
 """The methods for users and roles, which a service has only if authorization is enabled."""
 
 
-class Service(Protocol):
-    """The implementation of the methods. They raise only EtcdError."""
-
-    def range(self, request: pb.RangeRequest) -> pb.RangeResponse: ...
-    def put(self, request: pb.PutRequest) -> pb.PutResponse: ...
-    def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse: ...
-    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse: ...
-    def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse: ...
-    def watch(
-        self, requests: Iterator[pb.WatchRequest], send: Send, *, as_json: bool = False
-    ) -> None: ...
-    def lease_grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse: ...
-    def lease_revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse: ...
-    def lease_keep_alive(
-        self,
-        requests: Iterator[pb.LeaseKeepAliveRequest],
-        send: Callable[[pb.LeaseKeepAliveResponse], None],
-    ) -> None: ...
-    def lease_time_to_live(
-        self, request: pb.LeaseTimeToLiveRequest
-    ) -> pb.LeaseTimeToLiveResponse: ...
-    def lease_leases(self, request: pb.LeaseLeasesRequest) -> pb.LeaseLeasesResponse: ...
-    def member_list(self, request: pb.MemberListRequest) -> pb.MemberListResponse: ...
-    def status(self, request: pb.StatusRequest) -> pb.StatusResponse: ...
-    def alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse: ...
-    def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse: ...
-    def auth_status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse: ...
-
-
-def get_handler(service: Service, name: str) -> Callable[..., Any]:
-    """Return the method that a server calls for the call with this name.
-
-    A call whose response can be large has a ``streamed_`` variant. That variant returns a message
-    or a :class:`~anchor.etcd.responses.large.LargeResponse`, which the server sends in chunks.
-    """
-    handler: Callable[..., Any] = vars(service).get(f"streamed_{name}") or getattr(service, name)
-    return handler
+Service: TypeAlias = Any
+"""An object that has a function for each method's name. These raise only EtcdError."""

@@ -5,10 +5,8 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.methods import AUTH_METHODS, METHODS
-from anchor.etcd.responses.large import materialize
 from anchor.etcd.services.auth import AuthService
 from anchor.etcd.services.cluster import ClusterService
 from anchor.etcd.services.kv import KvService
@@ -27,7 +25,7 @@ _LOGIN_METHODS = [METHODS[f"/etcdserverpb.Auth/{name}"] for name in ("Authentica
 
 
 class EtcdService:
-    """The :class:`~anchor.etcd.methods.Service` of a node.
+    """Has a function for each method of :mod:`anchor.etcd.methods`.
 
     ``user_admin`` is passed if authorization is enabled, and adds the methods for users and roles.
     ``timeout_seconds`` applies to unary requests. Beyond ``max_sessions`` leases and sessions, the
@@ -47,8 +45,8 @@ class EtcdService:
     ) -> None:
         context = ServiceContext(store, timeout_seconds)
         kv = KvService(context, max_value_bytes)
-        self.streamed_range, self.streamed_put = kv.range, kv.put
-        self.streamed_delete_range, self.streamed_txn = kv.delete_range, kv.txn
+        self.range, self.put = kv.range, kv.put
+        self.delete_range, self.txn = kv.delete_range, kv.txn
         self.compact = kv.compact
         self.watch = WatchService(context).watch
         leases = LeaseService(context, max_sessions, random_bytes)
@@ -65,21 +63,3 @@ class EtcdService:
             auth = AuthService(context, user_admin)
             for method in (*AUTH_METHODS.values(), *_LOGIN_METHODS):
                 setattr(self, method.name, getattr(auth, method.name))
-
-    # Callers in this process get whole messages. Servers use ``methods.get_handler``.
-
-    def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        """Read keys."""
-        return materialize(pb.RangeResponse, self.streamed_range(request))
-
-    def put(self, request: pb.PutRequest) -> pb.PutResponse:
-        """Write a key."""
-        return materialize(pb.PutResponse, self.streamed_put(request))
-
-    def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
-        """Delete keys."""
-        return materialize(pb.DeleteRangeResponse, self.streamed_delete_range(request))
-
-    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
-        """Execute a transaction."""
-        return materialize(pb.TxnResponse, self.streamed_txn(request))

@@ -109,28 +109,6 @@ move. Transfers complete at any speed and never restart because they are slow:
   that do not identify their sender in time;
 * receive windows are sized to the link (``rpc.window``), because a leader of an older version uses
   one connection for everything and treats a late ping response as a failure.
-
-Modules
-=======
-
-=====================  ==========================================================================
-``transport.py``       the API that the node calls
-``handler.py``         the callbacks that the node implements
-``options.py``         this node's identity, limits and timeouts
-``incoming/``          serves the RPCs of other nodes
-``outgoing/``          links, streams and RPCs to other nodes
-``peer_auth.py``       checks message headers and logs rejections
-``mtls.py``            mutual TLS handshakes
-``outbox.py``          bounded send queue of a stream
-``snapshots.py``       snapshot manifests, and the source and sink interfaces
-``requests.py``        peer requests other than Raft messages
-``admin_requests.py``  promote, transfer, replace and move requests
-``codec/``             protobuf encoding and stateless validation
-``rpc/``               gRPC client and server on gevent sockets
-``greenlets.py``       tracks the transport's greenlets
-``dependencies.py``    objects that all components share
-``errors.py``          exceptions
-=====================  ==========================================================================
 """
 
 from __future__ import annotations
@@ -148,6 +126,7 @@ from anchor.transport.errors import (
 )
 from anchor.transport.handler import TransportHandler
 from anchor.transport.options import LocalMember, TransportOptions
+from anchor.transport.outgoing.forwarding import ForwardStream
 from anchor.transport.peer_auth import Claim
 from anchor.transport.requests import (
     CompareDigest,
@@ -167,7 +146,7 @@ from anchor.transport.snapshots import (
     SnapshotSink,
     SnapshotSource,
 )
-from anchor.transport.transport import ForwardStream, Transport
+from anchor.transport.transport import Transport
 
 __all__ = [
     "AdminRequest",

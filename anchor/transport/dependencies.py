@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     import random
 
-    from anchor.transport.greenlets import GreenletGroup
     from anchor.transport.handler import TransportHandler
     from anchor.transport.mtls import PeerTls
     from anchor.transport.options import TransportOptions
@@ -22,6 +21,5 @@ class TransportDependencies:
     authenticator: PeerAuthenticator
     handler: TransportHandler
     options: TransportOptions
-    greenlets: GreenletGroup
     rng: random.Random
     tls: PeerTls | None = None

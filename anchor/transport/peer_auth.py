@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.security.names import covers_node
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
+from anchor.transport import codec
 from anchor.transport.rpc import Status
 
 if TYPE_CHECKING:
@@ -34,6 +35,12 @@ class Rejection(Exception):  # noqa: N818 - reads as a result
         self.reason = reason
         self.detail = detail
         self.sender = ""  # the claimed sender, if that is a member's ID
+
+
+def verified_envelope(header: codec.Header, nodes: frozenset[str] | None) -> Envelope:
+    """Decode a header. Raises Rejection if the connection's certificate is not the sender's."""
+    check_certificate(nodes, header.sender)
+    return codec.envelope(header)
 
 
 def check_certificate(nodes: frozenset[str] | None, sender: str) -> None:
@@ -85,6 +92,16 @@ class PeerAuthenticator:
         """Replace the list of members."""
         self.members = {member.id: member for member in members if member.id != self.member_id}
         self.generation += 1
+
+    def header_to(self, recipient: str = "", incarnation: int = 0) -> codec.Header:
+        """Build the header for this node's messages to a member, or to any node by default."""
+        return codec.header(
+            self.cluster_id, self.member_id, self.incarnation, recipient, incarnation
+        )
+
+    def identify_request(self) -> bytes:
+        """Encode this node's Identify request."""
+        return codec.encode_identify(self.cluster_id, self.member_id, self.incarnation)
 
     def check(self, envelope: Envelope, *, is_leader: bool = False) -> None:
         """Raise Rejection unless the message is acceptable.
@@ -200,6 +217,10 @@ class RejectionLog:
             self._log_joining(self._clock(), caller, detail)
         else:
             self._log_limited(caller, reason, f"rejected {caller[:64]!r}: {detail}")
+
+    def handshake_rejected(self, host: str, detail: str) -> None:
+        """Record that this node rejected a TLS handshake."""
+        self.rejected(host, "encryption", detail)
 
     def rejected_by(self, caller: str, detail: str) -> None:
         """Record that a peer dialed this node and then rejected it."""

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 import gevent
+from gevent.pool import Group
 
 from anchor.raft.errors import InvalidMessage
 from anchor.raft.messages import (
@@ -25,7 +26,6 @@ from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.dependencies import TransportDependencies
 from anchor.transport.errors import CallRejected, Unreachable
-from anchor.transport.greenlets import GreenletGroup
 from anchor.transport.incoming.server import PeerServer
 from anchor.transport.options import LocalMember, TransportOptions
 from anchor.transport.outgoing import channel as channels
@@ -71,12 +71,11 @@ class Transport:
     ) -> None:
         self._authenticator = PeerAuthenticator(local)
         self._options = options or TransportOptions()
-        self._greenlets = GreenletGroup()
+        self._greenlets = Group()
         self._dependencies = TransportDependencies(
             self._authenticator,
             handler,
             self._options,
-            self._greenlets,
             random.Random(),  # noqa: S311 - only for jitter
             local.tls,
         )
@@ -97,7 +96,7 @@ class Transport:
     def start(self) -> None:
         """Bind and serve. Raises PortInUse or BindFailed."""
         self._server.start()
-        self._monitor_greenlet = self._greenlets.spawn("monitor", self._monitor)
+        self._monitor_greenlet = self._greenlets.spawn(self._monitor)
 
     def stop(self, grace_seconds: float = 1.0) -> None:
         """Shut down, giving calls in progress the grace period. This is idempotent."""
@@ -143,7 +142,7 @@ class Transport:
             if member_id not in self._peers and member.address:
                 peer = Peer(member, self._dependencies)
                 self._peers[member_id] = peer
-                self._greenlets.spawn(f"peer-{member_id}", peer.run)
+                self._greenlets.spawn(peer.run)
 
     def connected(self, member_id: str) -> bool:
         """Return whether the failure detector considers this member reachable."""
@@ -281,15 +280,14 @@ class Transport:
             older.close()
         stream = ForwardStream(peer, self._dependencies)
         self._forwards[leader_id] = stream
-        self._greenlets.spawn(f"forward-{leader_id}", stream.run)
+        self._greenlets.spawn(stream.run)
         return stream
 
     # --- Unary calls ---
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
         """Identify the node at ``host:port``. The timeout is at least the silence timeout."""
-        local = self._authenticator
-        wire = codec.encode_identify(local.cluster_id, local.member_id, local.incarnation)
+        wire = self._authenticator.identify_request()
         response = self._call(
             address, channels.IDENTIFY, wire, self._effective_timeout(timeout_seconds)
         )
@@ -297,7 +295,7 @@ class Transport:
 
     def join(self, address: str, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         """Ask the node at ``host:port`` to add a member."""
-        wire = codec.encode_join(self._header_without_recipient(), request)
+        wire = codec.encode_join(self._authenticator.header_to(), request)
         response = self._call(address, channels.JOIN, wire, timeout_seconds)
         return _decode_response(codec.decode_join_response, response, address)
 
@@ -305,7 +303,7 @@ class Transport:
         self, address: str, request: RemoveRequest, timeout_seconds: float
     ) -> RemoveResponse:
         """Ask the node at ``host:port`` to remove a member."""
-        wire = codec.encode_remove(self._header_without_recipient(), request)
+        wire = codec.encode_remove(self._authenticator.header_to(), request)
         response = self._call(address, channels.REMOVE, wire, timeout_seconds)
         return _decode_response(codec.decode_remove_response, response, address)
 
@@ -313,7 +311,7 @@ class Transport:
         self, address: str, request: AdminRequest, timeout_seconds: float
     ) -> AdminResponse:
         """Ask the node at ``host:port`` to execute the request or forward it to the leader."""
-        header = self._header_without_recipient()
+        header = self._authenticator.header_to()
         wire = codec.encode_admin_request(header, request)
         try:
             response = self._call(address, channels.ADMIN, wire, timeout_seconds)
@@ -357,10 +355,6 @@ class Transport:
         """Raise a timeout to the silence timeout, which is longer on high-latency networks."""
         return max(timeout_seconds, self._options.silence_timeout_ms / 1000)
 
-    def _header_without_recipient(self) -> codec.Header:
-        local = self._authenticator
-        return codec.header(local.cluster_id, local.member_id, local.incarnation, "", 0)
-
     def _call(self, address: str, path: str, wire: bytes, timeout_seconds: float) -> bytes:
         try:
             tls = self._dependencies.tls
@@ -393,6 +387,3 @@ def _is_same_endpoint(member: Member, other: Member | None) -> bool:
         and member.address == other.address
         and member.incarnation == other.incarnation
     )
-
-
-__all__ = ["ForwardStream", "Transport"]

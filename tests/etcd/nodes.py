@@ -7,6 +7,9 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.responses.large import LargeResponse, serialize
+from anchor.etcd.service import EtcdService
 from anchor.node import open_node
 from anchor.replica.errors import NodeError
 from anchor.settings import VERSION, Settings
@@ -44,3 +47,25 @@ def _is_leader(node: Node) -> bool:
     except NodeError:
         return False
     return bool(node.cluster_id)
+
+
+class BufferingService(EtcdService):
+    """Returns KV responses as whole messages. The ``streamed_`` variants do not."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node, TIMEOUT_SECONDS)
+        self.streamed_range, self.streamed_txn, delete = self.range, self.txn, self.delete_range
+        self.range = lambda request: materialize(pb.RangeResponse, self.streamed_range(request))
+        self.txn = lambda request: materialize(pb.TxnResponse, self.streamed_txn(request))
+        self.delete_range = lambda request: materialize(pb.DeleteRangeResponse, delete(request))
+
+
+def materialize(message_type, result):
+    """Return a result as one message, however large it is."""
+    if not isinstance(result, LargeResponse):
+        return result
+    message = serialize(result)
+    try:
+        return message_type.FromString(b"".join(message.chunks))
+    finally:
+        message.close()

@@ -17,13 +17,12 @@ from anchor.etcd.gateway import encode_large_response, encode_response
 from anchor.etcd.responses import large, sorting
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse, serialize
-from anchor.etcd.service import EtcdService
 from anchor.node.reads import context
 from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS
 from anchor.node.reads.stream import CHUNK_BYTES
 from anchor.system import yielding
 from anchor.system.requester import current_requester
-from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
+from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, materialize, running_node
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -45,9 +44,9 @@ SORT_FIELDS = {
 
 
 @pytest.fixture
-def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdService]:
+def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[BufferingService]:
     """Return a service without keys, whose limits are so low that little data reaches them."""
-    service = EtcdService(node, TIMEOUT_SECONDS)
+    service = BufferingService(node)
     service.delete_range(pb.DeleteRangeRequest(key=ALL, range_end=ALL))
     monkeypatch.setattr(sorting, "WINDOW_BYTES", 200_000)
     monkeypatch.setattr(large, "MAX_CACHED_BYTES", 300_000)
@@ -56,7 +55,7 @@ def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdService
     assert (SCAN_SLOTS.used, CACHE_BYTES.used) == (0, 0)
 
 
-def _fill(service: EtcdService) -> list[pb.KeyValue]:
+def _fill(service: BufferingService) -> list[pb.KeyValue]:
     """Write about 2 MB with values of many sizes, and return the keys as single gets see them."""
     rng = random.Random(1)
     lease = service.lease_grant(
@@ -110,7 +109,9 @@ def _expected(request: pb.RangeRequest, everything: list[pb.KeyValue]) -> list[p
     return found[: request.limit or None]
 
 
-def test_every_order_limit_and_filter_gives_the_keys_of_single_gets(service: EtcdService) -> None:
+def test_every_order_limit_and_filter_gives_the_keys_of_single_gets(
+    service: BufferingService,
+) -> None:
     """The present and a past revision are read, and sorting takes several windows."""
     everything = _fill(service)
     revision = max(each.mod_revision for each in everything)
@@ -136,7 +137,7 @@ def test_every_order_limit_and_filter_gives_the_keys_of_single_gets(service: Etc
 
 @pytest.mark.parametrize("target", [pb.RangeRequest.KEY, pb.RangeRequest.VALUE])
 def test_a_suspended_range_continues_at_its_revision(
-    service: EtcdService, target: pb.RangeRequest.SortTarget
+    service: BufferingService, target: pb.RangeRequest.SortTarget
 ) -> None:
     """It resumes in the middle of a value too, and does not see later writes."""
     everything = _fill(service)
@@ -156,7 +157,7 @@ def _mixed_transaction() -> pb.TxnRequest:
     return pb.TxnRequest(success=[read, put, pb.RequestOp(request_txn=nested)])
 
 
-def test_a_large_transaction_reads_before_and_after_its_writes(service: EtcdService) -> None:
+def test_a_large_transaction_reads_before_and_after_its_writes(service: BufferingService) -> None:
     """Ranges, previous values and nested responses survive suspensions."""
     first, *others = _fill(service)
     service.put(pb.PutRequest(key=b"big", value=bytes(200_000)))
@@ -170,7 +171,7 @@ def test_a_large_transaction_reads_before_and_after_its_writes(service: EtcdServ
     assert [each.value for each in after.response_range.kvs] == [b"first", b"new"]
 
 
-def test_streamed_json_equals_the_json_of_the_whole_message(service: EtcdService) -> None:
+def test_streamed_json_equals_the_json_of_the_whole_message(service: BufferingService) -> None:
     """The text is the same byte for byte."""
     _fill(service)
     service.put(pb.PutRequest(key=b"big", value=bytes(200_000)))
@@ -178,10 +179,10 @@ def test_streamed_json_equals_the_json_of_the_whole_message(service: EtcdService
     assert isinstance(result, LargeResponse)
     text = b"".join(encode_large_response(result))
     result.context.pause()
-    assert text == encode_response(large.materialize(pb.TxnResponse, result))
+    assert text == encode_response(materialize(pb.TxnResponse, result))
 
 
-def test_stalled_clients_do_not_starve_others_and_can_continue(service: EtcdService) -> None:
+def test_stalled_clients_do_not_starve_others_and_can_continue(service: BufferingService) -> None:
     """There are three times as many of them as there are scan slots."""
     everything = _fill(service)
     stalled = []
@@ -197,7 +198,7 @@ def test_stalled_clients_do_not_starve_others_and_can_continue(service: EtcdServ
 
 
 def test_a_long_queue_shortens_the_time_that_a_stalled_client_gets(
-    service: EtcdService, monkeypatch: pytest.MonkeyPatch
+    service: BufferingService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With the full time for each, only four of them would get their turn."""
     service.put(pb.PutRequest(key=b"a", value=bytes(100_000)))
@@ -220,7 +221,7 @@ def test_a_long_queue_shortens_the_time_that_a_stalled_client_gets(
 
 
 def test_small_requests_pass_and_writes_go_first_while_large_reads_wait(
-    service: EtcdService, monkeypatch: pytest.MonkeyPatch
+    service: BufferingService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A read that has waited gets the newest revision."""
     _fill(service)
@@ -253,7 +254,7 @@ class _Client:
     def has_cancelled(self, *, others_wait: bool) -> bool:  # noqa: ARG002
         return self.is_gone
 
-    def range(self, service: EtcdService) -> gevent.Greenlet[[], pb.RangeResponse | EtcdError]:
+    def range(self, service: BufferingService) -> gevent.Greenlet[[], pb.RangeResponse | EtcdError]:
         def run() -> pb.RangeResponse | EtcdError:
             current_requester.set(self)
             try:
@@ -271,7 +272,7 @@ def _wait_until(condition: Callable[[], bool]) -> None:
 
 
 def test_connections_take_turns_and_cancelled_requests_leave_the_queue(
-    service: EtcdService, monkeypatch: pytest.MonkeyPatch
+    service: BufferingService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The request that came last runs second, and a cancelled one ends without getting a slot."""
     _fill(service)
@@ -292,7 +293,7 @@ def test_connections_take_turns_and_cancelled_requests_leave_the_queue(
 
 
 def test_a_cancelled_request_ends_its_scan(
-    service: EtcdService, monkeypatch: pytest.MonkeyPatch
+    service: BufferingService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It has its slot already."""
     _fill(service)
@@ -304,7 +305,7 @@ def test_a_cancelled_request_ends_its_scan(
     assert isinstance(scanning.get(), EtcdError)
 
 
-def test_a_compaction_ends_only_a_suspended_response(service: EtcdService, node: Node) -> None:
+def test_a_compaction_ends_only_a_suspended_response(service: BufferingService, node: Node) -> None:
     """A response that still has its snapshot is completed."""
     everything = _fill(service)
     healthy, suspended = service.streamed_range(EVERYTHING), service.streamed_range(EVERYTHING)
@@ -323,14 +324,14 @@ def test_a_compaction_ends_only_a_suspended_response(service: EtcdService, node:
     messages[1].close()
 
 
-def _compact_all(service: EtcdService, node: Node) -> None:
+def _compact_all(service: BufferingService, node: Node) -> None:
     for _ in range(10):  # This is more than the state machine keeps in memory.
         service.put(pb.PutRequest(key=b"other", value=bytes(1 << 20)))
     service.compact(pb.CompactionRequest(revision=node.revision))
 
 
 def test_a_get_that_waits_through_a_compaction_returns_the_newest_value(
-    service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
+    service: BufferingService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The value that it saw before the wait no longer exists."""
     service.put(pb.PutRequest(key=b"a", value=bytes(100_000)))
@@ -346,7 +347,7 @@ def test_a_get_that_waits_through_a_compaction_returns_the_newest_value(
 
 
 def test_a_suspended_get_survives_a_compaction_if_its_key_is_unchanged(
-    service: EtcdService, node: Node
+    service: BufferingService, node: Node
 ) -> None:
     """A changed key must fail, since a part of its old value may have been sent."""
     for key in (b"a", b"b"):
@@ -358,12 +359,14 @@ def test_a_suspended_get_survives_a_compaction_if_its_key_is_unchanged(
         each.context.reclaim()
     service.put(pb.PutRequest(key=b"b", value=b"n" * 100_000))
     _compact_all(service, node)
-    assert large.materialize(pb.RangeResponse, same).kvs[0].value == b"a" * 100_000
+    assert materialize(pb.RangeResponse, same).kvs[0].value == b"a" * 100_000
     with pytest.raises(EtcdError):
-        large.materialize(pb.RangeResponse, changed)
+        materialize(pb.RangeResponse, changed)
 
 
-def test_the_only_get_of_a_native_transaction_is_charged(service: EtcdService, node: Node) -> None:
+def test_the_only_get_of_a_native_transaction_is_charged(
+    service: BufferingService, node: Node
+) -> None:
     """No later operation reaches a checkpoint for it."""
     revision = service.put(pb.PutRequest(key=b"a", value=bytes(100_000))).header.revision
     with closing(context.ReadContext()) as reading:
@@ -374,7 +377,7 @@ def test_the_only_get_of_a_native_transaction_is_charged(service: EtcdService, n
 def test_a_node_without_history_returns_all_deleted_values(tmp_path: Path) -> None:
     """The deletion takes several revisions, none of which can be read again."""
     with running_node(tmp_path, history_ms=0) as node:
-        service = EtcdService(node, TIMEOUT_SECONDS)
+        service = BufferingService(node)
         values = [bytes((number,)) * (1 << 20) for number in range(20)]
         for value in values:
             service.put(pb.PutRequest(key=b"k" + value[:1], value=value))

@@ -105,7 +105,7 @@ VALID_ENTRY = Entry(4, 5, EntryKind.COMMAND, b"x").encode()
 @pytest.mark.parametrize(
     ("reason", "wire"),
     [
-        ("not an AppendEntries", b"\xff garbage \x00"),
+        ("not a valid AppendEntries", b"\xff garbage \x00"),
         ("term 0 is out of range", raw_append(term=0)),
         ("is out of range", raw_append(term=2**63)),
         ("is out of range", raw_append(term=2**64 - 1)),

@@ -68,7 +68,7 @@ def test_stop_leaves_no_greenlets(caplog: pytest.LogCaptureFixture) -> None:
         a.transport.set_members([])
     assert not [record for record in caplog.records if record.name.startswith("grpc")]
     for node in net.nodes.values():
-        node.wait_until(lambda n=node: not n.transport._greenlets.running)
+        node.wait_until(lambda n=node: not n.transport._greenlets)
 
 
 def test_stop_cancels_calls_that_outlast_the_grace_period() -> None:
@@ -171,7 +171,7 @@ def test_stop_waits_for_a_member_that_was_just_removed() -> None:
         a.wait_until(lambda: a.transport.connected("b"))
         a.transport.set_members([])
         a.transport.stop(1.0)
-        assert a.transport._greenlets.running == []
+        assert not a.transport._greenlets
 
 
 def test_graceful_stop_is_logged_by_peers_as_info(caplog: pytest.LogCaptureFixture) -> None:

@@ -1,13 +1,5 @@
 """The JSON encoding of etcd's API, compatible with etcd's gRPC gateway.
 
-================  ==============================================
-``paths.py``      maps URL paths to RPC methods
-``decoding.py``   parses JSON requests
-``encoding.py``   encodes responses as JSON
-``streaming.py``  encodes a large response in chunks
-``errors.py``     encodes errors and maps them to HTTP statuses
-================  ==============================================
-
 64-bit integers are encoded as strings, because JavaScript would round them; bytes as base64; enums
 by name. Fields that are zero, false or empty are omitted. Field names are those of the ``.proto``
 file. Requests may also use ``camelCase`` names and JSON numbers, and unknown fields are ignored.

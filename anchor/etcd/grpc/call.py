@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.http2.connection import Stream
@@ -32,57 +33,32 @@ class Handler(NamedTuple):
     status_counts: list[int]
 
 
+@dataclass(slots=True, eq=False)
 class Call(Stream):
     """One call on one HTTP/2 stream. Once ``is_closed``, nothing more is sent for it."""
 
-    __slots__ = (
-        "assembler",
-        "awaits_memory",
-        "connection_id",
-        "deadline",
-        "handler",
-        "headers_sent",
-        "held_bytes",
-        "is_closed",
-        "is_ready",
-        "is_running",
-        "is_small",
-        "lag_seconds",
-        "message",
-        "message_deadline",
-        "requests",
-        "requires_leader",
-        "reserved_bytes",
-        "response_bytes",
-        "sent",
-        "sent_bytes",
-        "token",
-        "unsent",
-    )
-
-    def __init__(self, handler: Handler, deadline: float) -> None:
-        self.connection_id = 0
-        self.handler = handler
-        self.deadline = deadline  # the client's deadline
-        self.message_deadline = NEVER  # when the rest of the current message must have arrived
-        self.requires_leader = False
-        self.token: bytes | None = None
-        self.is_closed = False
-        self.headers_sent = False  # the response headers have been sent
-        self.held_bytes = 0  # received without a reservation, and not processed yet
-        self.awaits_memory = False  # it is waiting for memory for a large message
-        self.reserved_bytes = 0  # the memory reserved for that message
-        self.assembler: MessageAssembler | None = None
-        self.message: bytes | None = None  # the complete request of a unary call
-        self.requests: RequestQueue | None = None  # the request queue of a streaming call
-        self.is_running = False  # a handler has its request, and releases that memory
-        self.response_bytes = 0  # reserved for its response
-        self.unsent = EMPTY  # of the chunk that is being sent
-        self.sent: Event | None = None  # set when that chunk is sent, or the call is closed
-        self.is_small = False  # the message that is being sent
-        self.is_ready = False  # it is queued for sending
-        self.sent_bytes = 0  # since the last sweep
-        self.lag_seconds = 0.0  # how far its client is behind the minimum rate
+    handler: Handler
+    deadline: float  # the client's
+    requires_leader: bool
+    token: bytes | None
+    connection_id: int = 0
+    message_deadline: float = NEVER  # when the rest of the current message must have arrived
+    is_closed: bool = False
+    headers_sent: bool = False
+    held_bytes: int = 0  # received without a reservation, and not processed yet
+    awaits_memory: bool = False  # for a large message
+    reserved_bytes: int = 0  # the memory reserved for that message
+    assembler: MessageAssembler | None = None
+    message: bytes | None = None  # the complete request of a unary call
+    requests: RequestQueue | None = None  # of a streaming call
+    is_running: bool = False  # a handler has its request, and releases that memory
+    response_bytes: int = 0  # reserved for its response
+    unsent: memoryview = EMPTY  # of the chunk that is being sent
+    sent: Event | None = None  # set when that chunk is sent, or the call is closed
+    is_small: bool = False  # the message that is being sent
+    is_ready: bool = False  # it is queued for sending
+    sent_bytes: int = 0  # since the last sweep
+    lag_seconds: float = 0.0  # how far its client is behind the minimum rate
 
     def has_cancelled(self, *, others_wait: bool) -> bool:  # noqa: ARG002 - cancellation is explicit in gRPC
         """Return whether the call was cancelled, has timed out or has lost its connection."""

@@ -17,10 +17,10 @@ from anchor.etcd.grpc.call import NEVER, Call, Handler
 from anchor.etcd.grpc.connection import Connection
 from anchor.etcd.grpc.request_queue import RequestQueue, parse_request
 from anchor.etcd.grpc.response_memory import CHUNK_BYTES, is_read_only
-from anchor.etcd.methods import AUTH_METHODS, METHODS, get_handler
+from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.etcd.responses.chunked import ChunkedMessage
-from anchor.etcd.services.range import serialize
+from anchor.etcd.responses.large import serialize
 from anchor.http2.frames import NO_ERROR, rst_stream
 from anchor.system import aligned_timers
 from anchor.system.requester import current_requester
@@ -87,7 +87,7 @@ class GrpcServer:
         self._handlers = {
             path.encode(): Handler(
                 call.parse,
-                get_handler(service, call.name),
+                getattr(service, call.name),
                 call.is_streaming,
                 call.name,
                 [0] * len(Code),
@@ -151,8 +151,7 @@ class GrpcServer:
             return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
-        call = Call(handler, deadline)
-        call.requires_leader, call.token = head.requires_leader, head.token
+        call = Call(handler, deadline, head.requires_leader, head.token)
         connection.add_call(call, stream_id)
         if handler.is_streaming:
             call.requests = RequestQueue(handler.parse, lambda: connection.request_taken(call))

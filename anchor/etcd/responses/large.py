@@ -150,24 +150,9 @@ def serialize(result: Message | LargeResponse) -> bytes | ChunkedMessage:
     """Encode the result of a unary call as protobuf. Raises an EtcdError if it is too large."""
     if not isinstance(result, LargeResponse):
         return result.SerializeToString()
-    return _chunked(result)
-
-
-def materialize(message_type: type[_M], result: _M | LargeResponse) -> _M:
-    """Return a result as one message, however large, for a caller in the same process."""
-    if not isinstance(result, LargeResponse):
-        return result
-    message = _chunked(result)
-    try:
-        return message_type.FromString(b"".join(message.chunks))
-    finally:
-        message.close()
-
-
-def _chunked(response: LargeResponse) -> ChunkedMessage:
     sections: list[Section] = []
-    with response.context as context:
-        length = _add_sections(response.root, sections, context)
+    with result.context as context:
+        length = _add_sections(result.root, sections, context)
         if length > MAX_RESPONSE_BYTES:
             text = f"grpc: trying to send message larger than max ({length} vs. 2147483647)"
             raise EtcdError(Code.RESOURCE_EXHAUSTED, text)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
-from anchor.etcd.responses.large import collect, serialize, with_records
+from anchor.etcd.responses.large import collect, with_records
 from anchor.etcd.responses.sorting import rank_function, sorted_keys
 from anchor.fsm import key_range_of
 from anchor.fsm.encoding.records import header_bytes, unpack_header
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from anchor.etcd.responses.sorting import Rank
     from anchor.fsm import KeyRange
     from anchor.node.reads.context import ReadContext
-
-__all__ = ["build_range_response", "check_range", "serialize"]
 
 Source: TypeAlias = "Callable[[KeyRange], Iterable[Record]]"
 """Reads any key range at one fixed revision. It returns a list if the range is short."""

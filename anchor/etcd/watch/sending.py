@@ -1,8 +1,8 @@
 """Sends the shared payload of a watch event to one client.
 
 A client that stops reading must not keep a large payload in memory. Such a payload is therefore
-only held by the node's cache (:class:`anchor.node.watch.unsynced.ChunkCache`), from which each chunk is
-copied just before it is sent. If the cache has dropped it, the history yields the same bytes again.
+only held by the node's ``ChunkCache``, from which each chunk is copied just before it is sent. If
+the cache has dropped it, the history yields the same bytes again.
 """
 
 from __future__ import annotations

@@ -6,7 +6,8 @@ or index of 2⁶³ or more, undecodable entries, and entry terms that decrease o
 term.
 """
 
-from __future__ import annotations
+# ruff: noqa: F401 - every import is an export
+# mypy: implicit-reexport
 
 from anchor.transport.codec.admin_requests import (
     decode_admin_request,
@@ -67,55 +68,3 @@ from anchor.transport.codec.snapshots import (
     encode_snapshot_manifest,
     encode_snapshot_result,
 )
-
-__all__ = [
-    "PROTOCOL_VERSION",
-    "Envelope",
-    "Header",
-    "Malformed",
-    "SnapshotResult",
-    "decode_admin_request",
-    "decode_admin_response",
-    "decode_append",
-    "decode_append_response",
-    "decode_compare_digest",
-    "decode_digest",
-    "decode_forward",
-    "decode_forward_response",
-    "decode_identification",
-    "decode_identify",
-    "decode_join",
-    "decode_join_response",
-    "decode_remove",
-    "decode_remove_response",
-    "decode_snapshot_chunk",
-    "decode_snapshot_manifest",
-    "decode_snapshot_result",
-    "decode_timeout_now",
-    "decode_vote",
-    "decode_vote_response",
-    "encode_admin_request",
-    "encode_admin_request_as_join",
-    "encode_admin_response",
-    "encode_append",
-    "encode_append_response",
-    "encode_compare_digest",
-    "encode_digest",
-    "encode_forward_response",
-    "encode_identification",
-    "encode_identify",
-    "encode_join",
-    "encode_join_response",
-    "encode_proposal",
-    "encode_read_index",
-    "encode_remove",
-    "encode_remove_response",
-    "encode_snapshot_chunk",
-    "encode_snapshot_manifest",
-    "encode_snapshot_result",
-    "encode_timeout_now",
-    "encode_vote",
-    "encode_vote_response",
-    "envelope",
-    "header",
-]

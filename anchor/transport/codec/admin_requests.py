@@ -10,8 +10,6 @@ import json
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from google.protobuf.message import DecodeError
-
 from anchor.transport import raft_pb2
 from anchor.transport.admin_requests import (
     AdminRequest,
@@ -22,7 +20,7 @@ from anchor.transport.admin_requests import (
     TargetMember,
     Transfer,
 )
-from anchor.transport.codec.header import Header, Malformed
+from anchor.transport.codec.header import Header, Malformed, parse
 
 if TYPE_CHECKING:
     from anchor.transport.admin_requests import AdminOperation
@@ -56,10 +54,7 @@ def encode_admin_request(header: Header, request: AdminRequest) -> bytes:
 
 def decode_admin_request(wire: bytes) -> tuple[Header, AdminRequest]:
     """Decode an admin request. Raises Malformed."""
-    try:
-        request = _Wire.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an OrderRequest") from None
+    request = parse(_Wire, wire)
     return request.header, AdminRequest(_decode_operation(request), request.forwarded)
 
 
@@ -88,10 +83,7 @@ def encode_admin_response(response: AdminResponse) -> bytes:
 
 def decode_admin_response(wire: bytes) -> AdminResponse:
     """Decode an ``OrderResponse`` or the error fields of a ``JoinResponse``. Raises Malformed."""
-    try:
-        response = raft_pb2.OrderResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an OrderResponse") from None
+    response = parse(raft_pb2.OrderResponse, wire)
     return AdminResponse(response.error_code, response.error_detail)
 
 

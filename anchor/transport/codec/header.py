@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
+
+from google.protobuf.message import DecodeError, Message
 
 from anchor.settings import OLDEST_PROTOCOL
 from anchor.transport import raft_pb2
@@ -13,6 +15,7 @@ PROTOCOL_VERSION = OLDEST_PROTOCOL
 INDEX_LIMIT = 1 << 63  # exclusive upper bound of terms and indexes
 
 Header = raft_pb2.Header
+M = TypeVar("M", bound=Message)
 
 
 class Malformed(Exception):  # noqa: N818 - reads as a condition
@@ -58,6 +61,14 @@ def envelope(header: Header) -> Envelope:
         header.sender_incarnation,
         header.recipient_incarnation,
     )
+
+
+def parse(message_type: type[M], wire: bytes) -> M:
+    """Parse a protobuf message. Raises Malformed."""
+    try:
+        return message_type.FromString(wire)
+    except DecodeError:
+        raise Malformed(f"not a valid {message_type.__name__}") from None
 
 
 def check_term(term: int) -> None:

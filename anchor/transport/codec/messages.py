@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from google.protobuf.message import DecodeError
-
 from anchor.raft.entry import Entry
 from anchor.raft.messages import (
     AppendEntries,
@@ -20,6 +18,7 @@ from anchor.transport.codec.header import (
     Malformed,
     check_indexes,
     check_term,
+    parse,
 )
 
 
@@ -37,10 +36,7 @@ def encode_vote(header: Header, message: RequestVote) -> bytes:
 
 def decode_vote(wire: bytes) -> tuple[Header, RequestVote]:
     """Decode a RequestVote."""
-    try:
-        request = raft_pb2.RequestVoteRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a RequestVote") from None
+    request = parse(raft_pb2.RequestVoteRequest, wire)
     check_term(request.term)
     check_indexes(last_log_index=request.last_log_index, last_log_term=request.last_log_term)
     return request.header, RequestVote(
@@ -67,10 +63,7 @@ def encode_vote_response(header: Header, message: RequestVoteResponse) -> bytes:
 
 def decode_vote_response(wire: bytes) -> tuple[Header, RequestVoteResponse]:
     """Decode a RequestVoteResponse."""
-    try:
-        response = raft_pb2.RequestVoteResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a RequestVoteResponse") from None
+    response = parse(raft_pb2.RequestVoteResponse, wire)
     check_indexes(term=response.term)
     return response.header, RequestVoteResponse(
         response.term,
@@ -89,10 +82,7 @@ def encode_timeout_now(header: Header, message: TimeoutNow) -> bytes:
 
 def decode_timeout_now(wire: bytes) -> tuple[Header, TimeoutNow]:
     """Decode a TimeoutNow."""
-    try:
-        request = raft_pb2.TimeoutNowRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a TimeoutNow") from None
+    request = parse(raft_pb2.TimeoutNowRequest, wire)
     check_term(request.term)
     return request.header, TimeoutNow(request.term, request.header.sender, request.header.recipient)
 
@@ -113,10 +103,7 @@ def encode_append(header: Header, message: AppendEntries) -> bytes:
 
 def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
     """Decode an AppendEntries."""
-    try:
-        request = raft_pb2.AppendEntriesRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an AppendEntries") from None
+    request = parse(raft_pb2.AppendEntriesRequest, wire)
     term, prev_log_index = request.term, request.prev_log_index
     if not 0 < term < INDEX_LIMIT:
         check_term(term)
@@ -177,10 +164,7 @@ def _low_disk_level(response: raft_pb2.AppendEntriesResponse) -> FreeSpace:
 
 def decode_append_response(wire: bytes) -> tuple[Header, AppendEntriesResponse]:
     """Decode an AppendEntriesResponse."""
-    try:
-        response = raft_pb2.AppendEntriesResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an AppendEntriesResponse") from None
+    response = parse(raft_pb2.AppendEntriesResponse, wire)
     term, match_index = response.term, response.match_index
     rejected_index, conflict_index = response.rejected_index, response.conflict_index
     conflict_term = response.conflict_term

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from google.protobuf.message import DecodeError
-
 from anchor.raft.peer_acks import AckedState
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport import forward_pb2, raft_pb2
@@ -20,6 +18,7 @@ from anchor.transport.codec.header import (
     Header,
     Malformed,
     check_indexes,
+    parse,
 )
 from anchor.transport.requests import (
     CompareDigest,
@@ -61,10 +60,7 @@ def encode_read_index(header: Header, request_id: int, *, lease: bool) -> bytes:
 
 def decode_forward(wire: bytes) -> tuple[Header, ForwardRequest]:
     """Decode a forwarded proposal or ReadIndex request."""
-    try:
-        request = forward_pb2.ForwardRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a ForwardRequest") from None
+    request = parse(forward_pb2.ForwardRequest, wire)
     kind = request.WhichOneof("question")
     if kind is None:
         raise Malformed("an empty ForwardRequest")
@@ -94,10 +90,7 @@ def encode_forward_response(header: Header, response: ForwardResponse) -> bytes:
 
 def decode_forward_response(wire: bytes) -> tuple[Header, ForwardResponse]:
     """Decode the response to a forwarded request."""
-    try:
-        response = forward_pb2.ForwardResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a ForwardResponse") from None
+    response = parse(forward_pb2.ForwardResponse, wire)
     check_indexes(term=response.term, read_index=response.read_index)
     return response.header, ForwardResponse(
         response.number,
@@ -126,10 +119,7 @@ def encode_join(header: Header, request: JoinRequest) -> bytes:
 
 def decode_join(wire: bytes) -> tuple[Header, JoinRequest | AdminRequest]:
     """Decode a JoinRequest, or the admin request that an older version sends as one."""
-    try:
-        request = raft_pb2.JoinRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a JoinRequest") from None
+    request = parse(raft_pb2.JoinRequest, wire)
     if request.order:
         operation = decode_json_operation(request.order)
         return request.header, AdminRequest(operation, request.forwarded)
@@ -159,10 +149,7 @@ def encode_join_response(response: JoinResponse) -> bytes:
 
 def decode_join_response(wire: bytes) -> JoinResponse:
     """Decode a JoinResponse."""
-    try:
-        response = raft_pb2.JoinResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a JoinResponse") from None
+    response = parse(raft_pb2.JoinResponse, wire)
     return JoinResponse(
         response.error_code,
         response.error_detail,
@@ -182,10 +169,7 @@ def encode_remove(header: Header, request: RemoveRequest) -> bytes:
 
 def decode_remove(wire: bytes) -> tuple[Header, RemoveRequest]:
     """Decode a RemoveRequest."""
-    try:
-        request = raft_pb2.RemoveRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a RemoveRequest") from None
+    request = parse(raft_pb2.RemoveRequest, wire)
     return request.header, RemoveRequest(request.id, request.forwarded)
 
 
@@ -198,10 +182,7 @@ def encode_remove_response(response: RemoveResponse) -> bytes:
 
 def decode_remove_response(wire: bytes) -> RemoveResponse:
     """Decode a RemoveResponse."""
-    try:
-        response = raft_pb2.RemoveResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a RemoveResponse") from None
+    response = parse(raft_pb2.RemoveResponse, wire)
     return RemoveResponse(response.error_code, response.error_detail)
 
 
@@ -217,10 +198,7 @@ def encode_identify(cluster_id: str, sender: str, sender_incarnation: int) -> by
 
 def decode_identify(wire: bytes) -> Envelope:
     """Decode an IdentifyRequest. The envelope has no recipient."""
-    try:
-        request = raft_pb2.IdentifyRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an IdentifyRequest") from None
+    request = parse(raft_pb2.IdentifyRequest, wire)
     return Envelope(
         request.protocol_version,
         request.cluster_id,
@@ -257,10 +235,7 @@ def encode_identification(identification: Identification) -> bytes:
 
 def decode_identification(wire: bytes) -> Identification:
     """Decode an IdentifyResponse. An unsupported protocol version is Malformed too."""
-    try:
-        response = raft_pb2.IdentifyResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an IdentifyResponse") from None
+    response = parse(raft_pb2.IdentifyResponse, wire)
     if not OLDEST_PROTOCOL <= response.protocol_version <= NEWEST_PROTOCOL:
         raise Malformed(f"unsupported protocol version {response.protocol_version}")
     remembered = AckedState(
@@ -306,10 +281,7 @@ def encode_compare_digest(
 
 def decode_compare_digest(wire: bytes) -> tuple[Header, CompareDigest]:
     """Decode a request for the state digest at an index."""
-    try:
-        request = raft_pb2.CompareDigestRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a CompareDigestRequest") from None
+    request = parse(raft_pb2.CompareDigestRequest, wire)
     check_indexes(applied_index=request.applied_index)
     return request.header, CompareDigest(
         request.header.sender,
@@ -328,8 +300,5 @@ def encode_digest(header: Header, digest: bytes | None) -> bytes:
 
 def decode_digest(wire: bytes) -> tuple[Header, bytes | None]:
     """Decode a digest; None means that it is unknown."""
-    try:
-        response = raft_pb2.CompareDigestResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not a CompareDigestResponse") from None
+    response = parse(raft_pb2.CompareDigestResponse, wire)
     return response.header, response.digest if response.known else None

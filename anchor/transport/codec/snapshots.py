@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from anchor.raft.configuration import Configuration
 from anchor.raft.messages import (
     InstallSnapshot,
@@ -19,6 +17,7 @@ from anchor.transport.codec.header import (
     Malformed,
     check_indexes,
     check_term,
+    parse,
 )
 from anchor.transport.snapshots import (
     MAX_CHUNK_BYTES,
@@ -66,10 +65,7 @@ def decode_snapshot_manifest(wire: bytes) -> tuple[Header, InstallSnapshot, Snap
 
     File names must be plain: path separators and leading dots are rejected.
     """
-    try:
-        request = raft_pb2.InstallSnapshotRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an InstallSnapshot") from None
+    request = parse(raft_pb2.InstallSnapshotRequest, wire)
     if request.WhichOneof("part") != "manifest":
         raise Malformed("the snapshot does not begin with its manifest")
     manifest = request.manifest
@@ -123,10 +119,7 @@ def encode_snapshot_chunk(position: SnapshotPosition, content: bytes) -> bytes:
 
 def decode_snapshot_chunk(wire: bytes) -> tuple[SnapshotPosition, bytes]:
     """Decode a chunk of one file."""
-    try:
-        request = raft_pb2.InstallSnapshotRequest.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an InstallSnapshot") from None
+    request = parse(raft_pb2.InstallSnapshotRequest, wire)
     if request.WhichOneof("part") != "chunk":
         raise Malformed("a snapshot with two manifests")
     chunk = request.chunk
@@ -154,10 +147,7 @@ def encode_snapshot_result(header: Header, result: SnapshotResult) -> bytes:
 
 def decode_snapshot_result(wire: bytes) -> tuple[Header, SnapshotResult]:
     """Decode the Raft response or the resume position."""
-    try:
-        result = raft_pb2.InstallSnapshotResponse.FromString(wire)
-    except DecodeError:
-        raise Malformed("not an InstallSnapshotResponse") from None
+    result = parse(raft_pb2.InstallSnapshotResponse, wire)
     position = SnapshotPosition(result.resume_file, result.resume_offset)
     if result.incomplete:
         return result.header, SnapshotResult(None, position)

@@ -27,7 +27,7 @@ from anchor.transport.incoming.streams import (
     too_many,
 )
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate
+from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate, verified_envelope
 from anchor.transport.rpc import Method, RpcServer, ServerCall, Status
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class PeerServer:
         self._tls = dependencies.tls
         if dependencies.tls is not None:
             self._rejections = RejectionLog(warn=dependencies.tls.warn)
-            dependencies.tls.on_rejected = self._on_handshake_rejected
+            dependencies.tls.on_rejected = self._rejections.handshake_rejected
             dependencies.tls.on_rejected_by_peer = self._rejections.rejected_by
         self._votes = PendingVotes(dependencies.handler)
         self._snapshots = SnapshotService(dependencies, receiver) if receiver is not None else None
@@ -217,7 +217,7 @@ class PeerServer:
     def _heartbeat(self, wire: bytes, call: ServerCall) -> bytes:
         """Handle an out-of-band heartbeat. Its Raft response returns on the leader's stream."""
         header, message = codec.decode_append(wire)
-        envelope = verified_envelope(header, call)
+        envelope = verified_envelope(header, call.nodes)
         self._authenticator.check(envelope, is_leader=True)
         if message.entries:
             raise Malformed("a heartbeat with entries")
@@ -227,18 +227,19 @@ class PeerServer:
 
     def _request_vote(self, wire: bytes, call: ServerCall) -> bytes:
         header, message = codec.decode_vote(wire)
-        envelope = verified_envelope(header, call)
+        envelope = verified_envelope(header, call.nodes)
         self._authenticator.check(envelope, is_leader=True)
         self._on_contact(envelope.sender, envelope.sender_incarnation, call.host)
         timeout = min(_time_left(call), self._options.vote_timeout_ms / 1000)
         response = self._votes.request_vote(message, timeout)
         if response is None:
             raise Rejection(Status.DEADLINE_EXCEEDED, "", "timed out")
-        return codec.encode_vote_response(self._header_to(envelope), response)
+        header = self._authenticator.header_to(envelope.sender, envelope.sender_incarnation)
+        return codec.encode_vote_response(header, response)
 
     def _timeout_now(self, wire: bytes, call: ServerCall) -> bytes:
         header, message = codec.decode_timeout_now(wire)
-        self._authenticator.check(verified_envelope(header, call))
+        self._authenticator.check(verified_envelope(header, call.nodes))
         self._handler.on_message(message)
         return b""
 
@@ -251,14 +252,14 @@ class PeerServer:
 
     def _compare_digest(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_compare_digest(wire)
-        envelope = verified_envelope(header, call)
+        envelope = verified_envelope(header, call.nodes)
         self._authenticator.check(envelope)
-        digest = self._handler.on_compare_digest(request)
-        return codec.encode_digest(self._header_to(envelope), digest)
+        header = self._authenticator.header_to(envelope.sender, envelope.sender_incarnation)
+        return codec.encode_digest(header, self._handler.on_compare_digest(request))
 
     def _join(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_join(wire)
-        self._authenticator.check_protocol(verified_envelope(header, call))
+        self._authenticator.check_protocol(verified_envelope(header, call.nodes))
         if isinstance(request, AdminRequest):  # from an older version
             return self._execute_admin_request(request, call)
         with self._membership_slot():
@@ -270,14 +271,14 @@ class PeerServer:
 
     def _remove(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_remove(wire)
-        self._authenticator.check_own_cluster(verified_envelope(header, call))
+        self._authenticator.check_own_cluster(verified_envelope(header, call.nodes))
         with self._membership_slot():
             response = self._handler.on_remove(request, _time_left(call))
         return codec.encode_remove_response(response)
 
     def _admin(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_admin_request(wire)
-        self._authenticator.check_protocol(verified_envelope(header, call))
+        self._authenticator.check_protocol(verified_envelope(header, call.nodes))
         return self._execute_admin_request(request, call)
 
     def _execute_admin_request(self, request: AdminRequest, call: ServerCall) -> bytes:
@@ -335,9 +336,6 @@ class PeerServer:
             self._log_rejection(call.host, rejection)
             call.finish(rejection.status, rejection.detail)
 
-    def _on_handshake_rejected(self, host: str, rejection: str) -> None:
-        self._rejections.rejected(host, "encryption", rejection)
-
     def _log_rejection(self, host: str, rejection: Rejection, sender: str = "") -> None:
         """Log a rejection of a caller at ``host``, unless it is routine."""
         if rejection.reason not in {"", "replaced", "stopping"}:
@@ -354,22 +352,6 @@ class PeerServer:
             yield
         finally:
             self._membership_calls -= 1
-
-    def _header_to(self, envelope: codec.Envelope) -> codec.Header:
-        local = self._authenticator
-        return codec.header(
-            local.cluster_id,
-            local.member_id,
-            local.incarnation,
-            envelope.sender,
-            envelope.sender_incarnation,
-        )
-
-
-def verified_envelope(header: codec.Header, call: ServerCall) -> codec.Envelope:
-    """Decode a header. Raises Rejection if the connection's certificate is not the sender's."""
-    check_certificate(call.nodes, header.sender)
-    return codec.envelope(header)
 
 
 def _time_left(call: ServerCall) -> float:

@@ -12,8 +12,8 @@ from anchor.raft.errors import InvalidMessage
 from anchor.raft.messages import AppendEntriesResponse, RequestVote, RequestVoteResponse
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
-from anchor.transport.outbox import Outbox, merge_append_responses
-from anchor.transport.peer_auth import PeerAuthenticator, Rejection, check_certificate
+from anchor.transport.outbox import Outbox
+from anchor.transport.peer_auth import PeerAuthenticator, Rejection, verified_envelope
 from anchor.transport.requests import ForwardResponse
 from anchor.transport.rpc import OutboxSender, Status
 
@@ -56,7 +56,7 @@ class InboundStream(Generic[R]):
     ) -> None:
         self.sender = ""
         self.rejection: Rejection | None = None
-        self.outbox: Outbox[R] = self._new_outbox()
+        self.outbox: Outbox[R] = Outbox(_MAX_RESPONSES, 64 << 20)
         self._authenticator = authenticator
         self._call = call
         self._on_message = on_message
@@ -65,7 +65,7 @@ class InboundStream(Generic[R]):
         self._authenticated_header: codec.Header | None = None
         self._generation = -1
         self._header = codec.Header()  # for responses; set once the sender is authenticated
-        self._sender: OutboxSender[R] = OutboxSender(call, self.outbox, self._encode, self._finish)
+        OutboxSender(call, self.outbox, self._encode, self._finish)  # registers with both
         call.on_cancelled = self.end
 
     def start(self) -> None:
@@ -95,9 +95,6 @@ class InboundStream(Generic[R]):
             _LOGGER.exception("failed to handle a message from %r", self.sender)
             self.end(Rejection(Status.INTERNAL, "internal", "internal error"))
 
-    def _new_outbox(self) -> Outbox[R]:
-        return Outbox(_MAX_RESPONSES, 64 << 20)
-
     def authenticate(self, header: codec.Header) -> bool:
         """Check a message's header and return whether it is the stream's first.
 
@@ -108,8 +105,7 @@ class InboundStream(Generic[R]):
             and self._generation == self._authenticator.generation
         ):
             return False
-        check_certificate(self._call.nodes, header.sender)
-        envelope = codec.envelope(header)
+        envelope = verified_envelope(header, self._call.nodes)
         self._authenticator.check(envelope, is_leader=self.is_from_leader)
         is_first = not self.sender
         if not is_first and envelope.sender != self.sender:
@@ -117,14 +113,7 @@ class InboundStream(Generic[R]):
         self.sender = envelope.sender
         self._authenticated_header = header
         self._generation = self._authenticator.generation
-        local = self._authenticator
-        self._header = codec.header(
-            local.cluster_id,
-            local.member_id,
-            local.incarnation,
-            envelope.sender,
-            envelope.sender_incarnation,
-        )
+        self._header = self._authenticator.header_to(self.sender, envelope.sender_incarnation)
         return is_first
 
     def end(self, rejection: Rejection | None = None) -> None:
@@ -154,9 +143,6 @@ class InboundAppends(InboundStream[AppendEntriesResponse]):
     """A leader's stream of AppendEntries."""
 
     is_from_leader = True
-
-    def _new_outbox(self) -> Outbox[AppendEntriesResponse]:
-        return Outbox(_MAX_RESPONSES, 64 << 20, merge_append_responses)
 
     def _encode(self, response: AppendEntriesResponse) -> bytes:
         return codec.encode_append_response(self._header, response)

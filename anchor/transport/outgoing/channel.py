@@ -10,15 +10,12 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 import gevent
 from gevent.event import AsyncResult, Event
 
-from anchor.http2.grpc_status import channel_closed
 from anchor.transport.errors import CallRejected, CallTimeout, TransportError, Unreachable
 from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, Status
-from anchor.transport.rpc.client import call_unary
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.transport.mtls import PeerTls
     from anchor.transport.outbox import Outbox
 
 T = TypeVar("T")
@@ -57,7 +54,7 @@ class Stream(Generic[T]):
         self._on_message = on_message
         self._result: AsyncResult[None] = AsyncResult()
         self._call = ClientCall(connector, path, self._on_response, self._on_end)
-        self._sender = OutboxSender(self._call, outbox, encode, self._close_sending)
+        self._sender = OutboxSender(self._call, outbox, encode, self._call.close_sending)
         self._sender.drain()
 
     @property
@@ -81,10 +78,6 @@ class Stream(Generic[T]):
         except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - ``wait`` raises it
             self._result.set_exception(error)
             self._call.cancel()
-
-    def _close_sending(self) -> None:
-        """Half-close the stream, because the outbox is closed and empty."""
-        self._call.close_sending()
 
     def _on_end(self, error: CallFailed | None) -> None:
         if self._result.ready():
@@ -117,7 +110,7 @@ class Upload:
         if error is not None:
             raise error
         if self._response is None:
-            raise CallFailed(Status.UNKNOWN, "the call ended without a response")
+            raise _no_response()
         return self._response
 
     def cancel(self) -> None:
@@ -147,31 +140,20 @@ class Upload:
         self._response = wire
 
 
-class Channel:
+class Channel(Connector):
     """A gRPC channel to one address, which reconnects on the next call after a failure.
 
     Backoff is the caller's job. Raises ValueError for an invalid address.
     """
-
-    def __init__(
-        self,
-        address: str,
-        max_message_bytes: int,
-        tls: PeerTls | None = None,
-        expected_id: str = "",
-        last_seen_host: Callable[[], str] = str,
-    ) -> None:
-        self.address = address
-        self._connector = Connector(address, max_message_bytes, tls, expected_id, last_seen_host)
 
     def call(self, path: str, wire: bytes, timeout_seconds: float) -> bytes:
         """Make a unary call and wait for the response. Raises CallFailed."""
         result: AsyncResult[bytes | CallFailed] = AsyncResult()
         self.call_async(path, wire, timeout_seconds, result.set)
         response = result.get()
-        if isinstance(response, bytes):
-            return response
-        raise response or channel_closed()
+        if isinstance(response, CallFailed):
+            raise response
+        return response or b""
 
     def call_async(
         self,
@@ -184,7 +166,14 @@ class Channel:
 
         Raises CallFailed if the channel is closed.
         """
-        call_unary(self._connector, path, wire, timeout_seconds, callback)
+        responses: list[bytes] = []
+
+        def on_end(error: CallFailed | None) -> None:
+            callback(error or (responses[0] if responses else _no_response()))
+
+        call = ClientCall(self, path, responses.append, on_end, timeout_seconds)
+        call.send(wire)
+        call.close_sending()
 
     def stream(
         self,
@@ -194,24 +183,15 @@ class Channel:
         on_message: Callable[[bytes], None],
     ) -> Stream[T]:
         """Open a stream. Raises CallFailed if closed; ``wait`` reports connection errors."""
-        return Stream(self._connector, path, outbox, encode, on_message)
+        return Stream(self, path, outbox, encode, on_message)
 
     def upload(self, path: str, requests: Iterator[bytes]) -> Upload:
         """Stream ``requests`` from a new greenlet. Raises CallFailed if the channel is closed."""
-        return Upload(self._connector, path, requests)
+        return Upload(self, path, requests)
 
-    @property
-    def is_idle(self) -> bool:
-        """Whether no call is in progress."""
-        return self._connector.is_idle
 
-    def last_activity(self, now: float) -> float:
-        """Return when the peer last showed activity. The caller must poll this regularly."""
-        return self._connector.last_activity(now)
-
-    def close(self) -> None:
-        """Close the channel and fail all its calls."""
-        self._connector.close()
+def _no_response() -> CallFailed:
+    return CallFailed(Status.UNKNOWN, "the call ended without a response")
 
 
 def to_transport_error(error: CallFailed, address: str) -> TransportError:

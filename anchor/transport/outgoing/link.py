@@ -96,10 +96,7 @@ class Link:
 
     def header(self) -> codec.Header:
         """Build the header for messages to the member, with the current cluster ID."""
-        local, member = self._authenticator, self.member
-        return codec.header(
-            local.cluster_id, local.member_id, local.incarnation, member.id, member.incarnation
-        )
+        return self._authenticator.header_to(self.member.id, self.member.incarnation)
 
     def is_from_member(self, header: codec.Header) -> bool:
         """Return whether a response is from this member and addressed to this node."""
@@ -282,7 +279,10 @@ class Link:
             self._ping_channel, self._pinged_at = channel, now
             on_result = partial(self._on_ping_result, channel)
             channel.call_async(
-                channels.IDENTIFY, self._identify_request(), timeout_seconds, on_result
+                channels.IDENTIFY,
+                self._authenticator.identify_request(),
+                timeout_seconds,
+                on_result,
             )
 
     def _on_ping_result(self, channel: Channel, result: bytes | CallFailed) -> None:
@@ -322,7 +322,7 @@ class Link:
         with suppress(CallFailed):  # the link was just closed
             self.channel().call_async(
                 channels.IDENTIFY,
-                self._identify_request(),
+                self._authenticator.identify_request(),
                 _RTT_PROBE_SECONDS,
                 lambda result: self._on_rtt_probe_result(result, time.monotonic() - now),
             )
@@ -330,10 +330,6 @@ class Link:
     def _on_rtt_probe_result(self, result: bytes | CallFailed, seconds: float) -> None:
         if not self._closed:
             self._record_identification(result, seconds)
-
-    def _identify_request(self) -> bytes:
-        local = self._authenticator
-        return codec.encode_identify(local.cluster_id, local.member_id, local.incarnation)
 
     def _record_identification(self, result: bytes | CallFailed, seconds: float) -> str:
         """Validate a ping response and record its sample. Return an error message, or ""."""

@@ -7,17 +7,6 @@ correspondingly higher latency. The wire protocol is standard, and the tests run
 Everything runs on the hub. Each connection has one greenlet that reads; senders write to the socket
 from their own greenlets. Compression and metadata are not supported, because no node uses them.
 :mod:`anchor.http2` implements the protocol, and :mod:`anchor.transport.mtls` the TLS handshakes.
-
-====================  ==========================================================================
-``client.py``         connects on demand, and makes calls
-``server.py``         the listener, its limits, and incoming calls
-``call.py``           what client and server calls share: sending and receiving messages
-``connection.py``     one connection: its socket, its backlog and its signs of activity
-``window.py``         sizes the receive window of a call to the link's throughput
-``outbox_sender.py``  sends the items of an outbox on a call
-``dialing.py``        name resolution and overlapping connection attempts
-``socket_errors.py``  short descriptions of socket and TLS errors
-====================  ==========================================================================
 """
 
 from __future__ import annotations

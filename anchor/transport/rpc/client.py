@@ -214,25 +214,3 @@ class ClientCall(Call):
         if self._timer is not None:
             self._timer.kill(block=False)
         self._on_end(failure)
-
-
-def call_unary(
-    connector: Connector,
-    path: str,
-    message: bytes,
-    timeout_seconds: float,
-    callback: Callable[[bytes | CallFailed], None],
-) -> None:
-    """Start a unary call. ``callback`` gets the response or the error.
-
-    Raises CallFailed if the connector is closed.
-    """
-    responses: list[bytes] = []
-
-    def on_end(failure: CallFailed | None) -> None:
-        no_response = CallFailed(Status.UNKNOWN, "the call ended without a response")
-        callback(failure or (responses[0] if responses else no_response))
-
-    call = ClientCall(connector, path, responses.append, on_end, timeout_seconds)
-    call.send(message)
-    call.close_sending()

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 # Command lines; txn reads the text after "<". LEASE is the last granted lease.
 COMMANDS = r"""
 put greeting hello

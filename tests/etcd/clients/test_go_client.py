@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster, NodeProcess
 
+pytestmark = pytest.mark.system
+
 SCENARIOS = ("keys", "watch", "lease", "session", "elect", "transfer")
 
 

@@ -18,6 +18,8 @@ from tests.security.pki import create_pki
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+pytestmark = pytest.mark.system
+
 Fields: TypeAlias = "dict[str, Any]"
 
 

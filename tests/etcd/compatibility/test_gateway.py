@@ -19,6 +19,8 @@ from tests.etcd.servers import running_etcd
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.system
+
 Fields: TypeAlias = "dict[str, Any]"
 
 
@@ -165,7 +167,7 @@ def test_json_responses_and_watch_events_match_etcd(ports: tuple[int, int]) -> N
     different = []
     for number, (path, body) in enumerate(REQUESTS):
         if number == BEFORE_COMPACTION:
-            theirs, ours = (watch_history(port, 8) for port in ports)
+            theirs, ours = (watch_history(port, 10) for port in ports)
             assert theirs == ours
         responses = [comparable(*post(port, path, body)) for port in ports]
         if responses[0] != responses[1]:

@@ -22,6 +22,8 @@ from tests.etcd.servers import Stubs, running_anchor, running_etcd
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
+pytestmark = pytest.mark.system
+
 Outcome: TypeAlias = "Message | tuple[int, str]"
 
 REQUESTS = 1000

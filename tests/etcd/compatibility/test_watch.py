@@ -7,6 +7,7 @@ import threading
 from typing import TYPE_CHECKING, Protocol
 
 import grpc
+import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from google.protobuf.message import Message
+
+pytestmark = pytest.mark.system
 
 PATH = "/etcdserverpb.Watch/Watch"
 ALL = b"\0"

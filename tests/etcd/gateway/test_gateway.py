@@ -437,6 +437,7 @@ def test_response_without_memory_is_an_unknown_outcome() -> None:
         return http_post("/v3/kv/range", json.dumps({"key": key}))
 
     with serving(kind=FakeGrpcServer, max_responses_bytes=1) as crowded, crowded.client() as greedy:
+        greedy.sock.settimeout(60)  # encoding 32 MiB is slow on a busy machine
         greedy.send(range_request(32 << 20))
         greedy.sock.recv(1)  # the rest of the response now holds the memory
         rejected = crowded.ask(range_request(100_000))

@@ -16,9 +16,9 @@ func lease(ctx context.Context, client *clientv3.Client, _ []string) {
 	must(client.Put(ctx, "leased", "", clientv3.WithLease(granted.ID)))
 	same(must(client.KeepAliveOnce(ctx, granted.ID)).TTL, int64(600))
 
-	told := must(client.TimeToLive(ctx, granted.ID, clientv3.WithAttachedKeys()))
-	same(told.GrantedTTL, int64(600))
-	same(told.Keys, [][]byte{[]byte("leased")})
+	ttl := must(client.TimeToLive(ctx, granted.ID, clientv3.WithAttachedKeys()))
+	same(ttl.GrantedTTL, int64(600))
+	same(ttl.Keys, [][]byte{[]byte("leased")})
 	isListed := false
 	for _, each := range must(client.Leases(ctx)).Leases {
 		isListed = isListed || each.ID == granted.ID
@@ -49,7 +49,7 @@ func session(ctx context.Context, client *clientv3.Client, _ []string) {
 	<-theirs.Done()
 
 	ours.Orphan()
-	answer := <-watching
-	same(answer.Events[0].Type, clientv3.EventTypeDelete)
+	response := <-watching
+	same(response.Events[0].Type, clientv3.EventTypeDelete)
 	same(must(client.TimeToLive(ctx, ours.Lease())).TTL, int64(-1))
 }

@@ -34,9 +34,9 @@ func watch(ctx context.Context, writer *clientv3.Client, _ []string) {
 		write()
 	}
 	seen := 0
-	for answer := range watcher.Watch(ctx, "watched/", clientv3.WithPrefix(), clientv3.WithRev(begin)) {
-		check(answer.Err())
-		for _, event := range answer.Events {
+	for response := range watcher.Watch(ctx, "watched/", clientv3.WithPrefix(), clientv3.WithRev(begin)) {
+		check(response.Err())
+		for _, event := range response.Events {
 			same(string(event.Kv.Key), fmt.Sprint("watched/", seen))
 			same(event.IsCreate(), true)
 			seen++

@@ -44,9 +44,9 @@ func write(ctx context.Context, client *clientv3.Client, _ []string) {
 	same(must(client.Get(ctx, "written/", clientv3.WithPrefix())).Count, int64(written))
 	same(must(client.Txn(ctx).If(mutex.IsOwner()).Commit()).Succeeded, true)
 	for seen := 0; seen < written; {
-		answer := <-watching
-		check(answer.Err())
-		for _, event := range answer.Events {
+		response := <-watching
+		check(response.Err())
+		for _, event := range response.Events {
 			if event.IsCreate() {
 				same(string(event.Kv.Key), fmt.Sprint("written/", seen))
 				seen++

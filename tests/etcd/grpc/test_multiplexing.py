@@ -31,6 +31,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield cluster.nodes[0]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "sizes", ["100x40000", "1500x10 1200x17000 30x300000 12x1500000"], ids=["equal", "mixed"]
 )
@@ -40,6 +41,7 @@ def test_all_calls_of_a_burst_from_the_go_client_succeed(node: NodeProcess, size
         pass
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("streams", "size"), [(100, 1_000_000), (1500, 10)])
 def test_all_watch_streams_of_a_connection_receive_a_put(
     node: NodeProcess, streams: int, size: int

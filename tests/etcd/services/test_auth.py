@@ -324,6 +324,7 @@ def test_auth_status_has_an_empty_header_for_unauthenticated_callers(etcd: Etcd)
     assert known.header.revision
 
 
+@pytest.mark.system
 def test_etcdctl_administers_users() -> None:
     path = program("etcdctl")
     with serving({"TEST_USERS": "ann", "TEST_ADMIN": "root"}) as server:

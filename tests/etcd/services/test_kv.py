@@ -9,7 +9,6 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.service import EtcdService
 from anchor.etcd.services import txn_response
 from anchor.etcd.services.range import build_range_response
 from anchor.fsm import MAX_SCANNED_KEYS, encode_put
@@ -17,7 +16,7 @@ from anchor.fsm.mvcc.recent_changes import MAX_CHANGES
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system import yielding
-from tests.etcd.nodes import TIMEOUT_SECONDS
+from tests.etcd.nodes import BufferingService
 
 if TYPE_CHECKING:
     from anchor.node.node import Node
@@ -27,9 +26,9 @@ ALL = b"\0"
 
 
 @pytest.fixture
-def service(node: Node) -> EtcdService:
+def service(node: Node) -> BufferingService:
     """Return the service of a node without keys."""
-    service = EtcdService(node, TIMEOUT_SECONDS)
+    service = BufferingService(node)
     service.delete_range(pb.DeleteRangeRequest(key=ALL, range_end=ALL))
     return service
 
@@ -39,7 +38,7 @@ def _put_many(node: Node, count: int) -> None:
 
 
 def test_put_with_unknown_outcome_is_unavailable(
-    service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
+    service: BufferingService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The Go client repeats any write that fails with DEADLINE_EXCEEDED or CANCELLED."""
 
@@ -53,7 +52,7 @@ def test_put_with_unknown_outcome_is_unavailable(
     assert raised.value.text == "etcdserver: request timed out"
 
 
-def test_key_size_limit_is_that_of_the_http_api(service: EtcdService, node: Node) -> None:
+def test_key_size_limit_is_that_of_the_http_api(service: BufferingService, node: Node) -> None:
     """Otherwise HTTP could not read, delete or import such keys."""
     longest = b"k" * MAX_KEY_BYTES
     assert service.put(pb.PutRequest(key=longest)).header.revision == node.revision
@@ -68,7 +67,7 @@ def test_key_size_limit_is_that_of_the_http_api(service: EtcdService, node: Node
 
 @pytest.mark.parametrize("later_puts", [0, 1, MAX_CHANGES + 1])
 def test_large_range_is_read_at_one_revision_despite_concurrent_writes(
-    service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch, later_puts: int
+    service: BufferingService, node: Node, monkeypatch: pytest.MonkeyPatch, later_puts: int
 ) -> None:
     _put_many(node, 2000)
     revision, is_historical = node.revision, later_puts > 0
@@ -91,7 +90,7 @@ def test_large_range_is_read_at_one_revision_despite_concurrent_writes(
 
 
 def test_large_delete_is_split_and_reports_the_last_revision(
-    service: EtcdService, node: Node
+    service: BufferingService, node: Node
 ) -> None:
     _put_many(node, MAX_SCANNED_KEYS + 5)
     range_request = pb.DeleteRangeRequest(key=b"000001", range_end=b"\0", prev_kv=True)
@@ -103,7 +102,7 @@ def test_large_delete_is_split_and_reports_the_last_revision(
     ]
 
 
-def test_concurrent_transactions_each_read_at_their_own_revision(service: EtcdService) -> None:
+def test_concurrent_transactions_each_read_at_their_own_revision(service: BufferingService) -> None:
 
     def add(number: int) -> tuple[int, int, int]:
         request = pb.TxnRequest()
@@ -126,7 +125,7 @@ def test_concurrent_transactions_each_read_at_their_own_revision(service: EtcdSe
 
 
 def test_transaction_reads_one_revision_despite_a_concurrent_compaction(
-    service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
+    service: BufferingService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _put_many(node, 2000)
 
@@ -147,7 +146,7 @@ def test_transaction_reads_one_revision_despite_a_concurrent_compaction(
     assert second == first
 
 
-def test_empty_delete_with_prev_kv_needs_no_history(service: EtcdService) -> None:
+def test_empty_delete_with_prev_kv_needs_no_history(service: BufferingService) -> None:
     revision = service.put(pb.PutRequest(key=b"a")).header.revision
     service.compact(pb.CompactionRequest(revision=revision))
     request = pb.TxnRequest()
@@ -159,7 +158,7 @@ def test_empty_delete_with_prev_kv_needs_no_history(service: EtcdService) -> Non
     assert response.header.revision == revision
 
 
-def test_unknown_sort_target_is_ignored(service: EtcdService) -> None:
+def test_unknown_sort_target_is_ignored(service: BufferingService) -> None:
     """As in etcd 3.5."""
     for key in (b"b", b"a"):
         service.put(pb.PutRequest(key=key))

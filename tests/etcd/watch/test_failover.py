@@ -8,6 +8,8 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.cluster.processes import eventually, running_cluster
 from tests.etcd.servers import program
 
@@ -16,6 +18,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.cluster.processes import Cluster, NodeProcess
+
+pytestmark = pytest.mark.system
 
 
 @contextmanager
@@ -60,7 +64,7 @@ def test_watch_survives_two_failovers_and_ends_without_a_leader(tmp_path: Path) 
                 eventually("writes go on", partial(put, survivor))
             leader.start()
             cluster.wait_until_healthy()
-        eventually("all is told", lambda: printed_keys(log)[-1:] == written[-1:])
+        eventually("all keys are printed", lambda: printed_keys(log)[-1:] == written[-1:])
         found = printed_keys(log)
         assert found == sorted(set(found))
         assert {number for number in written if number >= found[0]} <= set(found)

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from anchor.raft.configuration import Member
+from anchor.transport import LocalMember
 from anchor.transport.options import TransportOptions
 from anchor.transport.outgoing.link import Link
+from anchor.transport.peer_auth import PeerAuthenticator
 from anchor.transport.rpc import CallFailed, Status
 
 if TYPE_CHECKING:
@@ -30,13 +32,13 @@ class PingedLink:
         self.now = 100.0
         self.callbacks: list[Callable[[bytes | CallFailed], None]] = []
         monkeypatch.setattr("anchor.transport.outgoing.link.time.monotonic", lambda: self.now)
-        authenticator = SimpleNamespace(cluster_id="c", member_id="me", incarnation=1)
+        authenticator = PeerAuthenticator(LocalMember("me", 1, "c"))
         dependencies = SimpleNamespace(
             authenticator=authenticator, options=OPTIONS, rng=random.Random(1), tls=None
         )
         self.link = Link(Member("r", "127.0.0.1:1"), cast("TransportDependencies", dependencies))
         channel = SimpleNamespace(
-            call_later=lambda _path, _wire, _timeout, callback: self.callbacks.append(callback)
+            call_async=lambda _path, _wire, _timeout, callback: self.callbacks.append(callback)
         )
         monkeypatch.setattr(self.link, "channel", lambda: channel)
         self.link.on_response()

@@ -433,7 +433,7 @@ def test_calls_in_progress_finish_after_goaway() -> None:
     with grpcio_server() as (address, stop), channel_to(address) as channel:
         responses, outbox = open_stream(channel, b"a")
         assert next(responses) == b"many a"
-        (connection,) = channel._connector._connections
+        (connection,) = channel._connections
         stop()
         while connection.accepts_calls:
             gevent.sleep(0.01)  # the GOAWAY is in flight
