@@ -1,4 +1,4 @@
-"""One server for all tests of a module that do not change how it runs."""
+"""Servers that the tests of a module share."""
 
 from __future__ import annotations
 
@@ -14,27 +14,27 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    """Return a server as patient as it is by default."""
+    """Return a server with the default timeouts."""
     with serving() as running:
         yield running
 
 
 @pytest.fixture(scope="module")
 def impatient_server() -> Iterator[Server]:
-    """Return a server whose patience is short."""
+    """Return a server with short timeouts."""
     with serving(head_timeout=0.8, body_timeout=0.8, idle_timeout=1.5) as running:
         yield running
 
 
 @pytest.fixture
 def client(server: Server) -> Iterator[Client]:
-    """Return a fresh connection to the patient one."""
+    """Return a new connection to the server with the default timeouts."""
     with server.client() as connected:
         yield connected
 
 
 @pytest.fixture
 def hurried_client(impatient_server: Server) -> Iterator[Client]:
-    """Return a fresh connection to the impatient one."""
+    """Return a new connection to the server with short timeouts."""
     with impatient_server.client() as connected:
         yield connected

@@ -1,4 +1,4 @@
-"""A store in memory, with the real state machine and switches for what can go wrong."""
+"""An in-memory store with the real state machine and switches for failures."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ _HEADER = BackupHeader("c1u57e4", "node1", 7, 3, Configuration(), 1, "", "now", 
 
 
 class FakeBackup:
-    """Three pieces; keys of the store make it break after the first, or never end."""
+    """Three chunks. Special keys in the store make it fail after the first, or never end."""
 
     header = _HEADER
 
@@ -69,7 +69,7 @@ class FakeBackup:
         return self
 
     def __next__(self) -> bytes:
-        """Give a piece."""
+        """Return the next chunk."""
         if self._given and b"break-backups" in self._store.values:
             raise StorageError("the disk failed")
         if self._given == 3 and b"endless-backups" not in self._store.values:
@@ -78,12 +78,12 @@ class FakeBackup:
         return (b"%d" % self._given)[:1] * PIECE_BYTES
 
     def close(self) -> None:
-        """Note that it is not read any more."""
+        """Count the backup as closed."""
         self._store.open_backups -= 1
 
 
 class FakeEntries:
-    """One at a time; the key ``break`` is never read."""
+    """Yields one entry at a time, and fails at the key ``break``."""
 
     def __init__(
         self, store: FakeStore, entries: Iterator[tuple[bytes, bytes]], moment: ReadPosition
@@ -97,19 +97,19 @@ class FakeEntries:
         return self
 
     def __next__(self) -> list[tuple[bytes, bytes]]:
-        """Give the next one."""
+        """Return the next entry."""
         entry = next(self._entries)
         if entry[0] == b"break":
             raise StorageError("the disk failed")
         return [entry]
 
     def close(self) -> None:
-        """Note that it is not read any more."""
+        """Count the stream as closed."""
         self._store.open_backups -= 1
 
 
 class FakeStore:
-    """An ``anchor.api.store.Store`` of one node that leads itself."""
+    """An ``anchor.api.store.Store`` for a single-node cluster. ``calls`` records its calls."""
 
     def __init__(self) -> None:
         self.records = DictStore()
@@ -138,12 +138,12 @@ class FakeStore:
 
     @property
     def applied_index(self) -> int:
-        """How far the state machine has got."""
+        """The index of the last applied entry."""
         return self.machine.applied_index
 
     @property
     def values(self) -> dict[bytes, KeyValue]:
-        """All keys and what they hold."""
+        """All keys with their values."""
         keys = [key[1:] for key, _ in self.records.iterate(b"k")]
         found = {key: self.machine.get(key) for key in keys}
         return {key: value for key, value in found.items() if value is not None}
@@ -186,7 +186,7 @@ class FakeStore:
         return result
 
     def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
-        """Apply them at once, as one entry."""
+        """Apply the commands as one entry."""
         self._enter("write_all", len(commands), timeout_seconds)
         results = self._apply(EntryKind.COMMAND, encode_batch(0, 0, commands))
         for place, result in enumerate(results):
@@ -195,11 +195,11 @@ class FakeStore:
         return self.revision
 
     def content(self) -> dict[bytes, bytes]:
-        """All records but for how far they go: what a command without effect leaves alone."""
+        """Return all records except the metadata, which even a command without effect changes."""
         return {key: value for key, value in self.records.iterate(b"") if key[:1] != b"m"}
 
     def advance_to(self, index: int) -> None:
-        """Let entries that do nothing follow."""
+        """Apply no-op entries up to this index."""
         while self.applied_index < index:
             self._apply(EntryKind.NOOP)
 
@@ -212,7 +212,6 @@ class FakeStore:
         return outcome.results if outcome else []
 
     def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        """Look it up."""
         self._enter("read", key, consistency, timeout_seconds)
         return self.machine.get(key)
 
@@ -225,63 +224,52 @@ class FakeStore:
 
     @property
     def revision(self) -> int:
-        """That of the last change."""
         return self.machine.revision
 
     @property
     def compacted(self) -> int:
-        """The oldest one that can be read."""
         return self.machine.compacted
 
     def read_as_of(
         self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float
     ) -> KeyValue | None:
-        """Look up what it was."""
         self._enter("read", key, consistency, timeout_seconds)
         self._check(revision)
         return self.machine.get_as_of(key, revision)
 
     def deleted_before(self, key: bytes, revision: int) -> int | None:
-        """Give when a key was deleted last."""
         return self.machine.last_deletion(key, revision)
 
     def seconds_left(self, ending: Expiry) -> float:
-        """Go by the clock that each write brings."""
+        """Use the fake clock that stamps each write."""
         return ((self.machine.expires_at_ms(ending) or 0) - self.clock_ms) / 1000
 
     def session(self, number: int) -> SessionInfo | None:
-        """Look for it."""
         return self.machine.session(number)
 
     def sessions(self) -> list[SessionInfo]:
-        """Give all."""
         return self.machine.sessions()
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
-        """Look for them."""
         return self.machine.keys_of_session(session)
 
     def get_first(self, prefix: bytes) -> bytes | None:
-        """Give the first key below a prefix."""
         return self.machine.get_first(prefix)
 
     def between(
         self, key_range: KeyRange, revision: int, context: ReadContext
     ) -> Iterable[tuple[bytes, bytes]]:
-        """Give what there was of a range, which is small."""
+        """Return a range, which must be small."""
         context.read_bytes = 0  # There are no scans here.
         return read_at_once(self.machine, key_range, revision, context) or []
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
-        """Say what a change has replaced."""
         return self.machine.replaced_at(revision)
 
     def remembers(self, revision: int) -> bool:
-        """Whether that can be read."""
         return self.machine.can_read(revision)
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
-        """Look up what it was."""
         return self.machine.get_as_of(key, revision)
 
     def _check(self, revision: int) -> None:
@@ -311,7 +299,6 @@ class FakeStore:
         timeout_seconds: float,
         revision: int = 0,
     ) -> KeyPage:
-        """List them."""
         self._enter("keys", key_range, limit, consistency, timeout_seconds)
         keys = self._keys_as_of(revision, key_range.prefix)
         return page_of(list_keys(keys, key_range), limit, self._moment(revision))
@@ -319,27 +306,24 @@ class FakeStore:
     def locks(
         self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
-        """List them."""
         self._enter("locks", key_range, limit, consistency, timeout_seconds)
         return page_of_locks(list_locks(self.records, key_range), limit, self._moment(0))
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
     ) -> FakeEntries:
-        """Read them."""
         self._enter("entries", prefix, consistency, timeout_seconds)
         keys = self._keys_as_of(revision, prefix)
         return FakeEntries(self, export_entries(keys, prefix), self._moment(revision))
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> FakeBackup:
-        """Begin one."""
         self._enter("backup", consistency, timeout_seconds)
         if b"refuse-backups" in self.values:
             raise Overloaded("too many")
         return FakeBackup(self)
 
     def health(self) -> list[Check]:
-        """It needs a leader, and what a test says."""
+        """Return the checks that a test has set, or else a check for a leader."""
         if self.checks:
             return self.checks
         if self.leader_id is None:
@@ -347,7 +331,7 @@ class FakeStore:
         return [Check("leader", True, f"{self.leader_id} leads term {self.term}")]
 
     def figures(self) -> list[Family]:
-        """One of each kind."""
+        """Return one metric of each type."""
         durations = Histogram()
         durations.add(0.0005)
         return [
@@ -357,7 +341,6 @@ class FakeStore:
         ]
 
     def status(self) -> Mapping[str, object]:
-        """Say little."""
         return {
             "node_id": "node1",
             "role": "leader",
@@ -367,27 +350,22 @@ class FakeStore:
         }
 
     def members(self) -> Mapping[str, object]:
-        """Say little."""
         return {"node_id": "node1", "members": []}
 
     def leader(self) -> Mapping[str, object]:
-        """Say who leads."""
         if self.error is not None:
             raise self.error
         return {"leader_id": self.leader_id, "http_address": "h:1", "term": self.term}
 
     def promote(self, member_id: str, timeout_seconds: float) -> None:
-        """Remember the question."""
         self._enter("promote", member_id, timeout_seconds)
 
     def replace_members(
         self, targets: Sequence[TargetMember], *, force: bool, timeout_seconds: float
     ) -> None:
-        """Remember the question."""
         self._enter("replace", tuple(targets), force, timeout_seconds)
 
     def transfer_leadership(self, member_id: str, timeout_seconds: float) -> None:
-        """Remember the question."""
         self._enter("transfer", member_id, timeout_seconds)
 
     def add_member(
@@ -399,15 +377,12 @@ class FakeStore:
         voter: bool,
         timeout_seconds: float,
     ) -> None:
-        """Remember the question."""
         self._enter("join", member_id, address, http_address, voter, timeout_seconds)
 
     def remove_member(self, member_id: str, timeout_seconds: float) -> None:
-        """Remember the question."""
         self._enter("remove", member_id, timeout_seconds)
 
     def stop(self, grace_seconds: float) -> None:  # noqa: ARG002
-        """Remember that it was stopped."""
         self.stopped = True
 
     def _enter(self, *asked: object) -> None:

@@ -1,11 +1,10 @@
-"""A real server with a fake store: the program, and how a test runs and speaks to it.
+"""A real server on a fake store, and helpers that run it and talk to it.
 
-``python -m tests.api.serving '{"idle_timeout": 1}'`` prints its port and serves. Keys that begin
-with ``sleep-`` take as many seconds as they say, and its log tells when that begins.
+``python -m tests.api.serving '{"idle_timeout": 1}'`` prints its port and serves. A request for the
+key ``sleep-N`` logs a line and takes N seconds.
 
-With ``TEST_USERS`` it knows users, whose tokens are their names: each may read and write the keys
-that begin so. Who writes the key ``expel-NAME`` takes that one's rights back. ``TEST_ADMIN`` may do
-everything.
+``TEST_USERS`` lists users. Each one's token is its name, and it may read and write the keys with
+that prefix. Writing the key ``expel-NAME`` deletes that user. ``TEST_ADMIN`` is an administrator.
 """
 
 from __future__ import annotations
@@ -37,14 +36,14 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).parents[2]
 SLEEPS = "the store sleeps"
 FRONTS = {"TEST_FRONTS": "2", detours.VARIABLE: "1"}
-"""What makes a server have front processes, and these all clients."""
+"""The environment for a server with frontends that keep all clients."""
 POLL_SECONDS = 0.01
 START_SECONDS = 60.0  # generous: the machine may be busy with other tests
 _HEADERS_END = b"\r\n\r\n"
 
 
 class Response(NamedTuple):
-    """An answer as a client sees it; header names in lower case."""
+    """A response, with header names in lower case."""
 
     status: int
     headers: dict[str, str]
@@ -53,13 +52,13 @@ class Response(NamedTuple):
 
     @property
     def problem(self) -> dict[str, object]:
-        """The body, which is JSON."""
+        """The body, parsed as JSON."""
         parsed: dict[str, object] = json.loads(self.body)
         return parsed
 
 
 class Client:
-    """A raw connection: says exactly what it is told to, and reads answers."""
+    """A raw connection that sends exactly the bytes it is given."""
 
     def __init__(self, host: str, port: int, timeout_seconds: float = 10.0) -> None:
         self.sock = socket.create_connection((host, port), timeout=timeout_seconds)
@@ -76,12 +75,12 @@ class Client:
         self.sock.sendall(payload)
 
     def ask(self, payload: bytes, *, head: bool = False) -> Response:
-        """Send these bytes and read one answer."""
+        """Send these bytes and read one response."""
         self.send(payload)
         return self.read(head=head)
 
     def read(self, *, head: bool = False) -> Response:
-        """Read one answer; ``head``: it has no body whatever its length says."""
+        """Read one response. With ``head``, it has no body whatever its Content-Length."""
         while _HEADERS_END not in self._buffer:
             self._more()
         raw, _, self._buffer = self._buffer.partition(_HEADERS_END)
@@ -99,11 +98,11 @@ class Client:
         return Response(status, headers, body, raw)
 
     def at_end(self) -> bool:
-        """Wait for what comes next; true if the server closed and there was nothing left."""
+        """Wait for more data; return whether the server closed the connection instead."""
         return not self._buffer and not self.sock.recv(1)
 
     def receive(self) -> bytes:
-        """Wait for what comes next; nothing at the end."""
+        """Wait for more data; return b"" at the end of the stream."""
         return self.sock.recv(1 << 16)
 
     def _more(self) -> None:
@@ -146,7 +145,7 @@ class Server:
         return Client(self.host, self.port, timeout_seconds)
 
     def ask(self, payload: bytes) -> Response:
-        """Ask on a connection of its own."""
+        """Send a request on a new connection."""
         with self.client() as client:
             return client.ask(payload)
 
@@ -156,7 +155,7 @@ class Server:
         return children_of(self.process.pid)[0]
 
     def says(self, line: str) -> bool:
-        """Wait until it logs a line; tell whether it did."""
+        """Wait until the server logs this line at INFO level; return whether it did."""
         return eventually(lambda: f"INFO {line}" in self.log)
 
     def stop(self, with_signal: signal.Signals = signal.SIGTERM) -> int:
@@ -166,7 +165,7 @@ class Server:
         return self.wait()
 
     def wait(self) -> int:
-        """Wait for its end and return its status."""
+        """Wait for the server to exit and return its status."""
         try:
             return self.process.wait(timeout=60)
         finally:
@@ -186,7 +185,7 @@ def serving(
     server = kind(environ, **limits)
     try:
         with server.client(START_SECONDS) as client:
-            client.ask(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")  # it is up
+            client.ask(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")  # waits until it has started
         yield server
     finally:
         server.stop()
@@ -194,7 +193,7 @@ def serving(
 
 
 def say_no_more(sock: socket.socket) -> None:
-    """End what is said there. The other side may have heard enough before."""
+    """Close the sending half, unless the peer has already disconnected."""
     try:
         sock.shutdown(socket.SHUT_WR)
     except OSError as error:
@@ -203,7 +202,7 @@ def say_no_more(sock: socket.socket) -> None:
 
 
 def is_running(pid: int) -> bool:
-    """Tell whether a process is there and not merely waiting to be buried."""
+    """Return whether a process exists and is not a zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except FileNotFoundError:
@@ -211,9 +210,9 @@ def is_running(pid: int) -> bool:
 
 
 def eventually(claim: Callable[[], bool], within_seconds: float = START_SECONDS) -> bool:
-    """Wait until something is true; tell whether it became so.
+    """Wait until a condition holds; return whether it did in time.
 
-    Only the waiting counts: on a busy machine, each look at the claim may take long.
+    Only the pauses count towards the timeout, because a check may be slow on a busy machine.
     """
     for _ in range(int(within_seconds / POLL_SECONDS)):
         if claim():
@@ -223,7 +222,7 @@ def eventually(claim: Callable[[], bool], within_seconds: float = START_SECONDS)
 
 
 def _start_node() -> Store:
-    import gevent  # noqa: PLC0415 - the worker's, after the fork
+    import gevent  # noqa: PLC0415 - only in the worker, after the fork
 
     from anchor.api.server import application as server  # noqa: PLC0415
     from tests.api.fakes import FakeStore  # noqa: PLC0415

@@ -1,4 +1,4 @@
-"""Who may do what, by every door of HTTP: each route with each kind of caller."""
+"""Authorization of every HTTP route for every kind of caller."""
 
 from __future__ import annotations
 
@@ -52,37 +52,37 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture
-def door() -> Iterator[SecuredApp]:
-    """Give one that lets in nobody without a token."""
+def app() -> Iterator[SecuredApp]:
+    """Return an application that requires a token."""
     yield SecuredApp()
     current_caller.set(NO_CALLER)
 
 
-def router_of(door: SecuredApp) -> RawRouter:
-    """Give what finds routes."""
-    return cast("RawRouter", door.client.app._router)
+def router_of(app: SecuredApp) -> RawRouter:
+    """Return the application's router."""
+    return cast("RawRouter", app.client.app._router)
 
 
-def routes(door: SecuredApp) -> dict[str, list[str]]:
-    """Give all routes of the application with their methods."""
-    router = router_of(door)
+def routes(app: SecuredApp) -> dict[str, list[str]]:
+    """Return all routes with their methods."""
+    router = router_of(app)
     found = {route: list(methods) for _, methods, route in router._routes.values()}
     found |= {route: list(methods) for _, _, methods, route in router._patterns}
     return found | {"/kv/{key}": METHODS.split(", ")}
 
 
-def test_each_route_says_what_it_needs(door: SecuredApp, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that does not is refused, to the administrator too. None is said that is not there."""
-    there = {(route, method) for route, methods in routes(door).items() for method in methods}
+def test_each_route_says_what_it_needs(app: SecuredApp, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A route without one is denied, even to an administrator."""
+    there = {(route, method) for route, methods in routes(app).items() for method in methods}
     assert not [each for each in there if route_requirement(*each) is None]
     said = {(route, method) for route, methods in ROUTE_REQUIREMENTS.items() for method in methods}
     assert not said - there
     monkeypatch.delitem(cast("dict[str, Requirement]", ROUTE_REQUIREMENTS["/status"]), "GET")
-    assert door.request("admin", "GET", "/status").status_code == 403
+    assert app.request("admin", "GET", "/status").status_code == 403
 
 
 def test_what_is_served_on_the_short_path_needs_a_name_and_no_more() -> None:
-    """That is all it asks for there; the store judges the rest."""
+    """The dispatcher checks no more than that; the store authorizes the keys."""
     assert set(ROUTE_REQUIREMENTS["/kv/{key}"].values()) == {Requirement.AUTHENTICATED}
     short = []
     for path, call in PATHS.items():
@@ -93,23 +93,22 @@ def test_what_is_served_on_the_short_path_needs_a_name_and_no_more() -> None:
     assert {CALL_REQUIREMENTS[name] for name in short} == {Requirement.AUTHENTICATED}
 
 
-def test_a_command_that_nobody_has_thought_of_is_for_administrators(door: SecuredApp) -> None:
-    """Who may do everything with all keys may not have it done."""
+def test_a_command_that_nobody_has_thought_of_is_for_administrators(app: SecuredApp) -> None:
+    """Permission for all keys is not enough."""
     thought_of = {Write, Transaction, OpenSession, KeepAlive, CloseSession}
     others = (Compact(1), BumpRevision(1), SetAccess(0, ()))
     assert thought_of | {type(each) for each in others} == set(get_args(Command))
-    door.grant("writer", Permissions((ALL_KEYS,), (ALL_KEYS,), sees_state=True))
-    before = door.store.content()
+    app.grant("writer", Permissions((ALL_KEYS,), (ALL_KEYS,), sees_state=True))
+    before = app.store.content()
     for command in others:
-        door.authorizer.authorize(b"writer", "")
+        app.authorizer.authorize(b"writer", "")
         with pytest.raises(Forbidden):
-            door.authorized_store.write(encode_command(command), None, 1.0)
-    assert door.store.content() == before
+            app.authorized_store.write(encode_command(command), None, 1.0)
+    assert app.store.content() == before
 
 
-def test_each_route_is_in_the_table_of_callers(door: SecuredApp) -> None:
-    """With each method; or nobody knows who may use a new one."""
-    router = router_of(door)
+def test_each_route_is_in_the_table_of_callers(app: SecuredApp) -> None:
+    router = router_of(app)
     asked = set()
     for method, path, *_ in TABLE:
         target = path.partition("?")[0]
@@ -129,34 +128,33 @@ def test_each_route_is_in_the_table_of_callers(door: SecuredApp) -> None:
         asked.add((route, method))
     there = {
         (route, method)
-        for route, methods in routes(door).items()
+        for route, methods in routes(app).items()
         for method in methods
         if method != "HEAD"
     }
-    assert there - asked == {("/watch", "GET")}  # it has no end: see below
+    assert there - asked == {("/watch", "GET")}  # an endless stream, tested with HEAD
 
 
 @pytest.mark.parametrize(("method", "path", "body", "headers", "allowed"), TABLE)
 def test_each_caller_may_do_what_it_may_and_nothing_else(
     method: str, path: str, body: str, headers: dict[str, str], allowed: set[str | None]
 ) -> None:
-    """Who is not known is told so, and who is known that it may not; then nothing has happened."""
-    door = SecuredApp()
-    before = door.store.content()
+    """A denied request gets 401 or 403 and changes nothing."""
+    app = SecuredApp()
+    before = app.store.content()
     for user in sorted(EVERYBODY - allowed, key=str):
-        answer = door.request(user, method, path, body, **headers)
+        answer = app.request(user, method, path, body, **headers)
         assert (user, answer.status_code) == (user, denial_status(user, path))
-        assert door.store.content() == before
+        assert app.store.content() == before
     for user in sorted(allowed, key=str):
-        answer = door.request(user, method, path, body, **headers)
+        answer = app.request(user, method, path, body, **headers)
         is_served = answer.status_code not in {401, 403} and answer.status_code < 500
         assert (user, is_served) == (user, True), answer.text
 
 
-def test_nobody_learns_anything_from_not_being_known(door: SecuredApp) -> None:
-    """No token, a wrong one, one that was taken back: the same answer, without names."""
-    door.set_access(token_record_name(hash_token(b"reader")), b"")
-    answers = [door.request(user, "GET", "/kv/app/k") for user in (None, "wrong", "reader", "")]
+def test_nobody_learns_anything_from_not_being_known(app: SecuredApp) -> None:
+    app.set_access(token_record_name(hash_token(b"reader")), b"")
+    answers = [app.request(user, "GET", "/kv/app/k") for user in (None, "wrong", "reader", "")]
     assert len({(each.status_code, each.text, str(each.headers)) for each in answers}) == 1
     assert answers[0].status_code == 401
     assert answers[0].json["code"] == "unauthenticated"
@@ -164,24 +162,23 @@ def test_nobody_learns_anything_from_not_being_known(door: SecuredApp) -> None:
     assert "node1" not in answers[0].text + str(answers[0].headers)
 
 
-def test_who_is_not_known_is_not_told_why_a_node_does_not_serve(door: SecuredApp) -> None:
-    """Reasons name members. The status and the code are what probes go by."""
-    door.store.checks = [Check("leader", False, "node7 comes and goes"), Check("disk", True, "!")]
+def test_who_is_not_known_is_not_told_why_a_node_does_not_serve(app: SecuredApp) -> None:
+    """The reasons name members. Probes need only the status and the code."""
+    app.store.checks = [Check("leader", False, "node7 comes and goes"), Check("disk", True, "!")]
     for user, told in (("reader", "node7 comes and goes"), (None, "leader is not ok")):
-        ready = door.request(user, "GET", "/readyz")
+        ready = app.request(user, "GET", "/readyz")
         assert (ready.status_code, ready.json["code"]) == (503, "not_ready")
-        assert ready.json["detail"] == door.request(user, "GET", "/health").json["reason"] == told
-        assert told in door.request(user, "GET", "/readyz?verbose").text
-    door.store.error = WrongCluster("node7 expects node1 elsewhere")
-    assert "node7" in door.request("reader", "GET", "/kv/app/k").text
+        assert ready.json["detail"] == app.request(user, "GET", "/health").json["reason"] == told
+        assert told in app.request(user, "GET", "/readyz?verbose").text
+    app.store.error = WrongCluster("node7 expects node1 elsewhere")
+    assert "node7" in app.request("reader", "GET", "/kv/app/k").text
     for path in ("/kv/app/k", "/status", "/nothing"):
-        answer = door.request(None, "GET", path)
+        answer = app.request(None, "GET", path)
         assert "node" not in answer.text.replace("this node", "") + str(answer.headers)
 
 
-def test_what_is_forbidden_is_named_and_not_what_lies_in_it(door: SecuredApp) -> None:
-    """The prefix that was asked for."""
-    answer = door.request("stranger", "GET", "/kv?prefix=app/")
+def test_what_is_forbidden_is_named_and_not_what_lies_in_it(app: SecuredApp) -> None:
+    answer = app.request("stranger", "GET", "/kv?prefix=app/")
     assert (answer.status_code, answer.json["code"]) == (403, "forbidden")
     assert "what begins with app/" in answer.json["detail"]
     assert "app/k" not in answer.text
@@ -196,33 +193,33 @@ CONDITIONAL = [
 
 @pytest.mark.parametrize(("method", "query", "fields"), CONDITIONAL)
 def test_who_may_not_read_a_key_writes_it_on_no_condition(
-    door: SecuredApp, method: str, query: str, fields: dict[str, str]
+    app: SecuredApp, method: str, query: str, fields: dict[str, str]
 ) -> None:
-    """The answer would tell how it is. It tells why instead, whether the key is there or not."""
-    before = door.store.content()
+    """Its result would reveal the state of the key."""
+    before = app.store.content()
     for key in ("app/k", "app/none"):
-        answer = door.request("sender", method, f"/kv/{key}{query}", "x", **fields)
+        answer = app.request("sender", method, f"/kv/{key}{query}", "x", **fields)
         assert (answer.status_code, "etag" in answer.headers) == (403, False)
         why = f"the user sender has no right to read the key {key}, as its condition does"
         assert answer.json["detail"] == f"{why}; nothing was done"
-    assert door.store.content() == before
+    assert app.store.content() == before
 
 
-def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(door: SecuredApp) -> None:
-    """Whoever writes it. Who deletes is told whether there are more, and no names."""
+def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(app: SecuredApp) -> None:
+    """A prefix delete reveals only whether keys remain."""
     told = []
     for key in ("k", "new"):
         body = json.dumps({"then": [{"put": f"app/{key}", "value": "w"}]})
-        (result,) = door.request("sender", "POST", "/txn", body).json["results"]
+        (result,) = app.request("sender", "POST", "/txn", body).json["results"]
         assert result.pop("put") == f"app/{key}"
         told.append(result)
-        answer = door.request("sender", "PUT", f"/kv/app/{key}", "w")
+        answer = app.request("sender", "PUT", f"/kv/app/{key}", "w")
         told.append({"status": answer.status_code, "fields": sorted(answer.headers)})
     assert told[:2] == told[2:]
     for user, more in (("sender", b"app/"), ("writer", b"app/k")):
-        door.authorizer.authorize(user.encode(), "")
-        assert door.authorized_store.get_first(b"app/") == more
-        assert door.authorized_store.get_first(b"app/none") is None
+        app.authorizer.authorize(user.encode(), "")
+        assert app.authorized_store.get_first(b"app/") == more
+        assert app.authorized_store.get_first(b"app/none") is None
 
 
 @pytest.mark.parametrize(
@@ -235,107 +232,103 @@ def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(door: SecuredAp
         {"if": [{"key": "ap", "prefix": True, "version": 0}], "then": []},
     ],
 )
-def test_each_operation_of_a_transaction_is_judged(door: SecuredApp, transaction: object) -> None:
-    """Whichever way it would go, and what is compared too: a value can be guessed."""
-    before = door.store.content()
-    assert door.request("writer", "POST", "/txn", json.dumps(transaction)).status_code == 403
-    assert door.store.content() == before
+def test_each_operation_of_a_transaction_is_judged(app: SecuredApp, transaction: object) -> None:
+    """That includes both branches, and comparisons, which could test a guessed value."""
+    before = app.store.content()
+    assert app.request("writer", "POST", "/txn", json.dumps(transaction)).status_code == 403
+    assert app.store.content() == before
 
 
-def test_each_line_of_a_load_is_judged(door: SecuredApp) -> None:
-    """What came before it in other entries is done, as with any bad line."""
+def test_each_line_of_a_load_is_judged(app: SecuredApp) -> None:
     lines = '{"key":"app/a","value":"x"}\n{"delete":"other/k"}\n'
-    answer = door.request("writer", "POST", "/kv", lines, **NDJSON_HEADERS)
+    answer = app.request("writer", "POST", "/kv", lines, **NDJSON_HEADERS)
     assert (answer.status_code, answer.json["lines_done"]) == (403, 0)
-    assert b"app/a" not in door.store.values
+    assert b"app/a" not in app.store.values
 
 
-def test_nobody_ends_a_session_with_keys_that_it_may_not_delete(door: SecuredApp) -> None:
-    """They would end with it."""
-    session = door.request("writer", "POST", "/sessions").json["session"]
-    assert door.request("writer", "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
-    assert door.request("stranger", "DELETE", f"/sessions/{session}").status_code == 403
-    assert b"app/lock" in door.store.values
-    assert door.request("writer", "DELETE", f"/sessions/{session}").status_code == 200
+def test_nobody_ends_a_session_with_keys_that_it_may_not_delete(app: SecuredApp) -> None:
+    session = app.request("writer", "POST", "/sessions").json["session"]
+    assert app.request("writer", "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
+    assert app.request("stranger", "DELETE", f"/sessions/{session}").status_code == 403
+    assert b"app/lock" in app.store.values
+    assert app.request("writer", "DELETE", f"/sessions/{session}").status_code == 200
 
 
-def test_a_right_that_is_taken_back_is_gone_with_the_next_request(door: SecuredApp) -> None:
-    """And one that is given is there, also while a request waits for the newest state."""
-    assert door.request("reader", "GET", "/kv/app/k").status_code == 200
-    door.grant("reader", Permissions())
-    assert door.request("reader", "GET", "/kv/app/k").status_code == 403
+def test_a_right_that_is_taken_back_is_gone_with_the_next_request(app: SecuredApp) -> None:
+    """Even to a request that is waiting for the latest state."""
+    assert app.request("reader", "GET", "/kv/app/k").status_code == 200
+    app.grant("reader", Permissions())
+    assert app.request("reader", "GET", "/kv/app/k").status_code == 403
 
     def grant(_key: bytes) -> None:
-        door.store.before = lambda _: None
-        door.grant("reader", USERS["reader"])
+        app.store.before = lambda _: None
+        app.grant("reader", USERS["reader"])
 
-    door.store.before = grant  # with the look at the leader
-    assert door.request("reader", "GET", "/kv/app/k").status_code == 200
+    app.store.before = grant  # while the node catches up with the leader
+    assert app.request("reader", "GET", "/kv/app/k").status_code == 200
 
     def take_back(key: bytes) -> None:
         if key == b"app/k":
-            door.store.before = lambda _: None
-            door.grant("reader", Permissions())
+            app.store.before = lambda _: None
+            app.grant("reader", Permissions())
 
-    door.store.before = take_back
-    assert door.request("reader", "GET", "/kv/app/k").status_code == 403
+    app.store.before = take_back
+    assert app.request("reader", "GET", "/kv/app/k").status_code == 403
 
 
 def test_a_read_is_judged_anew_though_somebody_else_has_looked_up_the_caller(
-    door: SecuredApp,
+    app: SecuredApp,
 ) -> None:
-    """Requests with one token share what is known of it: one must not spare the others."""
+    """Requests with the same token share one cached caller."""
 
     def take_back(_key: bytes) -> None:
-        door.store.before = lambda _: None
-        door.grant("reader", Permissions())
-        door.authorizer.access.refresh(current_caller.get())
+        app.store.before = lambda _: None
+        app.grant("reader", Permissions())
+        app.authorizer.access.refresh(current_caller.get())
 
-    door.store.before = take_back
-    assert door.request("reader", "GET", "/kv/app/k").status_code == 403
+    app.store.before = take_back
+    assert app.request("reader", "GET", "/kv/app/k").status_code == 403
 
 
-def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(door: SecuredApp) -> None:
-    """One right is taken back, and another one given, while the leader is asked."""
-    door.grant("writer", Permissions((), (prefix_range(b"app/"),)))
+def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(app: SecuredApp) -> None:
+    """One permission is revoked and another granted while the node catches up."""
+    app.grant("writer", Permissions((), (prefix_range(b"app/"),)))
 
     def change(_key: bytes) -> None:
-        door.store.before = lambda _: None
-        door.grant("writer", Permissions((), (prefix_range(b"other/"),)))
+        app.store.before = lambda _: None
+        app.grant("writer", Permissions((), (prefix_range(b"other/"),)))
 
-    door.store.before = change
+    app.store.before = change
     puts = [{"put": "app/k", "value": "w"}, {"put": "other/k", "value": "w"}]
-    assert door.request("writer", "POST", "/txn", json.dumps({"then": puts})).status_code == 403
-    assert b"other/k" not in door.store.values
+    assert app.request("writer", "POST", "/txn", json.dumps({"then": puts})).status_code == 403
+    assert b"other/k" not in app.store.values
 
 
-def test_who_follows_events_is_told_none_without_the_right_to(door: SecuredApp) -> None:
-    """The answer ends; whoever asks again is told why."""
-    door.authorizer.authorize(b"monitor", "")
-    told = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), door.authorizer, Requirement.STATE))
+def test_who_follows_events_is_told_none_without_the_right_to(app: SecuredApp) -> None:
+    app.authorizer.authorize(b"monitor", "")
+    told = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), app.authorizer, Requirement.STATE))
     assert next(told) == b"1"
-    door.grant("monitor", Permissions())
+    app.grant("monitor", Permissions())
     assert list(told) == []
 
 
 def test_while_a_node_is_permissive_who_brings_nothing_may_do_what_he_could() -> None:
-    """But for making users; and a token that is brought is judged."""
-    door = SecuredApp(Policy(is_permissive=True))
-    assert door.request(None, "PUT", "/kv/app/k", "x").status_code == 200
-    assert door.request(None, "GET", "/status").status_code == 200
-    assert door.request(None, "POST", "/users/me/tokens", '{"admin":true}').status_code == 403
-    assert door.request("wrong", "GET", "/kv/app/k").status_code == 401
-    assert door.request("reader", "PUT", "/kv/app/k", "x").status_code == 403
+    """They cannot create users, and a token that is sent is still checked."""
+    app = SecuredApp(Policy(is_permissive=True))
+    assert app.request(None, "PUT", "/kv/app/k", "x").status_code == 200
+    assert app.request(None, "GET", "/status").status_code == 200
+    assert app.request(None, "POST", "/users/me/tokens", '{"admin":true}').status_code == 403
+    assert app.request("wrong", "GET", "/kv/app/k").status_code == 401
+    assert app.request("reader", "PUT", "/kv/app/k", "x").status_code == 403
 
 
 def test_while_any_member_is_permissive_all_are() -> None:
-    """Rights bind from the moment when none is: the log says so."""
-    door = SecuredApp()
-    door.store.members = lambda: {"members": [{"id": "node1"}, {"id": "node2"}]}  # type: ignore[method-assign]
-    for closed in ("node1", "gone"):  # of this one's past, and of one that others were lost with
-        door.set_access(OPEN + closed.encode(), b"{}")
-        assert door.request(None, "GET", "/kv/app/k").status_code == 401
-    door.set_access(OPEN + b"node2", b"{}")
-    assert door.request(None, "GET", "/kv/app/k").status_code == 200
-    door.set_access(OPEN + b"node2", b"")
-    assert door.request(None, "GET", "/kv/app/k").status_code == 401
+    app = SecuredApp()
+    app.store.members = lambda: {"members": [{"id": "node1"}, {"id": "node2"}]}  # type: ignore[method-assign]
+    for closed in ("node1", "gone"):  # outdated records: this node's own, and a former member's
+        app.set_access(OPEN + closed.encode(), b"{}")
+        assert app.request(None, "GET", "/kv/app/k").status_code == 401
+    app.set_access(OPEN + b"node2", b"{}")
+    assert app.request(None, "GET", "/kv/app/k").status_code == 200
+    app.set_access(OPEN + b"node2", b"")
+    assert app.request(None, "GET", "/kv/app/k").status_code == 401

@@ -1,4 +1,4 @@
-"""What is answered, whoever carries it: the Falcon application and the code behind it."""
+"""The Falcon application on a fake store: keys, routes and membership."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from tests.api.problems import problem
 
 @pytest.fixture
 def store() -> FakeStore:
-    """Return a store that can be told to fail."""
+    """Return a store whose failures the test controls."""
     return FakeStore()
 
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Return a client of an application around it."""
+    """Return a client of an application on that store."""
     return TestClient(create_app(store, Limits(request_timeout=1.5, membership_timeout=2.5)))
 
 
@@ -37,7 +37,6 @@ def client(store: FakeStore) -> TestClient:
 
 @pytest.mark.parametrize("method", ["PUT", "POST"])
 def test_a_write_is_answered_ok(client: TestClient, store: FakeStore, method: str) -> None:
-    """PUT and POST alike, with the new ETag, and the time that the request may take."""
     answer = client.simulate_request(method, "/kv/k", body=b"\0value")
     assert (answer.status_code, answer.content) == (200, b"OK")
     assert answer.headers["etag"] == '"2"'
@@ -46,7 +45,7 @@ def test_a_write_is_answered_ok(client: TestClient, store: FakeStore, method: st
 
 
 def test_a_read_gives_the_value_and_where_it_stands(client: TestClient, store: FakeStore) -> None:
-    """Raw, with its ETag, and not to be cached: a cache would serve stale reads."""
+    """The response must not be cached, because a cache would serve stale values."""
     client.simulate_put("/kv/k", body=b"value")
     store.advance_to(9)
     answer = client.simulate_get("/kv/k")
@@ -66,14 +65,13 @@ def test_a_read_gives_the_value_and_where_it_stands(client: TestClient, store: F
 
 
 def test_an_empty_value_is_a_value(client: TestClient) -> None:
-    """It is not the same as no value."""
     client.simulate_put("/kv/k", body=b"")
     assert client.simulate_get("/kv/k").status_code == 200
     assert client.simulate_get("/kv/other").status_code == 404
 
 
 def test_a_delete_is_ok_also_when_there_is_nothing(client: TestClient) -> None:
-    """So that it is safe to retry."""
+    """That makes a retry safe."""
     client.simulate_put("/kv/k", body=b"value")
     for _ in range(2):
         answer = client.simulate_delete("/kv/k")
@@ -86,14 +84,12 @@ def test_a_delete_is_ok_also_when_there_is_nothing(client: TestClient) -> None:
 def test_a_read_is_as_fresh_as_asked(
     client: TestClient, store: FakeStore, consistency: Consistency
 ) -> None:
-    """The header decides, and the answer repeats it, also where there is no value."""
     answer = client.simulate_get("/kv/k", headers={"X-Consistency": consistency.value})
     assert answer.headers["x-consistency"] == consistency.value
     assert store.asked == [("read", b"k", consistency, 1.5)]
 
 
 def test_an_unknown_consistency_is_refused(client: TestClient, store: FakeStore) -> None:
-    """Rather than taken for another."""
     answer = client.simulate_get("/kv/k", headers={"X-Consistency": "eventual"})
     assert problem(answer) == (400, "bad_request")
     assert "linearizable, lease, stale" in answer.json["detail"]
@@ -105,7 +101,6 @@ def test_an_unknown_consistency_is_refused(client: TestClient, store: FakeStore)
 def test_every_answer_says_where_this_node_stands(
     client: TestClient, store: FakeStore, method: str, leader: str | None
 ) -> None:
-    """Errors too, and also when no leader is known."""
     store.leader_id = leader
     store.error = errors.NoLeader("no leader was found in time")
     answer = client.simulate_request(method, "/kv/k")
@@ -117,7 +112,6 @@ def test_every_answer_says_where_this_node_stands(
 
 
 def test_a_new_leader_is_named_at_once(client: TestClient, store: FakeStore) -> None:
-    """What is remembered of the last one is forgotten."""
     client.simulate_get("/kv/k")
     store.leader_id, store.term = "node2", 4
     answer = client.simulate_get("/kv/k")
@@ -125,7 +119,6 @@ def test_a_new_leader_is_named_at_once(client: TestClient, store: FakeStore) -> 
 
 
 def test_a_leader_cannot_forge_headers(client: TestClient, store: FakeStore) -> None:
-    """Whatever its id is made of."""
     store.leader_id = "a\r\nX-Evil: 1 é"
     answer = client.simulate_get("/kv/k")
     assert answer.headers["x-raft-leader"] == "a??X-Evil:?1??"
@@ -157,7 +150,6 @@ def test_what_the_node_says_is_passed_on(
     retryable: bool,  # noqa: FBT001
     method: str,
 ) -> None:
-    """With its status, its code, and whether to try again."""
     store.error = error
     answer = client.simulate_request(method, "/kv/k")
     assert problem(answer) == (status, code)
@@ -169,7 +161,6 @@ def test_what_the_node_says_is_passed_on(
 def test_a_bug_is_logged_and_not_told(
     client: TestClient, store: FakeStore, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """No traceback leaves this node."""
     store.error = ZeroDivisionError("a secret")
     with caplog.at_level(logging.ERROR):
         assert problem(client.simulate_get("/kv/k")) == (500, "internal")
@@ -181,13 +172,13 @@ def test_a_bug_is_logged_and_not_told(
 @pytest.mark.parametrize("method", ["PUT", "POST", "DELETE"])
 @pytest.mark.parametrize("name", ["If-Modified-Since", "If-Unmodified-Since"])
 def test_conditions_by_time_are_passed_over(client: TestClient, method: str, name: str) -> None:
-    """RFC 9110 §13.1.3, §13.1.4: they are to be ignored where there is no date, as of keys."""
+    """RFC 9110 §13.1.3 and §13.1.4 require this for a resource without a date."""
     headers = {name: "Thu, 01 Jan 2026 00:00:00 GMT"}
     assert client.simulate_request(method, "/kv/k", headers=headers, body=b"v").status_code == 200
 
 
 def test_a_part_of_a_value_cannot_be_put(client: TestClient, store: FakeStore) -> None:
-    """RFC 9110 §14.5: Content-Range on a PUT is answered 400, or a part replaces the whole."""
+    """RFC 9110 §14.5: otherwise the part would replace the whole value."""
     answer = client.simulate_put("/kv/k", headers={"Content-Range": "bytes 0-1/9"}, body=b"v")
     assert problem(answer) == (400, "bad_request")
     assert not store.asked
@@ -215,7 +206,6 @@ def test_a_part_of_a_value_cannot_be_put(client: TestClient, store: FakeStore) -
 def test_a_wrong_method_is_told_the_right_ones(
     client: TestClient, method: str, path: str, allow: str
 ) -> None:
-    """405 with Allow, for unknown methods too."""
     answer = client.simulate_request(method, path)
     assert problem(answer) == (405, "method_not_allowed")
     assert answer.headers["allow"] == allow
@@ -229,12 +219,10 @@ def test_a_wrong_method_is_told_the_right_ones(
     ],
 )  # fmt: skip
 def test_an_unknown_route_is_not_found(client: TestClient, path: str) -> None:
-    """404, and nothing is guessed."""
     assert problem(client.simulate_get(path)) == (404, "not_found")
 
 
 def test_status_is_what_the_node_says(client: TestClient, store: FakeStore) -> None:
-    """As JSON, whatever the query."""
     for query in ("", "pretty=1"):
         answer = client.simulate_get("/status", query_string=query)
         assert answer.json == store.status()
@@ -242,7 +230,6 @@ def test_status_is_what_the_node_says(client: TestClient, store: FakeStore) -> N
 
 
 def test_readiness_means_that_a_leader_is_known(client: TestClient, store: FakeStore) -> None:
-    """While liveness means nothing but that this process answers."""
     assert client.simulate_get("/readyz").status_code == 200
     store.leader_id = None
     assert problem(client.simulate_get("/readyz")) == (503, "no_leader")
@@ -253,7 +240,6 @@ def test_readiness_means_that_a_leader_is_known(client: TestClient, store: FakeS
 
 
 def test_join_asks_the_store(client: TestClient, store: FakeStore) -> None:
-    """With what was said, and what was not."""
     answer = client.simulate_post("/join", body='{"id": "n2", "addr": "h:9002"}')
     assert (answer.status_code, answer.text) == (200, "OK")
     body = {"id": "n3", "addr": "[::1]:9003", "http_addr": "h.example:8003", "voter": False}
@@ -265,13 +251,11 @@ def test_join_asks_the_store(client: TestClient, store: FakeStore) -> None:
 
 
 def test_remove_asks_the_store(client: TestClient, store: FakeStore) -> None:
-    """With what was said."""
     assert client.simulate_post("/remove", body='{"id": "n2"}').status_code == 200
     assert store.asked == [("remove", "n2", 2.5)]
 
 
 def test_members_and_leader_are_what_the_node_says(client: TestClient, store: FakeStore) -> None:
-    """As JSON, from any node; without a leader there is none to name."""
     assert client.simulate_get("/members").json == {"node_id": "node1", "members": []}
     told = client.simulate_get("/leader")
     assert told.json == {"leader_id": "node1", "http_address": "h:1", "term": 3}
@@ -282,7 +266,7 @@ def test_members_and_leader_are_what_the_node_says(client: TestClient, store: Fa
 def test_nobody_follows_the_leader_of_the_wrong_cluster(
     client: TestClient, store: FakeStore
 ) -> None:
-    """Which leads itself alone; whoever asks several nodes goes on to the next."""
+    """A client that has several endpoints then tries the next one."""
     store.wrong_cluster = "it is missed"
     answer = client.simulate_get("/leader")
     assert problem(answer) == (503, "wrong_cluster")
@@ -292,7 +276,7 @@ def test_nobody_follows_the_leader_of_the_wrong_cluster(
 def test_a_whole_configuration_is_a_list_or_an_object_with_one(
     client: TestClient, store: FakeStore
 ) -> None:
-    """Voters unless said otherwise, and forced only where it says so."""
+    """Members are voters by default, and ``force`` is off."""
     listed = [{"id": "n1", "addr": "h:1"}, {"id": "n2", "addr": "h:2", "voter": False}]
     targets = (TargetMember("n1", "h:1"), TargetMember("n2", "h:2", voter=False))
     for body in (listed, {"members": listed}, {"members": listed, "force": True}):
@@ -306,7 +290,7 @@ def test_a_whole_configuration_is_a_list_or_an_object_with_one(
 
 
 @pytest.mark.parametrize(
-    ("body", "said"),
+    ("body", "expected"),
     [
         ("3", "not a JSON object"),
         ("[3]", "a member is not a JSON object"),
@@ -321,17 +305,15 @@ def test_a_whole_configuration_is_a_list_or_an_object_with_one(
     ],
 )
 def test_a_configuration_that_makes_no_sense_is_refused(
-    client: TestClient, store: FakeStore, body: str, said: str
+    client: TestClient, store: FakeStore, body: str, expected: str
 ) -> None:
-    """400 that says why, and the store never hears of it."""
     answer = client.simulate_post("/members", body=body)
     assert problem(answer) == (400, "bad_request")
-    assert said in answer.json["detail"]
+    assert expected in answer.json["detail"]
     assert not store.asked
 
 
 def test_a_member_is_promoted_by_its_name_in_the_path(client: TestClient, store: FakeStore) -> None:
-    """With no body, or an empty object."""
     for body in ("", "{}"):
         assert client.simulate_post("/members/n-1.x/promote", body=body).status_code == 200
     assert store.asked == [("promote", "n-1.x", 2.5)] * 2
@@ -340,7 +322,6 @@ def test_a_member_is_promoted_by_its_name_in_the_path(client: TestClient, store:
 
 
 def test_a_transfer_may_name_who_shall_lead(client: TestClient, store: FakeStore) -> None:
-    """And is answered with who leads then."""
     for body in ('{"id": "n2"}', "{}", ""):
         answer = client.simulate_post("/leader", body=body)
         assert (answer.status_code, answer.json["leader_id"]) == (200, "node1")
@@ -353,7 +334,6 @@ def test_a_transfer_may_name_who_shall_lead(client: TestClient, store: FakeStore
 
 
 def test_a_refused_change_says_why(client: TestClient, store: FakeStore) -> None:
-    """409 and 422 are the store's to decide."""
     store.error = errors.MembershipError("n2 has another address", "id_in_use")
     answer = client.simulate_post("/join", body='{"id": "n2", "addr": "h:1"}')
     assert problem(answer) == (409, "id_in_use")
@@ -361,7 +341,7 @@ def test_a_refused_change_says_why(client: TestClient, store: FakeStore) -> None
 
 
 @pytest.mark.parametrize(
-    ("body", "said"),
+    ("body", "expected"),
     [
         (b"", "not JSON"),
         (b"id=n2", "not JSON"),
@@ -402,17 +382,15 @@ def test_a_refused_change_says_why(client: TestClient, store: FakeStore) -> None
     ],
 )
 def test_a_join_that_makes_no_sense_is_refused(
-    client: TestClient, store: FakeStore, body: bytes, said: str
+    client: TestClient, store: FakeStore, body: bytes, expected: str
 ) -> None:
-    """400 that names the field, and the store never hears of it."""
     answer = client.simulate_post("/join", body=body)
     assert problem(answer) == (400, "bad_request")
-    assert said in answer.json["detail"]
+    assert expected in answer.json["detail"]
     assert not store.asked
 
 
 def test_a_body_that_is_too_large_is_refused(client: TestClient, store: FakeStore) -> None:
-    """Before it is parsed."""
     answer = client.simulate_post("/join", body=b" " * ((1 << 20) + 1))
     assert problem(answer) == (413, "body_too_large")
     answer = client.simulate_put("/kv/k", body=b" " * ((3 << 19) + 1))
@@ -424,7 +402,7 @@ def test_a_body_that_is_too_large_is_refused(client: TestClient, store: FakeStor
 
 
 def test_the_manuals_list_every_route(monkeypatch: pytest.MonkeyPatch, store: FakeStore) -> None:
-    """That of the package, for whoever adds one, and that of the program, for whoever asks it."""
+    """Both the package's docstring and the manual do."""
     routes: list[str] = []
     add_route = RawRouter.add_route
 

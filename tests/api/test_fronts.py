@@ -1,4 +1,4 @@
-"""A server with front processes: what is its own, and what has to be as without them."""
+"""A server with front-end processes: hand-offs, balancing, restarts and shutdown."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from tests.api.serving import Client
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="front processes are Linux's")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="front-end processes need Linux")
 
 GET = b"GET /kv/a HTTP/1.1\r\nHost: h\r\n\r\n"
 SLEEP = b"GET /kv/sleep-%s HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -39,20 +39,20 @@ METRICS = b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n"
 
 
 def put(key: str, value: bytes) -> bytes:
-    """Give the request that writes a key."""
+    """Return a PUT request."""
     head = f"PUT /kv/{key} HTTP/1.1\r\nHost: h\r\nContent-Length: {len(value)}\r\n\r\n"
     return head.encode() + value
 
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    """One for the tests that leave it as they found it."""
+    """A server for the tests that do not stop or damage it."""
     with serving(FRONTS) as running:
         yield running
 
 
 def is_at_owner(server: Server, client: Client) -> bool:
-    """Whether the owner serves this client's connection, and no front process does."""
+    """Whether the main process holds this client's connection."""
     port = f":{client.sock.getsockname()[1]:04X} "
     lines = Path(f"/proc/{server.worker_pid}/net/tcp").read_text().splitlines()
     inode = next(line.split()[9] for line in lines if port in f"{line.split()[2]} ")
@@ -61,7 +61,6 @@ def is_at_owner(server: Server, client: Client) -> bool:
 
 
 def test_what_is_not_for_single_keys_goes_to_the_owner_and_comes_back(server: Server) -> None:
-    """On the same connection, for a client that goes on with keys."""
     with server.client() as client:
         assert client.ask(put("a", b"1")).status == 200
         assert not is_at_owner(server, client)
@@ -73,7 +72,6 @@ def test_what_is_not_for_single_keys_goes_to_the_owner_and_comes_back(server: Se
 
 
 def test_who_is_alone_is_the_owners_until_others_ask_too() -> None:
-    """And again when they have gone. Nobody notices but by the time it takes."""
     with serving({"TEST_FRONTS": "2"}) as server, ExitStack() as connected:
         client = connected.enter_context(server.client())
         assert client.ask(put("a", b"1")).status == 200
@@ -90,7 +88,7 @@ def test_who_is_alone_is_the_owners_until_others_ask_too() -> None:
 
 
 def test_the_owner_encrypts_few_connections(tmp_path: Path) -> None:
-    """As it has to do so to their ends."""
+    """It cannot hand these back."""
     folder = create_pki(tmp_path / "s", "node1")
     environ = {"TEST_FRONTS": "2", "TEST_SECURE": str(folder / "node1")}
     with serving(environ) as server:
@@ -117,7 +115,7 @@ def test_the_owner_encrypts_few_connections(tmp_path: Path) -> None:
 
 
 def check_pipelining(client: Client) -> None:
-    """Send requests of all kinds at once, some of them large, several times."""
+    """Pipeline small and large requests for both kinds of process, and check the responses."""
     small, large = b"small", bytes(range(256)) * 500
     kinds = {put("p", small): b"OK", LIVE: b"OK", put("p", large): b"OK"}
     asked = [(GET.replace(b"/a", b"/p"), large)] * 12
@@ -131,7 +129,7 @@ def check_pipelining(client: Client) -> None:
 
 @contextmanager
 def sending(client: Client, payload: bytes) -> Iterator[None]:
-    """Have it send this while it reads. In one thread: an SSLSocket is not for two."""
+    """Make the client send this while it reads, in one thread: an SSLSocket is not thread-safe."""
     sock, left = client.sock, memoryview(payload)
 
     def receive() -> bytes:
@@ -152,13 +150,11 @@ def sending(client: Client, payload: bytes) -> Iterator[None]:
 
 
 def test_pipelined_requests_of_all_kinds_are_answered_in_order(server: Server) -> None:
-    """Wherever each is dealt with, and however large."""
     with server.client() as client:
         check_pipelining(client)
 
 
 def test_encrypted_connections_are_served_alike(tmp_path: Path) -> None:
-    """They go to the owner and come back too, though their encryption does not."""
     folder = create_pki(tmp_path / "s", "node1")
     environ = FRONTS | {"TEST_SECURE": str(folder / "node1")}
     with serving(environ) as server, connect(server, client_context(folder)) as client:
@@ -177,7 +173,6 @@ def test_encrypted_connections_are_served_alike(tmp_path: Path) -> None:
 
 
 def test_metrics_add_up_over_all_processes(server: Server) -> None:
-    """Answers, whoever gave them, and connections, whoever has them."""
     missing = GET.replace(b"/a", b"/not-there")
 
     def count() -> float:
@@ -194,7 +189,7 @@ def test_metrics_add_up_over_all_processes(server: Server) -> None:
 
 
 def test_a_front_process_that_dies_is_replaced() -> None:
-    """Its clients see a connection that breaks; nobody else sees anything."""
+    """Only its own clients lose their connections."""
     with serving(FRONTS) as server:
         owner, *fronts = children_of(server.process.pid)
         clients = [server.client() for _ in range(12)]
@@ -209,7 +204,7 @@ def test_a_front_process_that_dies_is_replaced() -> None:
                 return len(there) == 3 and fronts[0] not in there and there[0] == owner
 
             assert eventually(is_replaced, 20)
-            assert passed_on.ask(LIVE).body == b"OK"  # the owner has it
+            assert passed_on.ask(LIVE).body == b"OK"  # the main process holds it
         assert server.ask(put("a", b"x")).status == 200
         for client in clients:
             client.sock.close()
@@ -218,8 +213,7 @@ def test_a_front_process_that_dies_is_replaced() -> None:
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
-def test_all_end_with_the_owner(is_busy: bool) -> None:  # noqa: FBT001 - one fact
-    """As a node does that has no front processes, with status 1."""
+def test_all_end_with_the_owner(is_busy: bool) -> None:  # noqa: FBT001 - a parameter
     with serving(FRONTS) as server, server.client() as client:
         owner, *fronts = children_of(server.process.pid)
         client.ask(GET)
@@ -233,7 +227,7 @@ def test_all_end_with_the_owner(is_busy: bool) -> None:  # noqa: FBT001 - one fa
 
 @pytest.mark.parametrize("line", [b"", b"Expect: 100-continue\r\n"])
 def test_what_is_under_way_is_finished_before_a_stop(line: bytes) -> None:
-    """Whichever process deals with it; then all of them end."""
+    """In a frontend, and in the main process."""
     with serving(FRONTS) as server, server.client() as client, server.client() as idle:
         idle.ask(GET)
         client.send(SLEEP.replace(b"\r\n\r\n", b"\r\n" + line + b"\r\n") % b"1")
@@ -259,7 +253,6 @@ def test_what_is_under_way_is_finished_before_a_stop(line: bytes) -> None:
 def test_it_starts_and_stops_as_without(
     check: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What the processes owe whoever started them does not depend on their number."""
     for name, value in FRONTS.items():
         monkeypatch.setenv(name, value)
     check()

@@ -1,4 +1,4 @@
-"""Starting, stopping and dying: what the two processes owe whoever started them."""
+"""Start-up, shutdown and crashes of the parent and the worker."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into /pro
 
 
 def port_is_free(port: int) -> bool:
-    """Tell whether a server could bind it now."""
+    """Return whether a server could bind the port now."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -41,7 +41,6 @@ def port_is_free(port: int) -> bool:
     "stop_signal", [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP]
 )
 def test_a_stop_signal_ends_it_in_order(stop_signal: signal.Signals) -> None:
-    """The node is stopped, the status is 0, the port is free, and little is said."""
     with serving() as server:
         assert server.ask(GET).status == 404
         with Stopwatch() as watch:
@@ -62,7 +61,7 @@ def test_ctrl_c_reaches_both_processes_and_ends_them_in_order() -> None:
 
 @pytest.mark.parametrize("line", [b"", b"Expect: 100-continue\r\n"])
 def test_what_is_under_way_is_finished_first(line: bytes) -> None:
-    """On both paths; the answer says that the connection closes."""
+    """With both parsers. The response announces that the connection closes."""
     with serving() as server, server.client() as client, server.client() as idle:
         idle.ask(GET)
         client.send(SLEEP.replace(b"\r\n\r\n", b"\r\n" + line + b"\r\n") % b"1")
@@ -78,7 +77,6 @@ def test_what_is_under_way_is_finished_first(line: bytes) -> None:
 
 
 def test_nobody_waits_for_who_waits_for_an_event() -> None:
-    """A stop is the end of events: whoever listens is answered at once, and told to go."""
     with serving() as server, server.client() as listener:
         listener.send(b"GET /events?wait=60 HTTP/1.1\r\nHost: h\r\n\r\n")
         busy = b"anchor_http_event_listeners 1.0"
@@ -92,7 +90,6 @@ def test_nobody_waits_for_who_waits_for_an_event() -> None:
 
 
 def test_new_requests_on_old_connections_are_answered_while_stopping() -> None:
-    """And then the connection is closed, in the answer's own words."""
     with serving() as server, server.client() as client, server.client() as busy:
         client.ask(GET)
         busy.send(SLEEP % b"1.5")
@@ -106,7 +103,6 @@ def test_new_requests_on_old_connections_are_answered_while_stopping() -> None:
 
 
 def test_a_request_that_never_ends_does_not_hold_up_the_stop() -> None:
-    """Five seconds is all that a stop may take."""
     with serving() as server, server.client() as client:
         client.send(SLEEP % b"60")
         assert server.says(SLEEPS)
@@ -118,14 +114,13 @@ def test_a_request_that_never_ends_does_not_hold_up_the_stop() -> None:
 
 
 def test_it_serves_ipv6() -> None:
-    """On both paths."""
     with serving({"TEST_HOST": "::1"}) as server:
         assert server.ask(GET).status == 404
         assert server.ask(b"GET /status HTTP/1.1\r\nHost: [::1]:80\r\n\r\n").status == 200
 
 
 def test_a_failed_start_is_one_line() -> None:
-    """No traceback, no second try, status 1."""
+    """There is no traceback and no retry, and the status is 1."""
     server = Server({"TEST_START_ERROR": "the directory belongs to another node"})
     assert server.wait() == 1
     assert server.log == ["CRITICAL the directory belongs to another node"]
@@ -133,7 +128,7 @@ def test_a_failed_start_is_one_line() -> None:
 
 
 def test_a_fatal_error_is_one_line() -> None:
-    """The node says that it must not go on; both processes end with status 1."""
+    """Both processes exit with status 1."""
     with serving() as server, server.client() as client:
         client.send(b"GET /kv/fatal HTTP/1.1\r\nHost: h\r\n\r\n")
         assert server.wait() == 1
@@ -141,7 +136,7 @@ def test_a_fatal_error_is_one_line() -> None:
 
 
 def test_a_killed_worker_takes_its_parent_along() -> None:
-    """Whoever started the node must see that it is gone; restarting it is theirs to decide."""
+    """The service manager must see the failure and decide about a restart."""
     with serving() as server:
         worker = server.worker_pid
         os.kill(worker, signal.SIGKILL)
@@ -152,7 +147,6 @@ def test_a_killed_worker_takes_its_parent_along() -> None:
 
 
 def test_a_killed_parent_takes_the_worker_along() -> None:
-    """``kill -9`` of the process that was started is ``kill -9`` of the node, port and all."""
     with serving() as server, server.client() as client:
         client.ask(GET)
         worker = server.worker_pid
@@ -166,7 +160,7 @@ def test_a_killed_parent_takes_the_worker_along() -> None:
     "ignored", [signal.SIGTTIN, signal.SIGTTOU, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH]
 )
 def test_there_is_never_a_second_worker(ignored: signal.Signals) -> None:
-    """Gunicorn's signals for more, fewer and newer workers do nothing."""
+    """Gunicorn's signals for scaling and reloading have no effect."""
     with serving() as server:
         worker = server.worker_pid
         server.process.send_signal(ignored)
@@ -178,7 +172,6 @@ def test_there_is_never_a_second_worker(ignored: signal.Signals) -> None:
 
 
 def test_a_paused_server_loses_nobody() -> None:
-    """A client is not to blame for what it sent while nobody listened."""
     with serving(idle_timeout=1, head_timeout=1) as server, server.client() as client:
         client.send(b"GET /kv/none HTTP/1.1\r\n")
         time.sleep(0.2)
@@ -189,7 +182,6 @@ def test_a_paused_server_loses_nobody() -> None:
 
 
 def test_many_clients_see_a_stop_as_answers_or_a_closed_connection() -> None:
-    """Under load, each request is answered, or its connection closed before it was taken."""
     torn: list[Exception] = []
     answers: list[Response] = []
 
@@ -217,7 +209,7 @@ def test_many_clients_see_a_stop_as_answers_or_a_closed_connection() -> None:
 
 
 def test_the_parent_stays_small() -> None:
-    """It knows nothing of what the node needs."""
+    """It loads none of the node's libraries."""
     with serving() as server:
         server.ask(GET)
         mapped = Path(f"/proc/{server.process.pid}/maps").read_text()
@@ -226,7 +218,7 @@ def test_the_parent_stays_small() -> None:
 
 
 def test_file_descriptors_do_not_leak() -> None:
-    """However connections end."""
+    """However the connections are closed."""
     with serving(head_timeout=0.3, idle_timeout=0.3) as server:
         open_files = Path(f"/proc/{server.worker_pid}/fd")
         time.sleep(0.2)
@@ -245,8 +237,8 @@ def test_file_descriptors_do_not_leak() -> None:
 def test_where_nothing_else_can_be_written_the_data_directory_will_do(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Gunicorn wants a file; a container may have a root that is read-only, and no /dev/shm."""
-    assert temporary_directory("/data") == "/dev/shm"  # noqa: S108 - what it answers
+    """A container may have a read-only root and no /dev/shm."""
+    assert temporary_directory("/data") == "/dev/shm"  # noqa: S108 - only compared
     monkeypatch.setattr(os, "access", lambda *_: False)
     monkeypatch.setattr(tempfile, "gettempdir", lambda: "/tmp")  # noqa: S108 - the same
     assert temporary_directory("/data") == "/tmp"  # noqa: S108 - the same

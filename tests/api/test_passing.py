@@ -1,4 +1,4 @@
-"""Connections change hands between processes, however many at a time."""
+"""Handing connections to another process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SECONDS = 60.0
 
 @pytest.fixture
 def ends() -> Iterator[tuple[HandoffSocket, HandoffSocket]]:
-    """Return both ends of a way."""
+    """Both ends of a hand-off socket."""
     both = [
         HandoffSocket(sock) for sock in socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     ]
@@ -31,29 +31,28 @@ def ends() -> Iterator[tuple[HandoffSocket, HandoffSocket]]:
 
 @pytest.fixture
 def connection() -> Iterator[Connection]:
-    """Return one to pass on."""
+    """A connection to hand off."""
     sock, other = socket.socketpair()
     with other:
         yield Connection(sock, ("127.0.0.1", 7), Connections(Limits()))
         sock.close()
 
 
-@pytest.mark.parametrize("heard", [b"", b"GET", b"x" * 100_000])
+@pytest.mark.parametrize("received", [b"", b"GET", b"x" * 100_000])
 def test_what_was_heard_comes_too(
-    ends: tuple[HandoffSocket, HandoffSocket], connection: Connection, heard: bytes
+    ends: tuple[HandoffSocket, HandoffSocket], connection: Connection, received: bytes
 ) -> None:
-    """However much that is."""
-    ends[0].send(connection.sock, connection, heard, pinned=True)
+    ends[0].send(connection.sock, connection, received, pinned=True)
     passed = ends[1].receive()
     assert passed is not None
-    assert (passed.received, passed.address, passed.pinned) == (heard, ("127.0.0.1", 7), True)
+    assert (passed.received, passed.address, passed.pinned) == (received, ("127.0.0.1", 7), True)
     passed.sock.close()
 
 
 def test_who_finds_no_room_waits(
     ends: tuple[HandoffSocket, HandoffSocket], connection: Connection
 ) -> None:
-    """Many at a time: none is lost, and none fails for the others. Who may not wait is told."""
+    """No connection is lost, and ``offer`` fails instead of waiting."""
     offered = 0
     while ends[0].offer(connection, None):
         offered += 1

@@ -1,4 +1,4 @@
-"""Which requests are plain: the short path may only take what Gunicorn would take as well."""
+"""The fast parser accepts only requests that Gunicorn's parser reads in the same way."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gunicorn.http.unreader import IterUnreader
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from anchor.api.http import fast_parser as plain_module
+from anchor.api.http import fast_parser as parser_module
 from anchor.api.http.fast_parser import IncompleteError, parse_head
 from anchor.api.http.key_json import wants_json
 from anchor.api.http.request_headers import (
@@ -37,7 +37,6 @@ PLAIN = b"PUT /kv/k HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\n"
 
 
 def test_a_plain_request_is_recognised() -> None:
-    """With what the answer depends on."""
     payload = b"PUT /kv/%2F HTTP/1.1\r\nhOst: h\r\nCONTENT-LENGTH: 5\r\nA: b\r\n\r\nvalue"
     assert parse_head(payload, LIMIT) == (
         b"PUT",
@@ -56,20 +55,20 @@ def test_a_plain_request_is_recognised() -> None:
 
 @pytest.mark.parametrize("query", [b"ttl=15s", b"ttl=1.5", b"session=" + 32 * b"f"])
 def test_a_write_of_a_key_that_ends_is_plain(query: bytes) -> None:
-    """It comes again and again; other queries, and other methods, are left to who says why not."""
+    """Other queries and methods are left to Gunicorn."""
     payload = PLAIN.replace(b"/k ", b"/k?" + query + b" ")
     recognised = parse_head(payload, LIMIT)
     assert recognised is not None
     assert recognised[:2] == (b"PUT", b"/kv/k?" + query)
     read = payload.replace(b"PUT", b"GET").replace(b"Content-Length: 5\r\n", b"")
-    for odd in (
+    for unusual in (
         read,
         read.replace(b"GET", b"DELETE"),
         payload.replace(query, b""),
         payload.replace(query, query + b"&" + query),
         payload.replace(query, b"lease=5"),
     ):
-        assert parse_head(odd, LIMIT) is None
+        assert parse_head(unusual, LIMIT) is None
 
 
 SESSION = b"0123456789abcdef0123456789abcdef"
@@ -77,14 +76,14 @@ IN_SESSION = b"X-Session: " + SESSION + b"\r\nX-Sequence: 5\r\nX-Acked: 4"
 
 
 def asked_of(*lines: bytes) -> HeaderValues | None:
-    """Return what a request with these lines asks for; None if it is not plain."""
+    """Return the options of a request with these header lines; None if it is not accepted."""
     payload = b"\r\n".join([b"PUT /kv/k HTTP/1.1", b"A: b", *lines, b"Host: h", b"", b""])
     recognised = parse_head(payload, LIMIT)
     return None if recognised is None else recognised[2]
 
 
 def fields_of(*lines: bytes) -> RequestHeaders | None:
-    """Return the same, with a place in a session as it was sent, also if it is read already."""
+    """Like ``parse_options``, with the conditions in their unparsed form."""
     found = asked_of(*lines)
     if found is None:
         return None
@@ -93,7 +92,7 @@ def fields_of(*lines: bytes) -> RequestHeaders | None:
 
 
 def as_sent(conditions: ConditionHeaders | WriteConditions) -> ConditionHeaders:
-    """Return conditions as they were sent, also if they are read already."""
+    """Convert parsed conditions back to header values."""
     if isinstance(conditions, ConditionHeaders):
         return conditions
     _, session, sequence, kept, _ = conditions
@@ -105,7 +104,7 @@ def as_sent(conditions: ConditionHeaders | WriteConditions) -> ConditionHeaders:
 
 @pytest.mark.parametrize("round_number", [1, 2])
 def test_conditions_are_recognised(round_number: int) -> None:
-    """In whatever order and spelling; the first time, and when the rest of it is known."""
+    """In any order and case, with and without cached headers."""
     assert round_number
     asked = ConditionHeaders(session=SESSION, sequence=b"5", acked=b"4")
     assert fields_of(IN_SESSION) == RequestHeaders(conditions=asked)
@@ -139,8 +138,8 @@ def test_conditions_are_recognised(round_number: int) -> None:
 @pytest.mark.parametrize("sequence", [b"0", b"1", b"5", b"05", b"40", b"9" * 18, b"9" * 19])
 @pytest.mark.parametrize("acked", [b"0", b"4", b"04", b"39", b"9" * 17 + b"8"])
 def test_a_usual_place_in_a_session_is_read_at_once(sequence: bytes, acked: bytes) -> None:
-    """To the same effect; what makes no sense is left to who says so."""
-    assert asked_of() is not None  # the rest of it is known
+    """The result is the same as later parsing. Invalid values are left for that."""
+    assert asked_of() is not None  # caches the other headers
     lines = (b"X-Session: " + SESSION, b"X-Sequence: " + sequence, b"X-Acked: " + acked)
     at_once, read_later = asked_of(*lines), asked_of(*reversed(lines))
     assert at_once is not None
@@ -160,13 +159,12 @@ def test_a_usual_place_in_a_session_is_read_at_once(sequence: bytes, acked: byte
 
 
 def place(sequence: int, session: bytes = SESSION) -> ConditionHeaders:
-    """Return the fields of a write whose client has all answers before it."""
+    """Return the headers of a session write whose client has acknowledged all earlier ones."""
     return ConditionHeaders(None, None, session, b"%d" % sequence, b"%d" % (sequence - 1))
 
 
 def test_a_session_goes_on_as_before() -> None:
-    """Its next write is known by its numbers; whatever else comes is read for itself."""
-    assert asked_of() is not None  # the rest of it is known
+    assert asked_of() is not None  # caches the other headers
 
     def ask(sequence: int, *more: bytes, session: bytes = SESSION) -> RequestHeaders | None:
         numbers = b"X-Sequence: %d\r\nX-Acked: %d" % (sequence, sequence - 1)
@@ -188,11 +186,11 @@ def test_a_session_goes_on_as_before() -> None:
 
 @pytest.mark.parametrize("connection", [b"close", b"keep-alive"])
 def test_a_write_in_a_session_ends_where_any_other_does(connection: bytes) -> None:
-    """Or what follows it would be read as something else."""
+    """Otherwise the next request would be misread."""
     head = b"PUT /kv/k HTTP/1.1\r\nConnection: %b\r\nContent-Length: %d\r\n%bHost: h\r\n\r\n"
     place = b"X-Session: %b\r\nX-Sequence: %d\r\nX-Acked: %d\r\n"
     for sequence, body_bytes in enumerate((3, 3, 4, 4), 1):
-        parse_head(head % (connection, body_bytes, b""), LIMIT)  # the rest of it is known
+        parse_head(head % (connection, body_bytes, b""), LIMIT)  # caches the other headers
         lines = head % (connection, body_bytes, place % (SESSION, sequence, sequence - 1))
         payload = lines + b"x" * body_bytes + PLAIN
         found = parse_head(payload, LIMIT)
@@ -201,7 +199,7 @@ def test_a_write_in_a_session_ends_where_any_other_does(connection: bytes) -> No
 
 
 def test_what_is_around_a_session_is_read_together() -> None:
-    """What was before one write and after another one never made a request."""
+    """The parts of two different requests must not be combined."""
     lines = b"X-Session: %b\r\nX-Sequence: %%d\r\nX-Acked: %%d" % SESSION
     stale = b"X-Consistency: stale"
     for more in ((), (b"B: 1",)):
@@ -217,7 +215,6 @@ def test_what_is_around_a_session_is_read_together() -> None:
 
 
 def test_what_is_before_a_session_need_not_be_known() -> None:
-    """Only what was read as a whole is."""
     lines = b"X-Session: %b\r\nX-Sequence: %%d\r\nX-Acked: %%d" % SESSION
     assert asked_of(lines % (1, 0)) is not None
     assert asked_of(lines % (2, 1)) is not None
@@ -228,7 +225,7 @@ def test_what_is_before_a_session_need_not_be_known() -> None:
 @pytest.mark.parametrize("name", CONDITION_HEADER_NAMES)
 @pytest.mark.parametrize("respell", [str.lower, str.upper, str.title, str.swapcase])
 def test_conditions_given_twice_are_odd(name: str, respell: Callable[[str], str]) -> None:
-    """Gunicorn makes a list of them, however they are spelled."""
+    """It joins them into a list, whatever their case."""
     line = f"{name}: 1".encode()
     assert asked_of(line) is not None
     assert asked_of(line, f"{respell(name)}: 1".encode()) is None
@@ -236,7 +233,6 @@ def test_conditions_given_twice_are_odd(name: str, respell: Callable[[str], str]
 
 
 def test_conditions_have_the_limits_of_all_fields() -> None:
-    """Gunicorn has some too, and an own way to say so."""
     assert asked_of(b"Idempotency-Key:" + b"k" * 4096) is not None
     assert asked_of(b"Idempotency-Key:" + b"k" * 4097) is None
     assert asked_of(b"X-Session: " + SESSION + b"\r\nX-Sequence: " + b"5" * 4096) is None
@@ -246,31 +242,30 @@ def test_conditions_have_the_limits_of_all_fields() -> None:
 
 
 def test_what_changes_with_each_request_is_not_remembered() -> None:
-    """Or nothing else would be for long; nor is there more remembered than there may be."""
-    plain_module._header_cache.clear()
+    parser_module._header_cache.clear()
     for number in range(2000):
         assert asked_of(b"X-Session: " + SESSION, b"X-Sequence: %d" % number) is not None
         assert asked_of(b"idempotency-key: %d" % number, b'If-Match: "%d"' % number) is not None
-    assert len(plain_module._header_cache) == 1
+    assert len(parser_module._header_cache) == 1
     for number in range(2000):
         assert asked_of(b"Other: %d" % number) is not None
-    assert len(plain_module._header_cache) <= 1024
-    plain_module._header_cache.clear()
+    assert len(parser_module._header_cache) <= 1024
+    parser_module._header_cache.clear()
     assert asked_of(b"Other: " + b"x" * 600) is not None
-    assert not plain_module._header_cache
+    assert not parser_module._header_cache
 
 
 def test_what_is_common_to_requests_is_read_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With conditions or without, usual or not: this is what the short path's speed rests on."""
+    """The speed of the fast parser depends on this."""
     read: list[bytes] = []
-    read_common = plain_module._parse_constant_headers
+    read_common = parser_module._parse_constant_headers
 
     def count(block: bytes) -> object:
         read.append(block)
         return read_common(block)
 
-    plain_module._header_cache.clear()
-    monkeypatch.setattr(plain_module, "_parse_constant_headers", count)
+    parser_module._header_cache.clear()
+    monkeypatch.setattr(parser_module, "_parse_constant_headers", count)
     for number in range(3):
         for lines in ((), (IN_SESSION,), (b"Idempotency-Key: %d" % number,)):
             assert asked_of(*lines) is not None
@@ -279,13 +274,12 @@ def test_what_is_common_to_requests_is_read_once(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.parametrize("length", range(len(PLAIN)))
 def test_a_part_of_a_head_is_incomplete(length: int) -> None:
-    """Wherever it was cut; an empty one too."""
     with pytest.raises(IncompleteError):
         parse_head(PLAIN[:length], LIMIT)
 
 
 @pytest.mark.parametrize(
-    ("part", "odd"),
+    ("part", "unusual"),
     [
         (b"HTTP/1.1", b"HTTP/1.0"),
         (b"HTTP/1.1", b"HTTP/1.2"),
@@ -327,10 +321,9 @@ def test_a_part_of_a_head_is_incomplete(length: int) -> None:
         (b": 5", b": 5\r\nContent-Range: bytes 0-1/2"),
     ],
 )
-def test_what_is_odd_is_not_plain(part: bytes, odd: bytes) -> None:
-    """One change to a plain request, and it is left to Gunicorn."""
+def test_what_is_odd_is_not_plain(part: bytes, unusual: bytes) -> None:
     assert parse_head(PLAIN, LIMIT) is not None
-    assert parse_head(PLAIN.replace(part, odd, 1), LIMIT) is None
+    assert parse_head(PLAIN.replace(part, unusual, 1), LIMIT) is None
 
 
 ASKED_NAMES = ("X-Consistency", *CONDITION_HEADER_NAMES)
@@ -339,10 +332,7 @@ ASKED_NAMES = ("X-Consistency", *CONDITION_HEADER_NAMES)
 def as_gunicorn_reads(
     payload: bytes,
 ) -> tuple[bytes, bytes, int, list[list[bytes]], bool, bool, bytes | None]:
-    """Return method, target, body length, what is asked and how, whether to close, and the token.
-
-    Or raise.
-    """
+    """Return the method, target, body length, options, close flag and token that Gunicorn reads."""
     cfg = Config()
     for name, value in options(0).items():
         if name.startswith(("limit_", "forward", "secure_")):
@@ -406,7 +396,7 @@ LINES = [
 def test_gunicorn_takes_what_is_plain_for_the_same(
     line: bytes, fields: list[bytes], before: bytes, noise: tuple[int, bytes] | None
 ) -> None:
-    """No request is one thing here and another there: that is how smuggling begins."""
+    """A difference would allow request smuggling."""
     payload = before + b"\r\n".join([line, *fields, b"", b"xyzGET /kv/next HTTP/1.1\r\n"])
     if noise is not None:
         at, what = noise
@@ -429,7 +419,6 @@ def test_gunicorn_takes_what_is_plain_for_the_same(
 
 @given(st.binary(max_size=60), st.integers(0, len(PLAIN)), st.integers(0, 10))
 def test_no_bytes_at_all_break_it(noise: bytes, at: int, instead_of: int) -> None:
-    """Whatever arrives is plain, odd or incomplete; and what is plain ends where it says."""
     payload = PLAIN[:at] + noise + PLAIN[at + instead_of :]
     try:
         plain = parse_head(payload, LIMIT)

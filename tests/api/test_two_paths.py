@@ -1,4 +1,4 @@
-"""The short path and Gunicorn's must not differ in anything but hop-by-hop matters."""
+"""The fast parser and Gunicorn's must give the same responses, apart from hop-by-hop headers."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from hypothesis import strategies as st
 if TYPE_CHECKING:
     from tests.api.serving import Client, Response, Server
 
-# Each turns a plain request into one that only Gunicorn's parser takes, and means the same.
+# Rewrites a request so that only Gunicorn's parser accepts it, without changing its meaning.
 Detour = Callable[[bytes], bytes]
 _OWN_TO_A_PATH = {"date", "server", "connection"}
 
 
 def unchanged(payload: bytes) -> bytes:
-    """Stay on the short path."""
+    """Leave the request to the fast parser."""
     return payload
 
 
 def by_te(payload: bytes) -> bytes:
-    """Add a field that says what the client could take, and changes nothing."""
+    """Add a TE header, which has no effect."""
     return payload.replace(b"\r\n", b"\r\nTE: trailers\r\n", 1)
 
 
 def by_target(payload: bytes) -> bytes:
-    """Give the target in absolute form."""
+    """Write the target in absolute form."""
     return payload.replace(b" /", b" http://h/", 1)
 
 
@@ -48,11 +48,11 @@ def in_chunks(payload: bytes) -> bytes:
     return b"\r\n".join([*lines, b"Transfer-Encoding: chunked", b"", chunks]) + b"0\r\n\r\n"
 
 
-DETOURS = [by_te, by_target, in_chunks]
+REWRITES = [by_te, by_target, in_chunks]
 
 
 def plain(method: str, encoded_key: str, body: bytes | None = None, *lines: str) -> bytes:
-    """Return a plain request."""
+    """Return a request that the fast parser accepts."""
     length = [] if body is None else [f"Content-Length: {len(body)}"]
     head = [f"{method} /kv/{encoded_key} HTTP/1.1", "Host: h", *lines, *length, "", ""]
     return "\r\n".join(head).encode("latin-1") + (body or b"")
@@ -71,7 +71,7 @@ def opened(client: Client) -> str:
 
 
 def comparable(answer: Response) -> tuple[list[str], bytes]:
-    """Return all that both paths owe, spelling included."""
+    """Return the parts of a response that must match, including the case of header names."""
     lines = answer.head.decode("latin-1").split("\r\n")
     owed = sorted(
         line for line in lines[1:] if line.partition(":")[0].lower() not in _OWN_TO_A_PATH
@@ -80,7 +80,7 @@ def comparable(answer: Response) -> tuple[list[str], bytes]:
 
 
 def is_short(answer: Response) -> bool:
-    """Tell which path gave an answer: only Gunicorn names itself."""
+    """Whether the fast path sent a response: only Gunicorn adds a Server header."""
     return "server" not in answer.headers
 
 
@@ -143,14 +143,13 @@ SAME_ON_BOTH = [
 ]
 
 
-@pytest.mark.parametrize("detour", DETOURS)
+@pytest.mark.parametrize("rewrite", REWRITES)
 @pytest.mark.parametrize("payload", SAME_ON_BOTH)
-def test_both_paths_answer_alike(client: Client, payload: bytes, detour: Detour) -> None:
-    """Status, headers, their spelling, and the body."""
+def test_both_paths_answer_alike(client: Client, payload: bytes, rewrite: Detour) -> None:
     head = payload.startswith(b"HEAD")
     client.ask(plain("PUT", "k", b"value"))
     short = client.ask(payload, head=head)
-    other = client.ask(detour(payload), head=head)
+    other = client.ask(rewrite(payload), head=head)
     assert is_short(short)
     assert not is_short(other)
     assert comparable(short) == comparable(other)
@@ -159,19 +158,19 @@ def test_both_paths_answer_alike(client: Client, payload: bytes, detour: Detour)
 WITHOUT_CONDITIONS: tuple[str, ...] = ()
 
 
-@pytest.mark.parametrize("detour", DETOURS)
+@pytest.mark.parametrize("rewrite", REWRITES)
 @pytest.mark.parametrize("conditions", [WITHOUT_CONDITIONS, ("If-Match: *",)])
 @pytest.mark.parametrize("method", ["PUT", "POST", "DELETE"])
 def test_both_paths_write_alike(
-    client: Client, method: str, conditions: tuple[str, ...], detour: Detour
+    client: Client, method: str, conditions: tuple[str, ...], rewrite: Detour
 ) -> None:
-    """The index goes up by one in between; everything else is the same."""
+    """Only the index and the revision differ."""
     payload = plain(method, "w", None if method == "DELETE" else b"some value", *conditions)
     client.ask(plain("PUT", "w", b"before"))
     short = client.ask(payload)
     if conditions:
         client.ask(plain("PUT", "w", b"before"))
-    other = client.ask(detour(payload))
+    other = client.ask(rewrite(payload))
     assert (short.status, is_short(short), is_short(other)) == (200, True, False)
     index = int(short.headers["x-applied-index"])
     then = int(other.headers["x-applied-index"])
@@ -185,7 +184,7 @@ def test_both_paths_write_alike(
 
 
 def without_index(answer: Response) -> tuple[list[str], bytes]:
-    """Return what both paths owe where an answer is not about its own entry."""
+    """Like ``comparable``, without the index and the revision."""
     lines, body = comparable(answer)
     of_its_own = ("X-Applied-Index: ", "X-Revision: ")
     return [line for line in lines if not line.startswith(of_its_own)], body
@@ -204,13 +203,12 @@ REFUSED_BY_THE_STATE_MACHINE = [
 ]
 
 
-@pytest.mark.parametrize("detour", DETOURS)
+@pytest.mark.parametrize("rewrite", REWRITES)
 @pytest.mark.parametrize(("conditions", "status"), REFUSED_BY_THE_STATE_MACHINE)
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
 def test_both_paths_refuse_alike(
-    client: Client, method: str, conditions: tuple[str, ...], status: int, detour: Detour
+    client: Client, method: str, conditions: tuple[str, ...], status: int, rewrite: Detour
 ) -> None:
-    """Whatever only the state machine can know."""
     session, closed = opened(client), opened(client)
     client.ask(request("DELETE", f"/sessions/{closed}"))
     ids = {
@@ -224,26 +222,26 @@ def test_both_paths_refuse_alike(
     client.ask(plain("PUT", "k", b"3", f"Idempotency-Key: {session}"))
     lines = [line.format_map(ids) for line in conditions]
     payload = plain(method, "k", None if method == "DELETE" else b"v", *lines)
-    short, other = client.ask(payload), client.ask(detour(payload))
+    short, other = client.ask(payload), client.ask(rewrite(payload))
     assert (short.status, is_short(short), is_short(other)) == (status, True, False)
     assert without_index(short) == without_index(other)
     assert client.ask(plain("GET", "k")).body == b"3"
 
 
 @pytest.mark.parametrize("first", [unchanged, by_te])
-@pytest.mark.parametrize("detour", DETOURS)
+@pytest.mark.parametrize("rewrite", REWRITES)
 @pytest.mark.parametrize("method", ["PUT", "POST", "DELETE"])
 @pytest.mark.parametrize("condition", [(), ("If-Match: *",), ("If-None-Match: *",)])
 @pytest.mark.parametrize("with_session", [True, False])
 def test_a_write_may_be_sent_again_on_the_other_path(
     client: Client,
     first: Detour,
-    detour: Detour,
+    rewrite: Detour,
     method: str,
     condition: tuple[str, ...],
     with_session: bool,  # noqa: FBT001
 ) -> None:
-    """Its first answer comes back, marked, done or refused, whichever way it went first."""
+    """The retry gets the first response, marked as replayed, whether that was a success or not."""
     session = opened(client)
     conditions = (
         (f"X-Session: {session}", "X-Sequence: 1")
@@ -256,7 +254,7 @@ def test_a_write_may_be_sent_again_on_the_other_path(
     assert answer.status == (412 if condition == ("If-None-Match: *",) else 200)
     assert "x-replayed" not in answer.headers
     client.ask(plain("PUT", "k", b"by somebody else"))
-    short, other = client.ask(payload), client.ask(detour(payload))
+    short, other = client.ask(payload), client.ask(rewrite(payload))
     assert (is_short(short), is_short(other)) == (True, False)
     assert without_index(short) == without_index(other)
     lines, body = without_index(answer)
@@ -264,12 +262,12 @@ def test_a_write_may_be_sent_again_on_the_other_path(
     assert client.ask(plain("GET", "k")).body == b"by somebody else"
 
 
-@pytest.mark.parametrize("detour", [unchanged, *DETOURS])
+@pytest.mark.parametrize("rewrite", [unchanged, *REWRITES])
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
-def test_a_304_ends_with_its_head(client: Client, method: str, detour: Detour) -> None:
-    """It has neither body nor length on the wire, and the connection serves what follows."""
+def test_a_304_ends_with_its_head(client: Client, method: str, rewrite: Detour) -> None:
+    """It has no length either, and the connection serves the next request."""
     etag = client.ask(plain("PUT", "k", b"value")).headers["etag"]
-    payload = detour(plain(method, "k", None, f"If-None-Match: {etag}"))
+    payload = rewrite(plain(method, "k", None, f"If-None-Match: {etag}"))
     client.send(payload + payload + plain("GET", "k"))
     for _ in range(2):
         answer = client.read()
@@ -293,7 +291,7 @@ def test_a_304_ends_with_its_head(client: Client, method: str, detour: Detour) -
     ],
 )
 def test_what_is_odd_takes_the_long_way(server: Server, line: str) -> None:
-    """Anything that could change what the message means, or where it ends."""
+    """These could change the meaning or the framing of the message."""
     assert not is_short(server.ask(plain("GET", "none", None, line) + b"x"))
 
 
@@ -316,11 +314,10 @@ def escaped(key: bytes, keep: str) -> str:
 def test_any_key_comes_back_byte_for_byte(
     server: Server, key: bytes, value: bytes, keep: str
 ) -> None:
-    """However it is escaped, whichever path it takes, whatever it looks like."""
     with server.client() as client:
-        for number, detour in enumerate([unchanged, *DETOURS]):
+        for number, rewrite in enumerate([unchanged, *REWRITES]):
             written = value + bytes([number])
-            assert client.ask(detour(plain("PUT", escaped(key, keep), written))).status == 200
+            assert client.ask(rewrite(plain("PUT", escaped(key, keep), written))).status == 200
             for back in (unchanged, by_te, by_target):
                 answer = client.ask(back(plain("GET", escaped(key, ""))))
                 assert (answer.status, answer.body) == (200, written)

@@ -1,4 +1,4 @@
-"""A blocking call beside the hub: begun, waited for, failed, stopped."""
+"""``LogSyncer`` runs a blocking sync without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from anchor.node.log_sync import LogSyncer
 
 
 def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:
-    """Other greenlets run while it blocks."""
     release = threading.Event()
     threads: list[int] = []
 
@@ -23,7 +22,7 @@ def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:
 
     disk = LogSyncer(call)
     disk.begin()
-    gevent.spawn_later(0.01, release.set)  # runs only if the hub does
+    gevent.spawn_later(0.01, release.set)  # runs only if the event loop is not blocked
     assert 0 < disk.wait() < 5  # seconds
     assert disk.stop(5)
     assert threads != [threading.get_ident()]
@@ -31,7 +30,6 @@ def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:
 
 
 def test_each_begin_is_one_call() -> None:
-    """However often."""
     calls: list[int] = []
     disk = LogSyncer(lambda: calls.append(len(calls)))
     for _ in range(100):
@@ -42,7 +40,7 @@ def test_each_begin_is_one_call() -> None:
 
 
 def test_what_the_call_raises_is_raised_where_it_is_waited_for() -> None:
-    """A failed fsync must not go unseen."""
+    """A failed fsync must not go unnoticed."""
 
     def call() -> None:
         raise OSError("no")
@@ -55,7 +53,7 @@ def test_what_the_call_raises_is_raised_where_it_is_waited_for() -> None:
 
 
 def test_stop_waits_for_the_call_under_way() -> None:
-    """Nothing is closed under a call that still uses it."""
+    """The log must not be closed while a sync uses it."""
     finished: list[bool] = []
 
     def call() -> None:
@@ -69,7 +67,7 @@ def test_stop_waits_for_the_call_under_way() -> None:
 
 
 class Kernel:
-    """Can make the call itself, every other time."""
+    """A log that syncs asynchronously every other time."""
 
     def __init__(self) -> None:
         self.synced_event, self._done = os.pipe()
@@ -77,21 +75,18 @@ class Kernel:
         self.error: Exception | None = None
 
     def begin_sync(self) -> bool:
-        """Begin."""
         self.begun += 1
         if self.begun % 2:
             os.write(self._done, b"x")
         return bool(self.begun % 2)
 
     def end_sync(self) -> None:
-        """Say how it went."""
         os.read(self.synced_event, 1)
         if self.error is not None:
             raise self.error
 
 
 def test_who_can_do_it_in_the_background_is_asked_first() -> None:
-    """The thread does what is left; whoever waits cannot tell, and hears of failures either way."""
     kernel, calls = Kernel(), []
     disk = LogSyncer(lambda: calls.append(kernel.begun), kernel)
     for _ in range(4):
@@ -106,7 +101,6 @@ def test_who_can_do_it_in_the_background_is_asked_first() -> None:
 
 
 def test_stop_does_not_wait_for_ever() -> None:
-    """A disk that does not answer must not keep a node from ending."""
     release = threading.Event()
     disk = LogSyncer(release.wait)  # type: ignore[arg-type]  # what it returns is dropped
     disk.begin()

@@ -1,4 +1,4 @@
-"""Rounds overlap where the way to a majority is long, and nowhere else."""
+"""Rounds overlap only when the round trip to a majority is long."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Site:
-    """What ``n1`` knows of how far the others are, and what comes of it."""
+    """The node ``n1`` with given round-trip times to its peers."""
 
     def __init__(self, leader_id: str | None, **distances_ms: float) -> None:
         voters = frozenset({"n1", *distances_ms})
@@ -44,7 +44,7 @@ class Site:
 
     @property
     def overlaps(self) -> bool:
-        """Whether a round begins while others are under way."""
+        """Whether a round starts while others are in flight."""
         assert (self.max_rounds > 1) is (self.pace.interval_seconds > 0)
         return self.max_rounds > 1
 
@@ -53,12 +53,12 @@ class Site:
     ("leader_id", "distances_ms", "overlaps"),
     [
         ("n1", {"n2": 0.3, "n3": 0.4}, False),
-        ("n1", {"n2": 0.3, "n3": 200}, False),  # the near ones are a majority
+        ("n1", {"n2": 0.3, "n3": 200}, False),  # the near members form a majority
         ("n2", {"n2": 0.3, "n3": 200}, False),
-        ("n3", {"n2": 0.3, "n3": 200}, True),  # all goes by way of the leader
+        ("n3", {"n2": 0.3, "n3": 200}, True),  # every round goes through the leader
         ("n1", {"n2": 80, "n3": 200}, True),
         ("n1", {"n2": 0.3, "n3": 80, "n4": 80, "n5": 80}, True),
-        ("n2", {"n2": 0.3, "n3": 80, "n4": 80, "n5": 80}, True),  # its leader has to ask them
+        ("n2", {"n2": 0.3, "n3": 80, "n4": 80, "n5": 80}, True),  # the leader needs the far members
         (None, {"n2": 80, "n3": 80}, True),
     ],
 )
@@ -67,12 +67,11 @@ def test_rounds_overlap_where_their_way_is_long(
     distances_ms: dict[str, float],
     overlaps: bool,  # noqa: FBT001 - a column
 ) -> None:
-    """It leads to the leader, and from there to a majority."""
+    """A round goes to the leader, and from there to a majority."""
     assert Site(leader_id, **distances_ms).overlaps is overlaps
 
 
 def test_a_distance_that_is_not_known_is_none() -> None:
-    """A member that never answered says nothing of those that do."""
     assert not Site("n1", n2=0, n3=0).overlaps
     assert not Site("n1", n2=0, n3=0.3).overlaps
     assert Site("n1", n2=0, n3=80).overlaps
@@ -81,7 +80,7 @@ def test_a_distance_that_is_not_known_is_none() -> None:
 
 
 def test_a_node_that_is_late_itself_has_not_measured_the_way() -> None:
-    """On a machine with too much to do pings take long, and rounds are work."""
+    """Pings are slow on an overloaded machine, where more rounds would only add work."""
     site = Site("n1", n2=80, n3=80)
     for late_seconds, overlaps in ((0.001, True), (0.02, False), (0.001, True)):
         for _ in range(100):
@@ -91,18 +90,17 @@ def test_a_node_that_is_late_itself_has_not_measured_the_way() -> None:
 
 
 def test_rounds_are_so_far_apart_that_the_last_ones_can_still_be_refused() -> None:
-    """Forwarding remembers some of them; those of a round may go in several parts."""
+    """Otherwise a rejection could not be matched. A round may take several requests."""
     assert MAX_ROUNDS + MAX_ROUND_BYTES // MAX_REQUEST_BYTES < MAX_TRACKED_PROPOSALS
     seconds = 2.0
     assert seconds / Site("n1", n2=1000 * seconds).pace.interval_seconds < MAX_ROUNDS
 
 
 def test_another_pace_decides_where_members_are_near() -> None:
-    """Its reasons do not count where they are far apart: then the clock does."""
     told: list[tuple[int, int]] = []
 
     class Never(ImmediatePolicy):
-        def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - as a Pace has it
+        def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - required by the interface
             return False
 
         def round_ended(self, completed: int, waiting: int) -> None:

@@ -1,4 +1,4 @@
-"""What a follower does with its clients' writes if the way to the leader breaks in the middle."""
+"""Forwarding writes to the leader, and the leader's handling of them."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class Leader:
-    """All that a follower knows of its leader: streams, of which the first one is broken."""
+    """A fake transport, stream and replica in one. Its first stream may be broken."""
 
     def __init__(self, *, first_breaks: bool) -> None:
         self.breaks = first_breaks
@@ -41,22 +41,22 @@ class Leader:
         return self
 
     def propose(self, _: int, payloads: Sequence[bytes], __: int) -> None:
-        """Ask for these to be proposed."""
+        """Record the forwarded batches."""
         if self.breaks:
             self.breaks, self.closed = False, True
             raise TransportError("broken")
         self.asked.append(payloads)
 
     def close(self) -> None:
-        """End the stream."""
+        """Do nothing."""
 
     def writes_rejected(self, batches: Sequence[Batch]) -> None:
-        """They are to be handed out again."""
+        """Record the batches that must be sent again."""
         self.refused += batches
 
 
 def forward(leader: Leader) -> list[Batch]:
-    """Hand three batches to it that do not fit into one request."""
+    """Forward three batches, of which no two fit into one request."""
     batches = [Batch() for _ in range(3)]
     for batch in batches:
         batch.payload = bytes(MAX_REQUEST_BYTES // 2 + 1)
@@ -66,7 +66,6 @@ def forward(leader: Leader) -> list[Batch]:
 
 
 def test_batches_that_are_too_much_for_one_request_get_several() -> None:
-    """In their order, and each whole."""
     leader = Leader(first_breaks=False)
     batches = forward(leader)
     assert leader.asked == [[batch.payload] for batch in batches]
@@ -74,7 +73,7 @@ def test_batches_that_are_too_much_for_one_request_get_several() -> None:
 
 
 def test_no_batch_overtakes_one_that_could_not_be_sent() -> None:
-    """The one behind would be applied first, and its number would make the other one's void."""
+    """The later batch's higher number would make the earlier one look like a duplicate."""
     leader = Leader(first_breaks=True)
     batches = forward(leader)
     assert leader.refused == batches
@@ -82,7 +81,7 @@ def test_no_batch_overtakes_one_that_could_not_be_sent() -> None:
 
 
 def test_a_leader_that_tidies_its_disk_has_the_values_of_others_wait_too() -> None:
-    """They are asked for again at each tick; deletions go through."""
+    """The follower retries them at each tick. Deletions are accepted."""
     proposed: list[Sequence[bytes]] = []
     answers: list[ForwardResponse] = []
     replica = SimpleNamespace(
@@ -102,7 +101,7 @@ def test_a_leader_that_tidies_its_disk_has_the_values_of_others_wait_too() -> No
 
 
 def test_no_session_ends_because_its_keepalive_came_with_values_that_wait() -> None:
-    """Nor is a lock held for longer: the clock that ends sessions does not wait for a disk."""
+    """Sessions expire by the clock, which does not wait for the disk."""
     proposed: list[Sequence[bytes]] = []
     replica = SimpleNamespace(propose_for=lambda _sender, batches, _: proposed.append(batches))
     forwarding = Forwarding(cast("Replica", replica), cast("Transport", None), lambda: True)

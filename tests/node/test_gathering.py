@@ -1,6 +1,6 @@
-"""When a round of writes begins: what waiting for those just answered gains, and what it may cost.
+"""The gains and costs of the group-commit policy.
 
-Clients are simulated on a clock of their own; a round takes two milliseconds.
+The clients run on a simulated clock, and a round takes 2 ms.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ ROUND_SECONDS = 0.002
 
 
 class Clients:
-    """Writes as they come, and the rounds that a ``GroupCommitPolicy`` makes of them."""
+    """Simulates arriving writes and the rounds that a ``GroupCommitPolicy`` forms from them."""
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.waiting: list[float] = []  # when each began to wait
+        self.waiting: list[float] = []  # the arrival time of each waiting write
         self.rounds: list[int] = []
-        self.waited: list[float] = []  # each write, until its round began
+        self.waited: list[float] = []  # each write's wait for its round to start
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
         self._under_way = False
         self.asked_again_after = QUIET_SECONDS
@@ -34,7 +34,7 @@ class Clients:
         self.comes_back: Callable[[], None] = lambda: None
 
     def after(self, seconds: float, act: Callable[[], None]) -> None:
-        """Do something later."""
+        """Schedule an action."""
         heapq.heappush(self._agenda, (self.now + seconds, len(self._agenda), act))
 
     def write(self) -> None:
@@ -43,7 +43,7 @@ class Clients:
         self._ask()
 
     def run(self, seconds: float) -> None:
-        """Let so much time pass."""
+        """Advance the simulated time."""
         until = self.now + seconds
         while self._agenda and self._agenda[0][0] <= until:
             self.now, _, act = heapq.heappop(self._agenda)
@@ -71,7 +71,7 @@ class Clients:
 
 
 def loop(clients: Clients, count: int, pause_seconds: float) -> None:
-    """Have so many clients that write again as soon as they have their answers."""
+    """Start clients that write again after each response."""
     clients.comes_back = lambda: clients.after(pause_seconds, clients.write)
     for place in range(count):
         clients.after(place * ROUND_SECONDS / count, clients.write)
@@ -79,7 +79,6 @@ def loop(clients: Clients, count: int, pause_seconds: float) -> None:
 
 @pytest.mark.parametrize("count", [2, 3, 16, 64])
 def test_clients_that_write_again_at_once_share_their_rounds(count: int) -> None:
-    """Whenever they began, nearly all soon go together."""
     clients = Clients()
     loop(clients, count, 0.0002)
     clients.run(1)
@@ -88,7 +87,6 @@ def test_clients_that_write_again_at_once_share_their_rounds(count: int) -> None
 
 
 def test_a_client_that_is_alone_never_waits() -> None:
-    """However long it takes until it writes again."""
     for pause_seconds in (0, QUIET_SECONDS / 2, 2 * QUIET_SECONDS, 1):
         clients = Clients()
         loop(clients, 1, pause_seconds)
@@ -98,7 +96,6 @@ def test_a_client_that_is_alone_never_waits() -> None:
 
 
 def test_who_comes_long_after_a_large_round_does_not_wait() -> None:
-    """Nobody is expected back any more."""
     clients = Clients()
     for _ in range(100):
         clients.write()
@@ -108,7 +105,7 @@ def test_who_comes_long_after_a_large_round_does_not_wait() -> None:
 
 
 def test_waits_in_vain_are_few() -> None:
-    """Clients that write once and go cost the others next to nothing."""
+    """Clients that never return add almost no latency."""
     clients = Clients()
     chance = random.Random(3)
 
@@ -119,11 +116,10 @@ def test_waits_in_vain_are_few() -> None:
     next_one()
     clients.run(20)
     mean = sum(clients.waited) / len(clients.waited)
-    assert mean < 0.55 * ROUND_SECONDS  # half of it is for the round that is under way
+    assert mean < 0.55 * ROUND_SECONDS  # 0.5 is the wait for the round in flight
 
 
 def test_nobody_waits_longer_than_patience() -> None:
-    """Also where newcomers never cease, and never are enough."""
     clients = Clients()
     for _ in range(1000):
         clients.write()
@@ -134,12 +130,12 @@ def test_nobody_waits_longer_than_patience() -> None:
 
 
 def test_who_asks_too_soon_is_not_forgotten() -> None:
-    """Reads and writes share an alarm, and it may ring for the others."""
+    """Reads and writes share a timer, which may fire for the other kind."""
     clients = Clients()
     clients.asked_again_after = 0.6 * QUIET_SECONDS
     for _ in range(10):
         clients.write()
-    clients.run(2 * ROUND_SECONDS)  # one of them had a round alone, the others have shared one
+    clients.run(2 * ROUND_SECONDS)  # one write had its own round, the others shared one
     clients.write()
     clients.run(1)
     assert not clients.waiting

@@ -1,4 +1,4 @@
-"""A round waits until the hub is idle: not before, and not for ever."""
+"""A round waits until the event loop is idle, but not for ever."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from anchor.replica.batch_policy import ImmediatePolicy
 
 
 class Owner:
-    """Has a pace, and begins a round when that lets it."""
+    """Starts a round whenever its policy allows."""
 
     def __init__(self) -> None:
         self.waiting = 0
@@ -20,69 +20,66 @@ class Owner:
         self.pace = IdleFlushPolicy(ImmediatePolicy(), self.request_vote)
 
     def request_vote(self) -> None:
-        """Begin if that is due."""
+        """Start a round if the policy allows it."""
         if self.waiting and self.pace.may_begin(self.waiting):
             self.rounds.append(self.waiting)
             self.waiting = 0
 
     def add(self, count: int = 1) -> None:
-        """So many more wait."""
+        """Add waiting requests."""
         self.waiting += count
         self.request_vote()
 
 
 @pytest.fixture
-def owner() -> Owner:
-    """Return one for whom nobody waits."""
+def queue() -> Owner:
+    """Return an empty queue."""
     return Owner()
 
 
 def test_what_has_arrived_already_belongs_to_the_round(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever is looked at in the same turn of the hub, or in the next."""
-    monkeypatch.setattr(idle_flush, "MAX_WAIT_SECONDS", 60.0)  # however slow this machine is now
-    owner = Owner()
+    monkeypatch.setattr(idle_flush, "MAX_WAIT_SECONDS", 60.0)  # independent of the machine's speed
+    queue = Owner()
     near, far = socket.socketpair()
 
     def serve() -> None:
         while near.recv(1):
-            owner.add()
+            queue.add()
 
     server = gevent.spawn(serve)
     gevent.sleep(0)
-    owner.add(2)
+    queue.add(2)
     for _ in range(5):
         far.send(b"x")
         gevent.sleep(0)
-    assert owner.rounds == []
+    assert queue.rounds == []
     gevent.idle()
     gevent.idle()
-    assert owner.rounds == [7]
+    assert queue.rounds == [7]
     far.close()
     server.join(1)
     near.close()
 
 
-def test_who_is_alone_does_not_wait(owner: Owner) -> None:
-    """Nobody else was expected."""
-    owner.add()
-    assert owner.rounds == [1]
+def test_who_is_alone_does_not_wait(queue: Owner) -> None:
+    queue.add()
+    assert queue.rounds == [1]
 
 
-def test_a_hub_that_is_never_idle_holds_nothing_up_for_ever(owner: Owner) -> None:
-    """Nobody has to come for it either."""
+def test_a_hub_that_is_never_idle_holds_nothing_up_for_ever(queue: Owner) -> None:
     near, far = socket.socketpair()
-    far.send(b"unread")  # each turn of the hub finds it
+    far.send(b"unread")  # keeps every loop iteration busy
     turns: list[None] = []
     watcher = gevent.get_hub().loop.io(near.fileno(), 1)
     watcher.start(lambda: turns.append(None))
     with gevent.Timeout(5):
         for count in (2, 3):
-            owner.add(count)
+            queue.add(count)
             turns.clear()
-            while owner.waiting:
+            while queue.waiting:
                 gevent.sleep(MAX_WAIT_SECONDS / 10)
             assert len(turns) > 10
-    assert owner.rounds == [2, 3]
+    assert queue.rounds == [2, 3]
     watcher.stop()
     watcher.close()
     near.close()
@@ -90,12 +87,11 @@ def test_a_hub_that_is_never_idle_holds_nothing_up_for_ever(owner: Owner) -> Non
 
 
 def test_another_pace_is_asked_first() -> None:
-    """Idle or not, that has its reasons."""
 
     class Never(ImmediatePolicy):
         ended: tuple[int, int] = (0, 0)
 
-        def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - as above
+        def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - required by the interface
             return False
 
         def round_ended(self, completed: int, waiting: int) -> None:

@@ -1,4 +1,4 @@
-"""How greenlets wait: no wake-up is lost, and none reaches the wrong greenlet."""
+"""No wake-up is lost, and none reaches the wrong greenlet."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from anchor.replica.errors import NoLeader, Stopping
 
 
 def test_a_signal_set_before_the_wait_is_not_lost() -> None:
-    """Whoever comes late does not sleep."""
     signal = Signal()
     signal.set()
     with gevent.Timeout(1):
@@ -22,7 +21,6 @@ def test_a_signal_set_before_the_wait_is_not_lost() -> None:
 
 
 def test_a_signal_wakes_once_for_many_sets() -> None:
-    """What happens while the owner sleeps is seen in one go; the next wait sleeps again."""
     signal = Signal()
     woken: list[int] = []
 
@@ -44,7 +42,6 @@ def test_a_signal_wakes_once_for_many_sets() -> None:
 
 
 def test_an_alarm_rings_once_and_not_before_its_time() -> None:
-    """The first time, and whenever it is set again."""
     rings: list[float] = []
     alarm = Timer(0.005, lambda: rings.append(time.monotonic()))
     for count in range(1, 4):
@@ -57,7 +54,6 @@ def test_an_alarm_rings_once_and_not_before_its_time() -> None:
 
 
 def test_a_waiter_gets_what_was_decided() -> None:
-    """Before it sleeps or after."""
     early, late = Waiter(1.0), Waiter(1.0)
     early.resolve("early")
     sleeper = gevent.spawn(late.wait)
@@ -68,7 +64,6 @@ def test_a_waiter_gets_what_was_decided() -> None:
 
 
 def test_only_the_first_decision_counts() -> None:
-    """A deadline that comes after the answer changes nothing."""
     waiter = Waiter(1.0)
     waiter.resolve("answer")
     waiter.resolve(NoLeader("too late"))
@@ -76,7 +71,6 @@ def test_only_the_first_decision_counts() -> None:
 
 
 def test_an_error_is_raised_where_it_is_waited_for() -> None:
-    """As the exception that it is."""
     waiter = Waiter(1.0)
     sleeper = gevent.spawn(waiter.wait)
     gevent.idle()
@@ -86,7 +80,7 @@ def test_an_error_is_raised_where_it_is_waited_for() -> None:
 
 
 def test_a_killed_waiter_is_not_woken_elsewhere() -> None:
-    """Its greenlet may be asleep for another reason by then."""
+    """Its greenlet may be blocked on something else by then."""
     waiter = Waiter(1.0)
     steps: list[str] = []
 
@@ -110,10 +104,10 @@ def test_a_killed_waiter_is_not_woken_elsewhere() -> None:
 
 
 def test_an_error_holds_nothing_of_what_was_asked() -> None:
-    """Python's collector may come late, and there may be a megabyte in each request."""
+    """A request may hold a megabyte, and the garbage collector may run much later."""
 
     class Asked:
-        """Something large."""
+        """Stands for a large request."""
 
     def ask() -> weakref.ref[Asked]:
         asked = Asked()
