@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import os
 import ssl
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Mapping
     from pathlib import Path
 
 _PEM_HEADER = "-----BEGIN CERTIFICATE-----"
@@ -32,9 +31,11 @@ def preload_chain(
     issuers = _issuers(context, fields)
     if not issuers:
         return
-    try:
-        with _memory_file("\n".join((leaf, *issuers)).encode()) as path:
-            context.load_cert_chain(path, key, password=lambda: b"")
+    try:  # OpenSSL loads certificate chains only from files
+        with os.fdopen(os.memfd_create("certificates"), "wb") as file:
+            file.write("\n".join((leaf, *issuers)).encode())
+            file.flush()
+            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", key, password=lambda: b"")
     except OSError:  # for example, without /proc
         context.load_cert_chain(certificate, key, password=lambda: b"")
 
@@ -51,12 +52,3 @@ def _issuers(context: ssl.SSLContext, fields: Mapping[str, object]) -> list[str]
         issuer, encoded = by_subject.pop(issuer)
         chain.append(ssl.DER_cert_to_PEM_cert(encoded))
     return chain
-
-
-@contextmanager
-def _memory_file(content: bytes) -> Iterator[str]:
-    """Yield a path to this content, because OpenSSL loads certificate chains only from files."""
-    with os.fdopen(os.memfd_create("certificates"), "wb") as file:
-        file.write(content)
-        file.flush()
-        yield f"/proc/self/fd/{file.fileno()}"

@@ -231,13 +231,10 @@ def _validate(files: CredentialFiles, ca_pem: str, node_id: str) -> ssl.SSLObjec
         ssl.cert_time_to_seconds(str(fields[name])) for name in ("notBefore", "notAfter")
     )
     if expires_at <= now:
-        _reject(
-            files.certificate, f"expired on {_format_date(expires_at)}; renew it: {_RENEW_COMMAND}"
-        )
+        hint = "renew it: anchor.pyz secure renew DIR"
+        _reject(files.certificate, f"expired on {_format_date(expires_at)}; {hint}")
     if valid_from > now:
-        _reject(
-            files.certificate, f"is not valid before {_format_date(valid_from)}; check the clock"
-        )
+        _reject(files.certificate, f"is valid from {_format_date(valid_from)}; check the clock")
     nodes = nodes_in(uris_in(fields))
     if not nodes:
         uri = f"{NODE_URI}{node_id}"
@@ -260,9 +257,6 @@ def _check_chain_dates(files: CredentialFiles, ca_pem: str, expiring: ChainCerti
                 f"{_format_date(expiring.expires_at)}; get a current chain from the issuer",
             )
         raise
-
-
-_RENEW_COMMAND = "anchor.pyz secure renew DIR"
 
 
 def _test_handshake(files: CredentialFiles, ca_pem: str, *, checks_time: bool) -> ssl.SSLObject:
@@ -292,16 +286,15 @@ def _test_handshake(files: CredentialFiles, ca_pem: str, *, checks_time: bool) -
 
 def _reject_chain(files: CredentialFiles, error: ssl.SSLCertVerificationError) -> NoReturn:
     if error.verify_code == _EXPIRED:
-        _reject(files.ca, f"has expired; create a new CA and new certificates: {_NEW_COMMAND}")
+        _reject(
+            files.ca, "has expired; create a new CA and certificates: anchor.pyz secure new DIR"
+        )
     if error.verify_code == _WRONG_PURPOSE:
         _reject(files.certificate, "must allow server and client authentication: a node needs both")
     _reject(
         files.certificate,
         f"was not issued by the CA in {files.ca} ({error.verify_message}); copy both again",
     )
-
-
-_NEW_COMMAND = "anchor.pyz secure new DIR"
 
 
 def _format_date(seconds: float) -> str:

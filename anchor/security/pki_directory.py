@@ -5,9 +5,7 @@ Only renewal overwrites existing files. Each new directory appears atomically.
 
 from __future__ import annotations
 
-import hashlib
 import os
-import secrets
 import shutil
 import tempfile
 from datetime import UTC, datetime, timedelta
@@ -21,7 +19,7 @@ from anchor.security.certificates import (
     KeyPair,
     renew_certificate,
 )
-from anchor.security.tokens import TOKEN_PREFIX
+from anchor.security.users import hash_token, new_token
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -40,21 +38,15 @@ def create(directory: Path, nodes: Mapping[str, Iterable[str]]) -> list[Path]:
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
         raise PkiError(f"{directory} already exists; add to it with secure add, or name another")
     ca = CertificateAuthority.new()
-    _create_atomically(
-        directory,
-        {
-            names.CA_FILE: ca.pair.certificate,
-            names.CA_KEY_FILE: ca.pair.key,
-            **_new_admin_files(),
-        },
-    )
+    ca_files = {names.CA_FILE: ca.pair.certificate, names.CA_KEY_FILE: ca.pair.key}
+    _create_atomically(directory, ca_files | _new_admin_files())
     return add(directory, nodes)
 
 
 def _new_admin_files() -> Contents:
     """Generate an administrator token, and the hash that nodes are given."""
-    token = TOKEN_PREFIX + secrets.token_urlsafe(32)
-    admin_hash = hashlib.sha256(token.encode()).hexdigest()
+    token = new_token()
+    admin_hash = hash_token(token.encode()).hex()
     return {
         names.ADMIN_TOKEN_FILE: f"{token}\n".encode(),
         names.ADMIN_HASH_FILE: f"{admin_hash}\n".encode(),

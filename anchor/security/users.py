@@ -20,11 +20,12 @@ import json
 import re
 import secrets
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from anchor.security.passwords import LOGIN_PREFIX, is_login_token
 from anchor.security.permissions import NO_PERMISSIONS, Permissions, combine_permissions
+from anchor.security.tokens import TOKEN_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -48,6 +49,11 @@ def is_valid_name(text: str) -> bool:
     return _NAME.fullmatch(text) is not None
 
 
+def new_token() -> str:
+    """Return a new random token."""
+    return TOKEN_PREFIX + secrets.token_urlsafe(32)
+
+
 def hash_token(token: bytes) -> bytes:
     """Return the hash under which a token is stored. A token has 256 random bits, so no salt."""
     return hashlib.sha256(token).digest()
@@ -62,7 +68,6 @@ class User:
     password: str = ""  # the password hash, or "" if there is no password
 
     def encode(self) -> bytes:
-        """Encode the record."""
         return _encode(
             {**_permission_fields(self.grants), "roles": self.roles, "password": self.password}
         )
@@ -76,7 +81,6 @@ class Token:
     created: int = 0
 
     def encode(self) -> bytes:
-        """Encode the record."""
         return _encode({"user": self.user, "created": self.created})
 
 
@@ -92,12 +96,7 @@ class LoginKeys:
     keys: tuple[bytes, ...] = ()
     since: int = 0  # in seconds since 1970
 
-    def rotated(self, key: bytes, now: float) -> LoginKeys:
-        """Return the keys after rotating in a new one."""
-        return LoginKeys((key, *self.keys[:1]), int(now))
-
     def encode(self) -> bytes:
-        """Encode the record."""
         return _encode({"keys": [key.hex() for key in self.keys], "since": self.since})
 
 
@@ -109,10 +108,8 @@ class Accounts:
     users: dict[str, User] = field(default_factory=dict)
     roles: dict[str, Permissions] = field(default_factory=dict)
     tokens: dict[bytes, Token] = field(default_factory=dict)  # by hash
-    registered_admin_hashes: frozenset[bytes] = (
-        frozenset()
-    )  # hashes of the administrator tokens registered so far
-    permissive_nodes: frozenset[str] = frozenset()
+    registered_admin_hashes: set[bytes] = field(default_factory=set)
+    permissive_nodes: set[str] = field(default_factory=set)
     logins: LoginKeys = field(default_factory=LoginKeys)
     records: Mapping[bytes, bytes] = field(default_factory=dict, repr=False, compare=False)
 
@@ -123,10 +120,7 @@ class Accounts:
     @classmethod
     def load(cls, version: int, records: Mapping[bytes, bytes]) -> Accounts:
         """Decode the records, skipping those that cannot be read."""
-        accounts = cls(version)
-        registered_admin_hashes: set[bytes] = set()
-        permissive_nodes: set[str] = set()
-        logins = LoginKeys()
+        accounts, logins = cls(version, records=records), LoginKeys()
         for name, record in records.items():
             if not record:
                 continue
@@ -138,28 +132,18 @@ class Accounts:
                 elif kind == b"role":
                     accounts.roles[subject] = _decode_permissions(_decode(record, _ROLE_FIELDS))
                 elif kind == b"token":
-                    accounts.tokens[bytes.fromhex(subject)] = Token(
-                        **_decode(record, _TOKEN_FIELDS)
-                    )
+                    token = Token(**_decode(record, _TOKEN_FIELDS))
+                    accounts.tokens[bytes.fromhex(subject)] = token
                 elif kind == b"entered":
-                    registered_admin_hashes.add(bytes.fromhex(subject))
+                    accounts.registered_admin_hashes.add(bytes.fromhex(subject))
                 elif kind == b"~open":
-                    permissive_nodes.add(subject)
+                    accounts.permissive_nodes.add(subject)
                 elif name == LOGINS:
                     stored = _decode(record, _LOGIN_FIELDS)
                     logins = LoginKeys(tuple(map(bytes.fromhex, stored["keys"])), stored["since"])
             except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
                 continue
-        return cls(
-            version,
-            accounts.users,
-            accounts.roles,
-            accounts.tokens,
-            frozenset(registered_admin_hashes),
-            frozenset(permissive_nodes),
-            logins,
-            records,
-        )
+        return replace(accounts, logins=logins)
 
     def permissions_of(self, name: str) -> Permissions | None:
         """Return a user's effective permissions, or None if the user does not exist."""
@@ -179,7 +163,8 @@ class Accounts:
 
     def with_login_key(self) -> dict[bytes, bytes]:
         """Return the record that rotates in a new login key."""
-        return {LOGINS: self.logins.rotated(secrets.token_bytes(32), time.time()).encode()}
+        keys = secrets.token_bytes(32), *self.logins.keys[:1]
+        return {LOGINS: LoginKeys(keys, int(time.time())).encode()}
 
     def tokens_of(self, name: str) -> dict[bytes, Token]:
         """Return a user's tokens by hash."""

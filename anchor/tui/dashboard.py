@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.tui.commands import CommandRunner
 from anchor.tui.views.events import EventsView
-from anchor.tui.views.health_banner import health_style, summary_line
+from anchor.tui.views.health_banner import HEALTH_STYLES, summary_line
 from anchor.tui.views.help import HelpView
 from anchor.tui.views.key_list import parent_of
 from anchor.tui.views.keys import KeysView
@@ -82,7 +82,7 @@ class Dashboard:
         self._margin = self._gap = 0  # blank columns on each side; blank rows above and below
         self._tabs: list[tuple[int, int, str]] = []
 
-    # ----------------------------------------------------------------- for the views
+    # --------------------------------------------------------------------- ViewContext
 
     @property
     def selected(self) -> str:
@@ -93,24 +93,19 @@ class Dashboard:
         return cluster.leader_id or next((member.id for member in cluster.members), "")
 
     def select(self, member_id: str) -> None:
-        """Select a member."""
         self._selected = member_id
 
     def show(self, name: str) -> View:
-        """Switch to a view and return it."""
         self._screen = name
         return self._views[name]
 
     def notify(self, text: str, style: Style = Style.PLAIN) -> None:
-        """Show a message in the status line until the next key press."""
         self._notice = (text, style)
 
     def confirm(self, dialog: ConfirmDialog) -> None:
-        """Open a confirmation dialog."""
         self._dialog = dialog
 
     def may_write(self) -> bool:
-        """Return whether changes are allowed; if not, show a message."""
         if self.is_read_only:
             self.notify(
                 "Changes are disabled: the dashboard was started with --read-only", Style.WARN
@@ -214,7 +209,7 @@ class Dashboard:
         canvas = Canvas(width, height)
         if width < MIN_WIDTH or height < MIN_HEIGHT:
             line = summary_line(self.model)
-            canvas.put(0, 0, clip(line, width), health_style(self.model.cluster.health))
+            canvas.put(0, 0, clip(line, width), HEALTH_STYLES[self.model.cluster.health])
             return canvas
         self._margin = 1 if width >= MARGIN_MIN_WIDTH else 0
         inner = width - 2 * self._margin

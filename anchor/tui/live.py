@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Self
 from anchor.tui.dashboard import Dashboard
 from anchor.tui.model.collector import Collector
 from anchor.tui.model.poller import EventsReceived, PollerGroup, PollResult
-from anchor.tui.model.tasks import TaskDone, ThreadedTaskRunner
+from anchor.tui.model.tasks import TaskDone, TaskRunner
 from anchor.tui.model.ui_queue import UiQueue
 from anchor.tui.model.watcher import KeysChanged, KeyWatch
 
@@ -40,7 +40,7 @@ class LiveDashboard:
         self._collector = Collector(endpoints)
         self._pollers = PollerGroup(self.queue.put)
         self._key_watch = KeyWatch(self.queue.put)
-        self._tasks = ThreadedTaskRunner(self.queue.put, self._collector.addresses)
+        self._tasks = TaskRunner(self.queue.put, self._collector.addresses)
         self.dashboard = Dashboard(
             self._tasks,
             self._collector.view_model(time.monotonic(), _clock()),
@@ -67,16 +67,14 @@ class LiveDashboard:
         for message in self.queue.take():
             if isinstance(message, TaskDone):
                 self._tasks.finish(message)
-                continue
-            if isinstance(message, Quit):
+            elif isinstance(message, Quit):
                 self.dashboard.has_ended = True
-                continue
-            if isinstance(message, KeysChanged):
+            elif isinstance(message, KeysChanged):
                 self.dashboard.on_keys_changed(message)
-                continue
-            self._collector.record(message)
-            if isinstance(message, EventsReceived):
-                self._pollers.poll_now()  # an event usually means that the status has changed
+            else:
+                self._collector.record(message)
+                if isinstance(message, EventsReceived):  # the status has probably changed too
+                    self._pollers.poll_now()
         self._update_pollers()
         self.dashboard.update(self._collector.view_model(time.monotonic(), _clock()))
         self._update_key_watch()

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 from anchor.api.http.query import parse_duration
-from anchor.api.http.responses import bad_request
+from anchor.api.http.responses import bad_request, json_response, send
 from anchor.api.net.subscribers import Subscriber, Subscribers
 
 if TYPE_CHECKING:
@@ -37,7 +38,10 @@ class EventsResource:
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Return the events after ``since``: at once, within ``wait`` seconds, or as a stream."""
-        since = _parse_event_number(req.get_param("since", default="0"))
+        since_text = req.get_param("since", default="0")
+        if not _NUMBER.fullmatch(since_text):
+            raise bad_request("since is not a number")
+        since = int(since_text)
         wait = req.get_param("wait", default="0")
         seconds = min(parse_duration(wait.encode(), "wait"), MAX_WAIT_SECONDS)
         resp.set_header("Cache-Control", "no-store")
@@ -47,14 +51,10 @@ class EventsResource:
             return
         new_events = self._events.after(since)
         if not new_events and seconds and req.method != "HEAD":
-            with Subscriber(self.subscribers, req.env) as subscriber:
+            with closing(Subscriber(self.subscribers, req.env)) as subscriber:
                 new_events = subscriber.await_after(since, seconds)
-        resp.content_type = "application/json"
-        content = {
-            "events": [event.to_json() for event in new_events],
-            "next": self._events.last_number,
-        }
-        resp.data = json.dumps(content).encode() + b"\n"
+        events = [event.to_json() for event in new_events]
+        send(json_response({"events": events, "next": self._events.last_number}), resp)
 
     def _stream(self, req: falcon.Request, resp: falcon.Response, since: int) -> None:
         resp.content_type = "text/event-stream"
@@ -100,10 +100,3 @@ class EventStream:
 
     def close(self) -> None:
         self._subscriber.close()
-
-
-def _parse_event_number(text: str) -> int:
-    """Parse an event number; raises Problem."""
-    if not _NUMBER.fullmatch(text):
-        raise bad_request("since is not a number")
-    return int(text)

@@ -56,11 +56,8 @@ def _format_check(check: Check) -> str:
     return f"[{'+' if check.passed else '-'}] {check.name}: {check.reason}\n"
 
 
-class EtcdHealthResource:
+class EtcdHealthResource(HealthResource):
     """``/health``: the result of ``/readyz`` in the format that etcd's monitors expect."""
-
-    def __init__(self, run_checks: Callable[[], Sequence[Check]]) -> None:
-        self._run_checks = run_checks
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
         reasons = [check.reason for check in self._run_checks() if not check.passed]

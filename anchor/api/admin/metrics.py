@@ -8,6 +8,7 @@ so that the node keeps running.
 from __future__ import annotations
 
 import importlib
+import math
 from typing import TYPE_CHECKING
 
 import gevent
@@ -28,41 +29,7 @@ if TYPE_CHECKING:
 
 
 class MetricsResource:
-    """``/metrics``."""
-
-    def __init__(
-        self,
-        store: Store,
-        counters: RequestCounters,
-        subscribers: Subscribers,
-        denials: Mapping[str, int],
-    ) -> None:
-        self._collector = NodeCollector(store, counters, subscribers, denials)
-        self._registry: CollectorRegistry | None = None
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        if self._registry is None:
-            gevent.get_hub().threadpool.apply(importlib.import_module, ("prometheus_client",))
-            self._registry = _registry(self._collector)
-        from prometheus_client import exposition  # noqa: PLC0415 - see above
-
-        resp.content_type = exposition.CONTENT_TYPE_PLAIN_0_0_4
-        resp.set_header("Cache-Control", "no-store")
-        resp.data = exposition.generate_latest(self._registry)
-
-
-def _registry(collector: NodeCollector) -> CollectorRegistry:
-    """Create a private registry, so that collectors in the global one are not exported."""
-    from prometheus_client import CollectorRegistry, ProcessCollector  # noqa: PLC0415 - see above
-
-    registry = CollectorRegistry()
-    registry.register(collector)
-    ProcessCollector(registry=registry)
-    return registry
-
-
-class NodeCollector:
-    """Converts anchor's counters to ``prometheus_client`` metric families."""
+    """``/metrics``. It is also the collector of its own ``prometheus_client`` registry."""
 
     def __init__(
         self,
@@ -75,6 +42,17 @@ class NodeCollector:
         self._denials = denials
         self._counters = counters
         self._subscribers = subscribers
+        self._registry: CollectorRegistry | None = None
+
+    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
+        if self._registry is None:
+            gevent.get_hub().threadpool.apply(importlib.import_module, ("prometheus_client",))
+            self._registry = _registry(self)
+        from prometheus_client import exposition  # noqa: PLC0415 - see above
+
+        resp.content_type = exposition.CONTENT_TYPE_PLAIN_0_0_4
+        resp.set_header("Cache-Control", "no-store")
+        resp.data = exposition.generate_latest(self._registry)
 
     def collect(self) -> Iterator[Metric]:
         """Return the current value of every metric."""
@@ -91,6 +69,16 @@ class NodeCollector:
             )
         yield family("http_connections", len(counters.connections or ()))
         yield family("http_event_listeners", self._subscribers.count)
+
+
+def _registry(collector: MetricsResource) -> CollectorRegistry:
+    """Create a private registry, so that collectors in the global one are not exported."""
+    from prometheus_client import CollectorRegistry, ProcessCollector  # noqa: PLC0415 - see above
+
+    registry = CollectorRegistry()
+    registry.register(collector)
+    ProcessCollector(registry=registry)
+    return registry
 
 
 def _to_prometheus(values: Family) -> Metric:
@@ -118,8 +106,6 @@ def _to_prometheus(values: Family) -> Metric:
 
 
 def _buckets(durations: Histogram) -> Sequence[tuple[str, float]]:
-    return [(_format_bound(bound), count) for bound, count in durations.cumulative()]
-
-
-def _format_bound(seconds: float) -> str:
-    return "+Inf" if seconds == float("inf") else f"{seconds:g}"
+    return [
+        ("+Inf" if bound == math.inf else f"{bound:g}", n) for bound, n in durations.cumulative()
+    ]

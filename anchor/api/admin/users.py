@@ -7,7 +7,6 @@ prefix of that hash is the token's id.
 from __future__ import annotations
 
 import re
-import secrets
 import time
 from typing import TYPE_CHECKING
 
@@ -23,7 +22,6 @@ from anchor.api.http.body import parse_object
 from anchor.api.http.responses import Problem, bad_request, json_response, not_found, ok, send
 from anchor.api.http.wsgi import read_json_body
 from anchor.security.permissions import NO_PERMISSIONS
-from anchor.security.tokens import TOKEN_PREFIX
 from anchor.security.users import (
     TOKEN_ID_DIGITS,
     USER,
@@ -31,6 +29,7 @@ from anchor.security.users import (
     User,
     hash_token,
     is_valid_name,
+    new_token,
     token_id,
     token_record_name,
 )
@@ -109,7 +108,7 @@ class UserTokensResource:
         body = read_json_body(req, self._max_body_bytes)
         grants = parse_grants(parse_object(body, GRANT_FIELDS) if body else {}, "the body")
         _check_name(name)
-        token = TOKEN_PREFIX + secrets.token_urlsafe(32)
+        token = new_token()
         token_hash = hash_token(token.encode())
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
@@ -142,9 +141,7 @@ class TokenResource:
             raise bad_request(f"a token id has {TOKEN_ID_DIGITS} hexadecimal digits")
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            matches = [
-                candidate for candidate in accounts.tokens if candidate.hex().startswith(token_id)
-            ]
+            matches = [digest for digest in accounts.tokens if digest.hex().startswith(token_id)]
             if not matches:
                 raise not_found(f"there is no token {token_id}")
             return {token_record_name(token_hash): b"" for token_hash in matches}
@@ -188,15 +185,7 @@ def _require_administrator(
 
 def _describe_user(accounts: Accounts, name: str) -> dict[str, object]:
     user = _get_user(accounts, name)
-    tokens = [
-        {"id": token_id(token_hash), "created": token.created}
-        for token_hash, token in sorted(
-            accounts.tokens_of(name).items(), key=lambda item: item[1].created
-        )
-    ]
-    return {
-        "name": name,
-        **describe_permissions(user.grants),
-        "roles": [*user.roles],
-        "tokens": tokens,
-    }
+    by_age = sorted(accounts.tokens_of(name).items(), key=lambda item: item[1].created)
+    tokens = [{"id": token_id(digest), "created": token.created} for digest, token in by_age]
+    grants = describe_permissions(user.grants)
+    return {"name": name, **grants, "roles": [*user.roles], "tokens": tokens}

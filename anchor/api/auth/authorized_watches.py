@@ -6,7 +6,8 @@ unsynced watcher is checked before each batch of history.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any
 
 from anchor.fsm import KEY_PREFIX, key_range_of, prefix_end
 from anchor.replica.errors import Forbidden, Unauthenticated
@@ -14,8 +15,6 @@ from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import single_key_range
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.store import Store
     from anchor.fsm import Change, KeyRange
@@ -24,10 +23,25 @@ if TYPE_CHECKING:
     from anchor.security.access_policy import Caller
 
 
+def delegate(path: str) -> Any:  # noqa: ANN401 - the type of the wrapped attribute
+    """Return a property that exposes an attribute of the wrapped object without any check."""
+    return property(attrgetter(path))
+
+
 class AuthorizedWatches:
     """An :class:`anchor.etcd.store.Watches` that enforces the current caller's permissions."""
 
     checks_permissions = True
+
+    revision = delegate("_watches.revision")
+    is_delivering = delegate("_watches.is_delivering")
+    dispatch = delegate("_watches.dispatch")
+    check = delegate("_watches.check")
+    has_changes_after = delegate("_watches.has_changes_after")
+    call_at = delegate("_watches.call_at")
+    cancel_call = delegate("_watches.cancel_call")
+    cancel_one = delegate("_watches.cancel_one")
+    cancel_all = delegate("_watches.cancel_all")
 
     def __init__(self, store: Store, authorizer: Authorizer) -> None:
         self._watches = store.watches
@@ -70,44 +84,11 @@ class AuthorizedWatches:
                 del self._callers[watcher]
                 self._watches.cancel_one(watcher, scope, encoder, error)
 
-    # ----------------------------------------------------------------- delegated
-
-    @property
-    def revision(self) -> int:
-        return self._watches.revision
-
-    @property
-    def is_delivering(self) -> bool:
-        return self._watches.is_delivering
-
-    def dispatch(self) -> None:
-        self._watches.dispatch()
-
-    def check(self) -> None:
-        self._watches.check()
-
-    def has_changes_after(self, revision: int) -> bool:
-        return self._watches.has_changes_after(revision)
-
     def changes_after(self, revision: int, scope: WatchScope) -> tuple[list[Change], int]:
         """Read history for a caller that ``subscribe`` has just authorized."""
         if current_caller.get() is NO_CALLER:
             raise Unauthenticated("the caller is not authenticated")
         return self._watches.changes_after(revision, scope)
-
-    def call_at(self, revision: int, callback: Callable[[], None]) -> None:
-        self._watches.call_at(revision, callback)
-
-    def cancel_call(self, callback: Callable[[], None]) -> None:
-        self._watches.cancel_call(callback)
-
-    def cancel_one(
-        self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, error: NodeError
-    ) -> None:
-        self._watches.cancel_one(watcher, scope, encoder, error)
-
-    def cancel_all(self, error: NodeError) -> None:
-        self._watches.cancel_all(error)
 
 
 def watched_range(scope: WatchScope, encoder: WatchFormat) -> KeyRange:

@@ -1,1 +1,1 @@
-"""TODO: describe anchor/api/net."""
+"""Client connections: TLS, deadlines, memory budgets, streaming responses and counters."""

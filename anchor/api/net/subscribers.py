@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import select
 import time
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any
 
 from gevent.monkey import get_original
 
@@ -43,12 +43,6 @@ class Subscriber:
         self._subscribers = subscribers
         self._closed = False
         self._sock: socket.socket | None = environ.get("gunicorn.socket")
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def close(self) -> None:
         """Release the slot."""

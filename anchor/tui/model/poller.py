@@ -10,7 +10,7 @@ from __future__ import annotations
 import threading
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.client import Client, ClientError, Refused
 from anchor.tui.model.status import Event, Status, parse_events, parse_status
@@ -62,24 +62,11 @@ class EventsReceived:
 PollResult: TypeAlias = StatusReceived | PollFailed | EventsReceived
 
 
-class NodeClient(Protocol):
-    """The client methods that a poller uses."""
-
-    def status(self, endpoint: str, *, timeout: float) -> dict[str, Any]:
-        """Return a node's status."""
-
-    def events(self, endpoint: str, since: int, *, wait: float) -> dict[str, Any]:
-        """Return a node's events, waiting for one if necessary."""
-
-    def close(self) -> None:
-        """Close the connections."""
-
-
 class Poller:
     """Polls one endpoint."""
 
     def __init__(
-        self, endpoint: str, callback: Callable[[PollResult], None], client: NodeClient
+        self, endpoint: str, callback: Callable[[PollResult], None], client: Client
     ) -> None:
         self.endpoint = endpoint
         self.interval_seconds = POLL_SECONDS

@@ -11,6 +11,10 @@ if TYPE_CHECKING:
 
     from anchor.tui.model.status import Requests
 
+    _Values = list[float | None]
+    _Aggregate = Callable[[list[float]], float]
+
+CHART_SECONDS = 300
 HISTORY_SECONDS = 600
 """How much history is kept."""
 
@@ -124,48 +128,31 @@ class Total:
     p99_ms: float | None
 
 
-def total_of(stats_by_member: Mapping[str, RequestStats]) -> Total:
+def total_of(members: Mapping[str, RequestStats]) -> Total:
     """Combine the current values of all members."""
-    rates = [stats.rate for stats in stats_by_member.values() if stats.rate is not None]
     return Total(
-        sum(rates) if rates else None,
-        max(
-            (stats.p50_ms for stats in stats_by_member.values() if stats.p50_ms is not None),
-            default=None,
-        ),
-        max(
-            (stats.p99_ms for stats in stats_by_member.values() if stats.p99_ms is not None),
-            default=None,
-        ),
+        _combine(sum, [stats.rate for stats in members.values()]),
+        _combine(max, [stats.p50_ms for stats in members.values()]),
+        _combine(max, [stats.p99_ms for stats in members.values()]),
     )
 
 
-def rate_columns(
-    stats_by_member: Mapping[str, RequestStats], now: float, count: int, minutes: int = 5
-) -> list[float | None]:
-    """Return the summed rate of all members over the last minutes, in ``count`` columns."""
-    return _columns([stats.rates for stats in stats_by_member.values()], now, count, minutes, sum)
+def rate_columns(members: Mapping[str, RequestStats], now: float, count: int) -> _Values:
+    """Return the summed rate of all members over the chart's period, in ``count`` columns."""
+    return _columns(sum, [stats.rates for stats in members.values()], now, count)
 
 
-def p99_columns(
-    stats_by_member: Mapping[str, RequestStats], now: float, count: int, minutes: int = 5
-) -> list[float | None]:
-    """Return the highest p99 latency of any member over the last minutes, in ``count`` columns."""
-    return _columns(
-        [stats.p99_history for stats in stats_by_member.values()], now, count, minutes, max
-    )
+def p99_columns(members: Mapping[str, RequestStats], now: float, count: int) -> _Values:
+    """Return the highest p99 latency over the chart's period, in ``count`` columns."""
+    return _columns(max, [stats.p99_history for stats in members.values()], now, count)
 
 
-def _columns(
-    series: Sequence[Series],
-    now: float,
-    count: int,
-    minutes: int,
-    combine: Callable[[list[float]], float],
-) -> list[float | None]:
-    seconds_each = max(1, math.ceil(60 * minutes / max(1, count)))
+def _columns(function: _Aggregate, series: Sequence[Series], now: float, count: int) -> _Values:
+    seconds_each = max(1, math.ceil(CHART_SECONDS / max(1, count)))
     rows = [member_series.columns(now, count, seconds_each) for member_series in series]
-    return [
-        combine(known) if (known := [value for value in column if value is not None]) else None
-        for column in zip(*rows, strict=True)
-    ] or [None] * count
+    return [_combine(function, column) for column in zip(*rows, strict=True)] or [None] * count
+
+
+def _combine(function: _Aggregate, values: Sequence[float | None]) -> float | None:
+    known = [value for value in values if value is not None]
+    return function(known) if known else None

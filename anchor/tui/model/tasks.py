@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from anchor.tui.model.client import DashboardClient
 
@@ -16,20 +16,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 T = TypeVar("T")
-
-
-class TaskRunner(Protocol):
-    """Runs jobs with a client and passes each result or exception to a callback."""
-
-    def run(
-        self,
-        purpose: str,
-        job: Callable[[DashboardClient], T],
-        on_done: Callable[[T | Exception], None],
-        *,
-        latest: bool = False,
-    ) -> None:
-        """Start or queue a job. ``on_done`` is called later, on the UI thread."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +26,7 @@ class TaskDone:
     deliver: Callable[[], None]
 
 
-class ThreadedTaskRunner:
+class TaskRunner:
     """Runs each job in its own thread. Everything else happens on the UI thread."""
 
     def __init__(
@@ -54,12 +40,12 @@ class ThreadedTaskRunner:
     def run(
         self,
         purpose: str,
-        job: Callable[[DashboardClient], Any],
-        on_done: Callable[[Any], None],
+        job: Callable[[DashboardClient], T],
+        on_done: Callable[[T | Exception], None],
         *,
         latest: bool = False,
     ) -> None:
-        """Start a job, or queue it if one with the same purpose is running."""
+        """Start or queue a job. ``on_done`` gets its result or exception, on the UI thread."""
         if purpose in self._running:
             waiting = self._waiting.setdefault(purpose, [])
             if latest:
@@ -72,7 +58,7 @@ class ThreadedTaskRunner:
         def work() -> None:
             try:
                 with DashboardClient(addresses, sessions=False) as client:
-                    result: object = job(client)
+                    result: T | Exception = job(client)
             except Exception as error:  # noqa: BLE001 - the callback displays every error
                 result = error
             self._post(TaskDone(purpose, lambda: on_done(result)))

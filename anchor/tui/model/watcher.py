@@ -15,7 +15,7 @@ import threading
 import time
 from contextlib import closing
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 from anchor.client.core.responses import PARSE_ERRORS
@@ -23,7 +23,9 @@ from anchor.client.entries import bytes_of
 from anchor.settings import split_address
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
+
+    ChangeCallback = Callable[..., None]  # ``UiQueue.put``
 
 WAKE_SECONDS = 0.25
 """Changes wake the UI thread at most this often. Others wait for its next iteration."""
@@ -51,12 +53,6 @@ class KeysChanged:
     prefix: bytes
     keys: tuple[bytes, ...] | None
     revision: int = 0
-
-
-class ChangeCallback(Protocol):
-    """A thread-safe callback for changes. With ``wakes=False``, the UI thread is not woken."""
-
-    def __call__(self, change: KeysChanged, /, *, wakes: bool = True) -> None: ...
 
 
 class WatchThread:

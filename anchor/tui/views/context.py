@@ -21,7 +21,6 @@ class ViewContext(Protocol):
 
     model: ViewModel
     tasks: TaskRunner
-    is_read_only: bool
 
     @property
     def selected(self) -> str:

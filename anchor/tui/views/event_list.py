@@ -32,7 +32,8 @@ def draw_events(
             x += len("membership") + 2
         canvas.put(x, y, clip(event.node_id, node_cells), Style.PLAIN)
         x += node_cells + 2
-        canvas.put(x, y, clip(event.message, canvas.width - x), event_style(event))
+        style = Style.STRONG if event.message.startswith("became leader") else Style.PLAIN
+        canvas.put(x, y, clip(event.message, canvas.width - x), style)
         if y == cursor:
             canvas.mark(0, y, canvas.width)
 
@@ -54,8 +55,3 @@ def _is_duplicate(previous: Event, event: Event) -> bool:
     if previous.node_id == event.node_id or previous.time is None or event.time is None:
         return False
     return abs((event.time - previous.time).total_seconds()) < DUPLICATE_SECONDS
-
-
-def event_style(event: Event) -> Style:
-    """Return an event's style. Winning an election is emphasized."""
-    return Style.STRONG if event.message.startswith("became leader") else Style.PLAIN

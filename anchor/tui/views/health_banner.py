@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 ROWS = 3
 NUMERAL_CELLS = 6  # including its margins
 
-_STYLES = {
+HEALTH_STYLES = {
     Health.SAFE: Style.GOOD,
     Health.NO_SPARE: Style.WARN,
     Health.LEADERLESS: Style.WARN,
@@ -26,15 +26,10 @@ _STYLES = {
 }
 
 
-def health_style(health: Health) -> Style:
-    """Return the style for a health state."""
-    return _STYLES[health]
-
-
 def draw_banner(canvas: Canvas, model: ViewModel) -> None:
     """Draw a large numeral and three lines of text."""
     cluster = model.cluster
-    style = health_style(cluster.health)
+    style = HEALTH_STYLES[cluster.health]
     for y, row in enumerate(NUMERALS[_numeral(cluster)]):
         canvas.put(1, y, row, style)
     headline, consequence, reason = banner_lines(model)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from anchor.tui.commands import COMMANDS
 from anchor.tui.views.overview_panels import halves
 from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.cursor import SCROLL_STEPS
 from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
@@ -65,12 +66,8 @@ class HelpView:
         _draw(canvas, lines[self._top :])
 
     def press(self, key: str) -> bool:
-        rows = {
-            "j": 1, "down": 1, "k": -1, "up": -1, "pagedown": 10, "pageup": -10, "g": -99,
-            "home": -99, "G": 99, "end": 99,
-        }  # fmt: skip
-        self._top = max(0, self._top + rows.get(key, 0))
-        return key in rows
+        self._top = max(0, self._top + SCROLL_STEPS.get(key, 0))
+        return key in SCROLL_STEPS
 
     def click(self, x: int, y: int) -> None:
         """Ignore clicks."""

@@ -10,6 +10,7 @@ from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, halves
 from anchor.tui.views.value_pane import ValuePane
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.confirm import ConfirmDialog
+from anchor.tui.widgets.cursor import SCROLL_STEPS
 from anchor.tui.widgets.line_input import LineInput
 from anchor.tui.widgets.text import clip, format_duration, format_size
 
@@ -116,10 +117,8 @@ class KeysView:
                 return False
             return True
         if self._value_has_focus:
-            rows = {"j": 1, "down": 1, "k": -1, "up": -1, "pagedown": 10, "pageup": -10,
-                    "g": -1 << 30, "home": -1 << 30, "G": 1 << 30, "end": 1 << 30}  # fmt: skip
-            self._value.scroll(rows.get(key, 0))
-            return key in rows
+            self._value.scroll(SCROLL_STEPS.get(key, 0))
+            return key in SCROLL_STEPS
         if key in {"enter", "right", "l"}:
             self._enter()
             return True

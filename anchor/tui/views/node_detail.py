@@ -58,8 +58,7 @@ def draw_node(canvas: Canvas, model: ViewModel, member_id: str) -> None:
         y += rows + gap
     _draw_peers(canvas.part(0, y, canvas.width, canvas.height - y), status)
     if member.unreachable_seconds is not None:
-        for row in range(1, canvas.height):
-            canvas.fade(0, row, canvas.width)
+        canvas.part(0, 1, canvas.width, canvas.height).fade()
 
 
 def _draw_heading(canvas: Canvas, member: Member) -> None:

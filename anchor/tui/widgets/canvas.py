@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from typing import TypeAlias
 
-from anchor.tui.widgets.text import cells_of, escape
+from anchor.tui.widgets.text import cells_of, escape, width_of
 
 
 class Style(enum.Enum):
@@ -53,7 +53,7 @@ class Canvas:
         """Write text starting at a cell, and return the column after it."""
         end = x
         if not 0 <= y < self.height:
-            return x + sum(width for _, width in cells_of(escape(text)))
+            return x + width_of(escape(text))
         row = self.rows[self._top + y]
         for character, width in cells_of(escape(text)):
             if end >= 0 and end + width <= self.width:
@@ -67,7 +67,7 @@ class Canvas:
 
     def put_right(self, x: int, y: int, text: str, style: Style = Style.PLAIN) -> int:
         """Write text that ends just before column ``x``, and return its first column."""
-        begin = x - sum(width for _, width in cells_of(escape(text)))
+        begin = x - width_of(escape(text))
         self.put(begin, y, text, style)
         return begin
 
@@ -79,13 +79,11 @@ class Canvas:
                 character, style, _ = row[self._left + column]
                 row[self._left + column] = (character, style, True)
 
-    def fade(self, x: int, y: int, width: int) -> None:
-        """Dim cells to show that their content is stale."""
-        if 0 <= y < self.height:
-            row = self.rows[self._top + y]
-            for column in range(max(0, x), min(x + width, self.width)):
-                character, _, marked = row[self._left + column]
-                row[self._left + column] = (character, Style.FAINT, marked)
+    def fade(self) -> None:
+        """Dim all cells to show that their content is stale."""
+        columns = slice(self._left, self._left + self.width)
+        for row in self.rows[self._top : self._top + self.height]:
+            row[columns] = [(character, Style.FAINT, mark) for character, _, mark in row[columns]]
 
     def clear(self) -> None:
         """Reset all cells to blank."""

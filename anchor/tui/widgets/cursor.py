@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 PAGE_ROWS = 10
+_ALL_ROWS = 1 << 30
+SCROLL_STEPS = {
+    "j": 1, "down": 1, "k": -1, "up": -1, "pagedown": PAGE_ROWS, "pageup": -PAGE_ROWS,
+    "g": -_ALL_ROWS, "home": -_ALL_ROWS, "G": _ALL_ROWS, "end": _ALL_ROWS,
+}  # fmt: skip
 
 
 class Cursor:
@@ -14,11 +19,7 @@ class Cursor:
 
     def press(self, key: str, count: int) -> bool:
         """Move within a list of ``count`` rows; return False if this is not a movement key."""
-        steps = {
-            "j": 1, "down": 1, "k": -1, "up": -1, "pagedown": PAGE_ROWS, "pageup": -PAGE_ROWS,
-            "ctrl-f": PAGE_ROWS, "ctrl-b": -PAGE_ROWS, "g": -count, "home": -count, "G": count,
-            "end": count,
-        }  # fmt: skip
+        steps = {**SCROLL_STEPS, "ctrl-f": PAGE_ROWS, "ctrl-b": -PAGE_ROWS}
         if key not in steps:
             return False
         self.row = max(0, min(count - 1, self.row + steps[key]))

@@ -13,7 +13,7 @@ from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.text import width_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Mapping
 
 DEFAULT = -1  # the terminal's own colour
 NORMAL, BOLD, REVERSE = 0, 1, 3  # attributes, as asciimatics numbers them
@@ -24,14 +24,15 @@ Colours = tuple[int, int, int]
 
 @dataclass(frozen=True, slots=True)
 class Theme:
-    """The foreground and attribute of each style, and the background of highlighted cells."""
+    """The foreground of each style, the bold styles, and the background of highlighted cells."""
 
-    styles: Mapping[Style, tuple[int, int]]
+    foregrounds: Mapping[Style, int]
+    bold: Collection[Style]
     marked: int | None  # None means reverse video
 
     def colours_for(self, style: Style, *, marked: bool) -> Colours:
         """Return the colours for a cell."""
-        colour, attribute = self.styles[style]
+        colour, attribute = self.foregrounds[style], BOLD if style in self.bold else NORMAL
         if not marked:
             return colour, attribute, DEFAULT
         if self.marked is None:
@@ -39,63 +40,31 @@ class Theme:
         return colour, attribute, self.marked
 
 
-MONOCHROME = Theme(
-    {
-        style: (DEFAULT, BOLD if style in {Style.STRONG, Style.WARN, Style.BAD} else NORMAL)
-        for style in Style
-    },
-    marked=None,
-)
-
-_FEW_COLOURS = Theme(
-    {
-        Style.PLAIN: (DEFAULT, NORMAL),
-        Style.FAINT: (DEFAULT, NORMAL),
-        Style.STRONG: (DEFAULT, BOLD),
-        Style.ACCENT: (6, NORMAL),
-        Style.GOOD: (2, NORMAL),
-        Style.WARN: (3, BOLD),
-        Style.BAD: (1, BOLD),
-    },
-    marked=None,
-)
-
-_MANY_COLOURS = {
-    "dark": Theme(
-        {
-            Style.PLAIN: (252, NORMAL),
-            Style.FAINT: (244, NORMAL),
-            Style.STRONG: (255, BOLD),
-            Style.ACCENT: (74, NORMAL),
-            Style.GOOD: (78, NORMAL),
-            Style.WARN: (221, NORMAL),
-            Style.BAD: (203, NORMAL),
-        },
-        marked=238,
-    ),
-    "light": Theme(
-        {
-            Style.PLAIN: (236, NORMAL),
-            Style.FAINT: (243, NORMAL),
-            Style.STRONG: (232, BOLD),
-            Style.ACCENT: (25, NORMAL),
-            Style.GOOD: (28, NORMAL),
-            Style.WARN: (130, BOLD),
-            Style.BAD: (160, BOLD),
-        },
-        marked=253,
-    ),
+# The foreground of each style with 8 colours, and in the dark and light themes with 256.
+_FOREGROUNDS = {
+    Style.PLAIN: (DEFAULT, 252, 236),
+    Style.FAINT: (DEFAULT, 244, 243),
+    Style.STRONG: (DEFAULT, 255, 232),
+    Style.ACCENT: (6, 74, 25),
+    Style.GOOD: (2, 78, 28),
+    Style.WARN: (3, 221, 130),
+    Style.BAD: (1, 203, 160),
 }
-
-THEMES = (*_MANY_COLOURS, "mono")
-"""The names of all themes."""
+THEMES = ("dark", "light", "mono")
+_BOLD_STYLES = frozenset({Style.STRONG, Style.WARN, Style.BAD})
 
 
 def theme_of(name: str, colours: int) -> Theme:
-    """Return the variant of a theme for a terminal with this many colours."""
+    """Return one of the ``THEMES`` for a terminal with this many colours."""
     if name == "mono" or colours < 8:
-        return MONOCHROME
-    return _MANY_COLOURS[name] if colours >= 256 else _FEW_COLOURS
+        return Theme(dict.fromkeys(Style, DEFAULT), _BOLD_STYLES, None)
+    basic, dark, light = (
+        dict(zip(_FOREGROUNDS, column, strict=True))
+        for column in zip(*_FOREGROUNDS.values(), strict=True)
+    )
+    if colours < 256:
+        return Theme(basic, _BOLD_STYLES, None)
+    return Theme(dark, {Style.STRONG}, 238) if name == "dark" else Theme(light, _BOLD_STYLES, 253)
 
 
 _ASCII = {

@@ -96,7 +96,7 @@ def test_running_out_of_file_descriptors_logs_one_line() -> None:
         os.kill(server.worker_pid, signal.SIGSTOP)
         first, *_, last = [crowd.enter_context(server.client()) for _ in range(100)]
         os.kill(server.worker_pid, signal.SIGCONT)
-        warning = "WARNING cannot take more connections for now: Too many open files"
+        warning = "WARNING cannot accept connections: Too many open files"
         assert eventually(lambda: any(line.startswith(warning) for line in server.log))
         first.sock.close()
         assert last.ask(get("none")).status in {404, 503}
