@@ -120,7 +120,7 @@ class Pair:
 
     def __init__(self, kind: str) -> None:
         self._server = self._start("serve", kind)
-        self._client = self._start("ask", kind, self._line(self._server))
+        self._client = self._start("client", kind, self._line(self._server))
 
     @staticmethod
     def _start(*arguments: str) -> subprocess.Popen[str]:

@@ -397,7 +397,7 @@ def test_watch_outlives_its_request_body_and_ends_on_disconnect(server: Server) 
 
 @pytest.mark.parametrize(
     ("key", "last"),
-    [(b"end", b""), (b"bug", b'{"error":{"grpc_code":13,"http_code":500,"message":"something')],
+    [(b"end", b""), (b"bug", b'{"error":{"grpc_code":13,"http_code":500,"message":"internal')],
 )
 def test_watch_ended_by_the_node_reveals_no_internal_details(
     server: Server, key: bytes, last: bytes

@@ -165,7 +165,7 @@ def test_rapid_resets_count_against_the_stream_limit(
     server: FakeGrpcServer, raw: RawClient
 ) -> None:
     calls = (
-        raw.range_call(2 * i + 1, b"sleep-1") + frame(RESET, 0, 2 * i + 1, _numbers(8))
+        raw.range_call(2 * i + 1, b"sleep-30") + frame(RESET, 0, 2 * i + 1, _numbers(8))
         for i in range(10_000)
     )
     raw.send(b"".join(calls))
