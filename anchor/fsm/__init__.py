@@ -143,7 +143,7 @@ from anchor.fsm.apply.batch import (
 )
 from anchor.fsm.apply.expiry import MAX_ATTACHED
 from anchor.fsm.apply.history import records_without_history
-from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS, MAX_IDEMPOTENCY_KEYS
+from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
 from anchor.fsm.commands import (
     ANY_TOKEN,
     BATCH_POSITION_BITS,
@@ -255,7 +255,6 @@ __all__ = [
     "MAX_ATTACHED",
     "MAX_CACHED_RESULTS",
     "MAX_DIGESTS",
-    "MAX_IDEMPOTENCY_KEYS",
     "MAX_LEGACY_SESSION_TTL_MS",
     "MAX_OPERATIONS",
     "MAX_ORIGINS",

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 from zlib import crc32
 
 from anchor.fsm.transaction import Transaction
-from anchor.fsm.write_options import Condition, IdempotencyKey, Lifetime, SessionSequence
+from anchor.fsm.write_options import Condition, Dedup, Lifetime
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -46,13 +46,11 @@ class Write(NamedTuple):
     key: bytes
     value: bytes | None
     condition: Condition | None = None
-    dedup: SessionSequence | IdempotencyKey | None = None
+    dedup: Dedup | None = None
     lifetime: Lifetime | None = None
 
 
-WriteFields: TypeAlias = tuple[
-    bytes, bytes | None, Condition | None, SessionSequence | IdempotencyKey | Lifetime | None
-]
+WriteFields: TypeAlias = tuple[bytes, bytes | None, Condition | None, Dedup | Lifetime | None]
 """A Write as a plain tuple, which is faster to create. The state machine uses it internally.
 
 It cannot represent a write that is both deduplicated and expiring.
@@ -129,16 +127,8 @@ class SetAccess(NamedTuple):
     changes: tuple[tuple[bytes, bytes], ...]
 
 
-Command: TypeAlias = (
-    Write
-    | OpenSession
-    | KeepAlive
-    | CloseSession
-    | Transaction
-    | Compact
-    | BumpRevision
-    | SetAccess
-)
+SessionCommand: TypeAlias = OpenSession | KeepAlive | CloseSession
+Command: TypeAlias = Write | Transaction | SessionCommand | Compact | BumpRevision | SetAccess
 
 
 class Status(IntEnum):

@@ -54,7 +54,6 @@ class IterableStore(Protocol):
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        ...
 
 
 def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | CommonPrefix]:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from anchor.fsm.commands import Compact
     from anchor.fsm.encoding.records import Expiry
     from anchor.fsm.encoding.session_records import SessionInfo
-    from anchor.fsm.store import StateStore
+    from anchor.fsm.store import Changes, StateStore
 
 MAX_DIGESTS = 4096
 
@@ -265,9 +265,8 @@ class StateMachine(KeyReader):
 
     def _new_staged(self) -> StagedEntries:
         expiry_state = self._idempotency_keys, self._ttl_queue, self.has_more_to_expire
-        return StagedEntries(
-            self._store, self._applied, self._origins, self._sessions, expiry_state
-        )
+        store, applied = self._store, self._applied
+        return StagedEntries(store, applied, self._origins, self._sessions, expiry_state)
 
     def _discard_prepared(self) -> None:
         """Discard the prepared entries. Only the sessions need an undo."""
@@ -283,9 +282,7 @@ class StateMachine(KeyReader):
         if self._stored_index != self.applied_index:
             self._write(self._applied)
 
-    def _store_changes(
-        self, changes: dict[bytes, bytes | None], applied: AppliedState, size_bytes: int
-    ) -> None:
+    def _store_changes(self, changes: Changes, applied: AppliedState, size_bytes: int) -> None:
         """Buffer the changes, or write them with the earlier ones if the buffer is full."""
         may_buffer = applied.last_index - self._stored_index < self._entries_per_write
         if may_buffer and self._store.add(changes, size_bytes):
@@ -293,9 +290,7 @@ class StateMachine(KeyReader):
         else:
             self._write(applied, changes)
 
-    def _write(
-        self, applied: AppliedState, changes: Mapping[bytes, bytes | None] = NO_CHANGES
-    ) -> None:
+    def _write(self, applied: AppliedState, changes: Changes = NO_CHANGES) -> None:
         """Atomically write the buffered and new changes, the sessions and the applied state."""
         applied_record = {records.APPLIED_KEY: records.encode_applied(applied)}
         self._store.write({**changes, **self._sessions.changes(), **applied_record})

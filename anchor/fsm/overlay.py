@@ -5,15 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Iterator, Mapping
+
+    from anchor.fsm.store import Changes, Items, Iterate
 
 
-def iterate_with_overlay(
-    iterate: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]],
-    changes: Mapping[bytes, bytes | None],
-    prefix: bytes,
-    start: bytes,
-) -> Iterator[tuple[bytes, bytes]]:
+def iterate_with_overlay(iterate: Iterate, changes: Changes, prefix: bytes, start: bytes) -> Items:
     """Iterate over ``prefix`` from ``start`` as if ``changes`` were applied; None is a deletion."""
     start = max(prefix, start)
     changed_keys = [key for key in changes if key.startswith(prefix) and key >= start]

@@ -78,9 +78,10 @@ class KeyReader:
             return None
         (start, end), found, size_bytes = key_range, [], 0
         start = records.KEY_PREFIX + start
-        for stored_key, record in iterate_with_overlay(
+        items = iterate_with_overlay(
             self._store.iterate, previous_records, records.KEY_PREFIX, start
-        ):
+        )
+        for stored_key, record in items:
             key = stored_key[len(records.KEY_PREFIX) :]
             if end is not None and key >= end:
                 break
@@ -140,7 +141,5 @@ class KeyReader:
             yield from self._history.changes_after(revision, matches)
             return
         for changes in reversed(list(self.recent.after(revision))):
-            yield (
-                changes[-1][0],
-                [each for each in changes if each[0] > revision and matches(each[1])],
-            )
+            later = [each for each in changes if each[0] > revision and matches(each[1])]
+            yield changes[-1][0], later

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable, Iterator, Mapping
+from typing import Protocol, TypeAlias
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+Items: TypeAlias = Iterator[tuple[bytes, bytes]]  # keys in order, with their records
+Iterate: TypeAlias = Callable[[bytes, bytes], Items]  # the signature of ``StateStore.iterate``
+Changes: TypeAlias = Mapping[bytes, bytes | None]  # None deletes a key
 
 
 class StateStore(Protocol):
@@ -13,16 +15,12 @@ class StateStore(Protocol):
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``, or None."""
-        ...
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the records at ``keys``, in the same order."""
-        ...
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Apply all changes atomically. None deletes a key, whether or not it exists."""
-        ...
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        ...

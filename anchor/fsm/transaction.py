@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, Union
 
 if TYPE_CHECKING:
-    from anchor.fsm.write_options import IdempotencyKey, Lifetime, SessionSequence
+    from anchor.fsm.write_options import Dedup, Lifetime
 
 MAX_OPERATIONS = 128
 """The limit per list. A nested transaction gets what its parent's longest list leaves over."""
@@ -94,16 +94,17 @@ class Transaction(NamedTuple):
     comparisons: tuple[Comparison, ...] = ()
     success: tuple[Operation, ...] = ()
     failure: tuple[Operation, ...] = ()
-    dedup: SessionSequence | IdempotencyKey | None = None
+    dedup: Dedup | None = None
 
 
 Operation: TypeAlias = Union[Put, DeleteRange, Range, Transaction]  # noqa: UP007 - quoted below
+_Path: TypeAlias = tuple[int | str, ...]
 
 
 class InvalidTransactionError(Exception):
     """A transaction is invalid. ``path`` locates the error, as field names and list indexes."""
 
-    def __init__(self, path: tuple[int | str, ...], reason: str) -> None:
+    def __init__(self, path: _Path, reason: str) -> None:
         super().__init__(reason)
         self.path = path
         self.reason = reason
@@ -118,7 +119,7 @@ def check_transaction(transaction: Transaction) -> None:
         _writes_of(getattr(transaction, name), (name,))
 
 
-def _check_sizes(transaction: Transaction, limit: int, path: tuple[int | str, ...]) -> None:
+def _check_sizes(transaction: Transaction, limit: int, path: _Path) -> None:
     lists = transaction.comparisons, transaction.success, transaction.failure
     for name, each in zip(("comparisons", "success", "failure"), lists, strict=True):
         if len(each) > limit:
@@ -153,9 +154,7 @@ def prefix_end(prefix: bytes) -> bytes:
     return kept[:-1] + bytes((kept[-1] + 1,)) if kept else FROM_KEY
 
 
-def _writes_of(
-    operations: tuple[Operation, ...], path: tuple[int | str, ...]
-) -> tuple[set[bytes], list[KeyRange]]:
+def _writes_of(operations: tuple[Operation, ...], path: _Path) -> tuple[set[bytes], list[KeyRange]]:
     """Return the keys put and the ranges deleted. Raises if a put overlaps another write."""
     stored: set[bytes] = set()
     deleted: list[KeyRange] = []
@@ -173,9 +172,7 @@ def _writes_of(
     return stored, deleted
 
 
-def _writes_of_one(
-    operation: Operation, path: tuple[int | str, ...]
-) -> tuple[set[bytes], list[KeyRange]]:
+def _writes_of_one(operation: Operation, path: _Path) -> tuple[set[bytes], list[KeyRange]]:
     if isinstance(operation, Put):
         return {operation.key}, []
     if isinstance(operation, DeleteRange):

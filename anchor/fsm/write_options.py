@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 
 class Condition(NamedTuple):
@@ -43,6 +43,9 @@ class IdempotencyKey(NamedTuple):
     digest: bytes
     fingerprint: int
     other_digest: bytes = b""
+
+
+Dedup: TypeAlias = SessionSequence | IdempotencyKey
 
 
 class Lifetime(NamedTuple):

@@ -111,15 +111,7 @@ from anchor.raft.errors import (
     Unavailable,
     UnknownMember,
 )
-from anchor.raft.interface import (
-    HardState,
-    LogStorage,
-    Options,
-    Proposed,
-    ReadState,
-    Ready,
-    Role,
-)
+from anchor.raft.interface import HardState, LogStorage, Options, Proposed, ReadState, Ready, Role
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,

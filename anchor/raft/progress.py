@@ -92,11 +92,6 @@ class Progress:
         """Whether the follower has disk space for commands."""
         return self.free_space > FreeSpace.VOTES_ONLY
 
-    @property
-    def inflight(self) -> int:
-        """The number of unacknowledged appends."""
-        return len(self._inflight)
-
     def become_probe(self, epoch: int) -> None:
         """Enter the PROBE state and discard the in-flight window."""
         if self.state is ProgressState.SNAPSHOT:

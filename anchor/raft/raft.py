@@ -12,15 +12,7 @@ from anchor.raft.elections import Elections
 from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.errors import InvalidMessage, NotLeader, NotReady
 from anchor.raft.follower import Follower
-from anchor.raft.interface import (
-    HardState,
-    LogStorage,
-    Options,
-    Proposed,
-    ReadState,
-    Ready,
-    Role,
-)
+from anchor.raft.interface import HardState, LogStorage, Options, Proposed, ReadState, Ready, Role
 from anchor.raft.leader import Leader
 from anchor.raft.log import Log
 from anchor.raft.messages import (

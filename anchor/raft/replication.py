@@ -6,13 +6,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.raft.entry import Entry, size_of
-from anchor.raft.errors import (
-    Compacted,
-)
-from anchor.raft.messages import (
-    AppendEntries,
-    InstallSnapshot,
-)
+from anchor.raft.errors import Compacted
+from anchor.raft.messages import AppendEntries, InstallSnapshot
 from anchor.raft.progress import Progress, ProgressState
 from anchor.raft.reads import ReadRounds
 

@@ -197,7 +197,7 @@ def test_a_stores_position_can_be_read_without_a_state_machine(
 @pytest.mark.parametrize("index", [0, 1, 2, 4, 100])
 def test_an_entry_out_of_order_is_rejected(machine: StateMachine, index: int) -> None:
     machine.apply([entry(1, EntryKind.NOOP), entry(2, EntryKind.NOOP)])
-    with pytest.raises(OutOfOrderError, match=f"entry {index} cannot"):
+    with pytest.raises(OutOfOrderError, match=f"entry {index} cannot follow"):
         machine.apply([entry(index, EntryKind.NOOP)])
 
 

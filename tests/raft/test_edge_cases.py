@@ -202,15 +202,6 @@ def test_a_probing_leader_ignores_rejections_of_other_appends() -> None:
     assert (progress.state.value, progress.next_index) == ("probe", before)
 
 
-def test_progress_counts_inflight_appends() -> None:
-    cluster = stable_cluster()
-    cluster["n1"].propose(b"x")
-    cluster["n1"].propose(b"y")
-    assert cluster["n1"].raft.progress["n2"].inflight == 2
-    cluster.deliver()
-    assert cluster["n1"].raft.progress["n2"].inflight == 0
-
-
 def test_a_stale_conflict_below_a_compaction_ends_in_a_snapshot() -> None:
     """§5.3 with §7: backing off stops where the log was compacted: all before is committed."""
     cluster = Cluster(

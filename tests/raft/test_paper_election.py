@@ -122,7 +122,7 @@ def test_votes_of_non_members_and_learners_do_not_count() -> None:
     cluster = Cluster(3, learners=["n4"])
     n1 = campaigning(cluster)
     n1.step(vote(n1.raft.term, sender="n4"))
-    n1.step(vote(n1.raft.term, sender="stranger"))
+    n1.step(vote(n1.raft.term, sender="outsider"))
     assert not n1.is_leader
 
 

@@ -364,7 +364,7 @@ def test_transfer_goes_to_voters_only() -> None:
     """Thesis §3.10: a learner, a non-member and the leader itself are invalid targets."""
     cluster = stable_cluster(3, learners=("n4",))
     before = cluster.statuses()
-    for target in ("n4", "stranger", "n1"):
+    for target in ("n4", "outsider", "n1"):
         with pytest.raises(UnknownMember):
             cluster["n1"].transfer_leadership(target)
     assert cluster.rejection_of(lambda: cluster["n2"].transfer_leadership("n3")) == "NotLeader"

@@ -178,9 +178,9 @@ def test_unsolicited_responses_are_ignored() -> None:
         RequestVoteResponse(2, "n1", "n2", True),
         AppendEntriesResponse(2, "n3", "n2", True, 2, 0, 0, 0, 0, 1),
         InstallSnapshotResponse(2, "n3", "n2", True, 2, 1),
-        AppendEntriesResponse(2, "stranger", "n1", True, 2, 0, 0, 0, 0, 1),
-        InstallSnapshotResponse(2, "stranger", "n1", True, 2, 1),
-        RequestVoteResponse(2, "stranger", "n1", True),
+        AppendEntriesResponse(2, "outsider", "n1", True, 2, 0, 0, 0, 0, 1),
+        InstallSnapshotResponse(2, "outsider", "n1", True, 2, 1),
+        RequestVoteResponse(2, "outsider", "n1", True),
         TimeoutNow(2, "n2", "n1"),
     ):
         cluster[message.recipient].step(message)
@@ -193,5 +193,5 @@ def test_a_non_member_cannot_raise_the_term_of_a_working_cluster() -> None:
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster.run(4)
-    cluster["n2"].step(request_vote(900, (99, 899), sender="stranger", recipient="n2"))
+    cluster["n2"].step(request_vote(900, (99, 899), sender="outsider", recipient="n2"))
     assert cluster["n2"].raft.term == 2

@@ -87,8 +87,8 @@ def message_text(message: Message) -> str:
             text = f"{kind} for term {message.term}, log ends {_last(message)}{by}"
         case RequestVoteResponse():
             kind = "pre-vote" if message.pre_vote else "vote"
-            verb = "grants" if message.vote_granted else "rejects"
-            text = f"{verb} the {kind}, term {message.term}"
+            outcome = "grants" if message.vote_granted else "rejects"
+            text = f"{outcome} the {kind}, term {message.term}"
         case AppendEntries():
             entries = ", ".join(entry_text(e) for e in message.entries) or "nothing"
             after = f"{message.prev_log_index}@{message.prev_log_term}"

@@ -44,7 +44,7 @@ def with_bootstrap_steps(steps: Iterable[Step]) -> Trace:
 
 
 class Translator:
-    """Writes traces as the ``StepRecorder`` module that ``Trace.tla`` reads."""
+    """Writes traces as the ``Steps`` module that ``Trace.tla`` reads."""
 
     def __init__(self, traces: Sequence[Sequence[Step]]) -> None:
         self._traces = traces

@@ -44,10 +44,10 @@ from anchor.fsm.transaction import Transaction
 from anchor.fsm.write_options import IdempotencyKey, SessionSequence
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from anchor.fsm.apply.expiry_index import TtlQueueHead
-    from anchor.fsm.apply.sessions import Sessions
+    from anchor.fsm.apply.sessions import Execute, Sessions
     from anchor.fsm.write_buffer import WriteBuffer
 
 _Deduplicated = TypeVar("_Deduplicated", Write, Transaction)
@@ -81,22 +81,18 @@ class AppliedEntry(Protocol):
     @property
     def index(self) -> int:
         """The log index."""
-        ...
 
     @property
     def term(self) -> int:
         """The term of the leader that appended the entry."""
-        ...
 
     @property
     def kind(self) -> int:
         """An EntryKind value."""
-        ...
 
     @property
     def payload(self) -> bytes:
         """A batch, a configuration or empty, depending on ``kind``."""
-        ...
 
 
 class BatchOutcome(NamedTuple):
@@ -110,9 +106,7 @@ class BatchOutcome(NamedTuple):
     @property
     def revision(self) -> int:
         """The revision after the batch's last write; 0 if revisions are disabled."""
-        writes = (
-            result for result in reversed(self.raw_results) if not isinstance(result, SessionResult)
-        )
+        writes = (raw for raw in reversed(self.raw_results) if not isinstance(raw, SessionResult))
         return next((revision for _, _, _, _, revision, _ in writes), 0)
 
     def first_aborted(self) -> tuple[int, int] | None:
@@ -201,30 +195,23 @@ class StagedEntries:
         elif entry.kind == EntryKind.CONFIGURATION:
             self.configuration = (entry.index, entry.payload)
         elif entry.kind != EntryKind.NOOP:
-            raise FsmError(
-                f"entry {entry.index} is of kind {entry.kind:d}, unknown to this version"
-            )
+            raise FsmError(f"entry {entry.index} has unknown kind {entry.kind:d}")
         self._advance_digest(entry, trace)
         return outcome
 
     def finish(self) -> dict[bytes, bytes | None]:
         """Return all store changes except the session records and the applied state."""
         if self.configuration is not None:
-            self._changes[records.CONFIGURATION_KEY] = records.encode_configuration(
-                *self.configuration
-            )
+            record = records.encode_configuration(*self.configuration)
+            self._changes[records.CONFIGURATION_KEY] = record
         return self._changes
 
     def _check_order(self, entry: AppliedEntry) -> None:
         if entry.index != self.applied_index + 1:
-            raise OutOfOrderError(
-                f"entry {entry.index} cannot be applied after entry {self.applied_index}"
-            )
+            raise OutOfOrderError(f"entry {entry.index} cannot follow entry {self.applied_index}")
         if entry.term < self.applied_term:
-            raise OutOfOrderError(
-                f"entry {entry.index} is of term {entry.term}, "
-                f"but the previous entry is of term {self.applied_term}"
-            )
+            message = f"entry {entry.index} of term {entry.term} follows term {self.applied_term}"
+            raise OutOfOrderError(message)
 
     def _apply_batch(self, entry: AppliedEntry, trace: list[bytes]) -> BatchOutcome:
         index = entry.index
@@ -268,9 +255,8 @@ class StagedEntries:
     def _expire_due(self, context: EntryContext) -> None:
         clock_ms = context.clock_ms
         if self._kv.revision:
-            self.has_more_to_expire = self._expiring_keys.expire(
-                clock_ms - clock_ms % EXPIRY_INTERVAL_MS, context
-            )
+            due_ms = clock_ms - clock_ms % EXPIRY_INTERVAL_MS
+            self.has_more_to_expire = self._expiring_keys.expire(due_ms, context)
         else:  # without revisions, behave like the first release
             for full_id in self.sessions.due(clock_ms, context.grace):
                 self.sessions.remove(full_id, context)
@@ -292,9 +278,8 @@ class StagedEntries:
                 results.append(self.idempotency_keys.write(write, dedup, kv.write, context))
             else:
                 renewed = kv.renew(write, dedup, context)
-                results.append(
-                    renewed or self._expiring_keys.write(write_from_fields(write), context)
-                )
+                result = renewed or self._expiring_keys.write(write_from_fields(write), context)
+                results.append(result)
         return results
 
     def _execute(
@@ -311,7 +296,7 @@ class StagedEntries:
             return self._execute_admin(command, context)
         if isinstance(command, OpenSession):
             return self.sessions.open(command, position, context)
-        return self._renew_or_close_session(command, context)
+        return self._use_session(command, context)
 
     def _execute_admin(
         self, command: Compact | BumpRevision | SetAccess, context: EntryContext
@@ -322,10 +307,10 @@ class StagedEntries:
         self.access_version = result[3]
         return result
 
-    def _renew_or_close_session(
+    def _use_session(
         self, command: KeepAlive | CloseSession, context: EntryContext
     ) -> SessionResult:
-        # the first release requires the token
+        # Without revisions the token is required, as in the first release.
         if command.token == ANY_TOKEN and self._kv.revision:
             command = self.sessions.with_token(command)
         if isinstance(command, CloseSession):
@@ -333,10 +318,7 @@ class StagedEntries:
         return self.sessions.keep_alive(command, context)
 
     def _execute_once(
-        self,
-        command: _Deduplicated,
-        execute: Callable[[_Deduplicated, EntryContext], ResultFields],
-        context: EntryContext,
+        self, command: _Deduplicated, execute: Execute[_Deduplicated], context: EntryContext
     ) -> ResultFields:
         dedup = command.dedup
         if dedup is None:

@@ -33,8 +33,8 @@ from anchor.fsm.encoding.records import (
     HEADER_WITH_REVISIONS_BYTES,
     KEY_PREFIX,
     TTL_QUEUE_PREFIX,
-    expires,
     expiry_of,
+    session_of,
 )
 from anchor.fsm.encoding.session_records import AttachedKeys
 
@@ -79,20 +79,13 @@ class ExpiringKeys:
                 return AbortReason.NO_SESSION
             if not lifetime.session:
                 continue
-            keys, size_bytes = (
-                totals.get(lifetime.session)
-                or self._sessions.attached_to(lifetime.session)
-                or (-1, 0)
-            )
-            if keys < 0:
+            attached = totals.get(lifetime.session) or self._sessions.attached_to(lifetime.session)
+            if attached is None:
                 return AbortReason.NO_SESSION
+            keys, size_bytes = attached
             record = self._kv.record(KEY_PREFIX + key)
             size_bytes += HEADER_WITH_REVISIONS_BYTES + len(lifetime.session) + value_bytes
-            if (
-                record is not None
-                and expires(record)
-                and expiry_of(record).session == lifetime.session
-            ):
+            if record is not None and session_of(record) == lifetime.session:
                 keys, size_bytes = keys - 1, size_bytes - len(record)
             totals[lifetime.session] = AttachedKeys(keys + 1, size_bytes)
         if any(

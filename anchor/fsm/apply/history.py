@@ -148,9 +148,8 @@ class StagedHistory:
             last = last_revision_of(key)
             now = kv.revision, context.clock_ms, self.written_bytes
             # The changes at the compaction revision stay, for watches that start there.
-            if last >= self.compacted and not _exceeds_retention(
-                command, last, decode_history_header(record), now
-            ):
+            header = decode_history_header(record)
+            if last >= self.compacted and not _exceeds_retention(command, last, header, now):
                 break
             if removed == MAX_TRIMMED_RECORDS or removed_bytes > MAX_TRIMMED_BYTES:
                 break
@@ -176,9 +175,8 @@ def would_compact(store: ReadableStore, applied: AppliedState, limits: Compact) 
     for key, record in store.iterate(HISTORY_PREFIX, start):
         last = last_revision_of(key)
         now = applied.revision, applied.clock_ms, applied.written_bytes
-        return last < applied.compacted or _exceeds_retention(
-            limits, last, decode_history_header(record), now
-        )
+        header = decode_history_header(record)
+        return last < applied.compacted or _exceeds_retention(limits, last, header, now)
     return False
 
 
@@ -229,6 +227,5 @@ def records_without_history(store: ReadableStore) -> Iterator[tuple[bytes, bytes
 
 def _fully_compacted(record: bytes) -> bytes:
     applied = decode_applied(record)
-    return encode_applied(
-        applied._replace(compacted=applied.revision, trimmed=applied.revision, written_bytes=0)
-    )
+    revision = applied.revision
+    return encode_applied(applied._replace(compacted=revision, trimmed=revision, written_bytes=0))

@@ -16,13 +16,14 @@ from anchor.fsm.encoding.records import FORMAT, IDEMPOTENCY_PREFIX, IDEMPOTENCY_
 from anchor.fsm.errors import MalformedStateError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from anchor.fsm.apply.context import EntryContext
     from anchor.fsm.apply.kv import StagedKv
-    from anchor.fsm.apply.sessions import Request
+    from anchor.fsm.apply.sessions import Execute, Request
     from anchor.fsm.commands import ResultFields
     from anchor.fsm.encoding.cached_results import CachedResult
+    from anchor.fsm.store import Iterate
     from anchor.fsm.write_options import IdempotencyKey
 
 IDEMPOTENCY_TTL_MS = 600_000
@@ -49,12 +50,7 @@ class IdempotencySummary(NamedTuple):
 class StagedIdempotencyKeys:
     """Staged changes to the idempotency keys. ``iterate`` reads the store without them."""
 
-    def __init__(
-        self,
-        known: IdempotencySummary,
-        kv: StagedKv,
-        iterate: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]],
-    ) -> None:
+    def __init__(self, known: IdempotencySummary, kv: StagedKv, iterate: Iterate) -> None:
         self.count, self.earliest_expiry_ms, self._expired_through_ms = known
         self._kv = kv
         self._iterate = iterate
@@ -69,7 +65,7 @@ class StagedIdempotencyKeys:
         self,
         write: Request,
         dedup: IdempotencyKey,
-        execute: Callable[[Request, EntryContext], ResultFields],
+        execute: Execute[Request],
         context: EntryContext,
     ) -> ResultFields:
         """Execute the write if the key is new. Otherwise return the cached result or an error."""
@@ -126,9 +122,8 @@ class StagedIdempotencyKeys:
     def _queue_keys(self, clock_ms: int) -> Iterator[bytes]:
         """Yield the staged queue keys, then the stored ones up to the first that is not due."""
         yield from (key for key in self._added if self._changes[key] is not None)
-        for expiry_key, _ in self._iterate(
-            IDEMPOTENCY_QUEUE_PREFIX, _expiry_key(self._expired_through_ms)
-        ):
+        start = _expiry_key(self._expired_through_ms)
+        for expiry_key, _ in self._iterate(IDEMPOTENCY_QUEUE_PREFIX, start):
             if self._changes.get(expiry_key, _INDEX_RECORD) is not None:
                 yield expiry_key
                 if _expires_ms(expiry_key) > clock_ms:

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from anchor.fsm.commands import ResultFields, WriteFields
     from anchor.fsm.encoding.records import Expiry
     from anchor.fsm.mvcc.records import Change
+    from anchor.fsm.store import Items
     from anchor.fsm.write_buffer import WriteBuffer
     from anchor.fsm.write_options import Condition, Lifetime
 
@@ -92,9 +93,7 @@ class StagedKv:
         """Yield the records with ``prefix`` from ``start`` on, including staged changes."""
         return iterate_with_overlay(self._store.iterate, self.changes, prefix, start)
 
-    def iterate_parts(
-        self, prefix: bytes, part_bytes: int
-    ) -> Callable[[bytes], Iterator[tuple[bytes, bytes]]]:
+    def iterate_parts(self, prefix: bytes, part_bytes: int) -> Callable[[bytes], Items]:
         """Return a function that iterates over one sub-prefix of ``prefix`` of ``part_bytes``.
 
         The staged changes are scanned once instead of per sub-prefix, so later changes are not
@@ -241,9 +240,7 @@ class StagedKv:
         previous = self.record(stored_key)
         # The key may keep its index entry, so hide its expiry from ``_write``, which would remove
         # it.
-        visible = (
-            previous if previous is None or not expires(previous) else permanent_header(previous)
-        )
+        visible = permanent_header(previous) if previous and expires(previous) else previous
         result = self._write(stored_key, visible, write[1], write[2], context)
         if result[0] > EXISTED:  # the condition failed
             return result
@@ -274,8 +271,6 @@ class StagedKv:
         for start in range(0, len(stored_keys), KEYS_PER_LOOKUP):
             keys = stored_keys[start : start + KEYS_PER_LOOKUP]
             found = [record or b"" for record in self.records(keys)]
-            context.trace.extend(
-                [permanent_header(record)[:VALUE_HEADER_BYTES] for record in found]
-            )
+            context.trace.extend([permanent_header(each)[:VALUE_HEADER_BYTES] for each in found])
             expired.update(zip(keys, map(as_expired, found), strict=True))
         self._record_deletions(expired)

@@ -27,7 +27,7 @@ contain.
 from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from anchor.fsm.apply.context import NEVER_MS
 from anchor.fsm.apply.lease_grace import NO_GRACE, Grace
@@ -71,6 +71,7 @@ Fields = TypeVar("Fields", SessionFields, AttachedKeys)
 
 Request = TypeVar("Request")
 """A request that is applied exactly once: a write or a transaction."""
+Execute: TypeAlias = "Callable[[Request, EntryContext], ResultFields]"
 
 
 class Sessions:
@@ -85,9 +86,7 @@ class Sessions:
             self._by_id[key[start:]] = decode(record)
             if (attached := decode_attached(record)).keys:
                 self._attached[key[start:]] = attached
-        self._ids = {
-            full_id[:NUMBER_BYTES]: full_id for full_id in self._by_id
-        }  # by session number
+        self._ids = {full_id[:NUMBER_BYTES]: full_id for full_id in self._by_id}  # by number
         # The undo logs: the ID and previous value for each staged change, in order.
         self._undo_log: list[tuple[bytes, SessionFields | None]] = []
         self._attached_undo_log: list[tuple[bytes, AttachedKeys | None]] = []
@@ -109,7 +108,7 @@ class Sessions:
         self,
         write: Request,
         dedup: SessionSequence,
-        execute: Callable[[Request, EntryContext], ResultFields],
+        execute: Execute[Request],
         context: EntryContext,
     ) -> ResultFields:
         """Execute the session's next write. For any other, return the cached result or an error.
@@ -260,9 +259,8 @@ class Sessions:
         self._dirty.append(full_id)
         totals = before or NO_KEYS
         if totals.keys + keys:
-            self._attached[full_id] = AttachedKeys(
-                totals.keys + keys, totals.size_bytes + size_bytes
-            )
+            size_bytes += totals.size_bytes
+            self._attached[full_id] = AttachedKeys(totals.keys + keys, size_bytes)
         else:
             del self._attached[full_id]
             self._push(full_id, self._by_id[full_id])

@@ -13,26 +13,17 @@ from anchor.fsm.commands import (
     MAX_SESSIONS,
     MAX_TTL_MS,
     BumpRevision,
-    CloseSession,
     Command,
-    KeepAlive,
     OpenSession,
+    SessionCommand,
     Write,
     WriteFields,
 )
 from anchor.fsm.encoding.commands import command_from_message, stores_value
-from anchor.fsm.encoding.fast_path import (
-    COMMAND_TAG,
-    read_writes,
-    varint,
-)
+from anchor.fsm.encoding.fast_path import COMMAND_TAG, read_writes, varint
 from anchor.fsm.errors import MalformedPayloadError
 from anchor.fsm.fsm_pb2 import Batch as _Batch
-from anchor.fsm.transaction import (
-    InvalidTransactionError,
-    Transaction,
-    check_transaction,
-)
+from anchor.fsm.transaction import InvalidTransactionError, Transaction, check_transaction
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -91,16 +82,13 @@ def may_delay(payloads: Sequence[bytes]) -> bool:
     """
     batches = [*map(decode_batch, payloads)]
     return any(map(_has_values, batches)) and not any(
-        isinstance(command, OpenSession | KeepAlive | CloseSession)
-        for batch in batches
-        for command in batch.others
+        isinstance(command, SessionCommand) for batch in batches for command in batch.others
     )
 
 
 def _has_values(batch: Batch) -> bool:
-    return any(write[1] is not None for write in batch.writes) or any(
-        map(stores_value, batch.others)
-    )
+    has_puts = any(write[1] is not None for write in batch.writes)
+    return has_puts or any(map(stores_value, batch.others))
 
 
 def encode_batch(origin: int, number: int, commands: Sequence[bytes]) -> bytes:
@@ -184,9 +172,7 @@ def check_batch(payload: bytes) -> None:
     if known.SerializeToString() != rest:
         raise MalformedPayloadError("the batch is not canonically encoded")
     if batch.clock_ms or batch.revisions_by_clock or batch.skips_history or batch.limits_grace:
-        raise MalformedPayloadError(
-            "the batch has a clock or other field that only the leader may set"
-        )
+        raise MalformedPayloadError("the batch has a field that only the leader may set")
     count = len(batch.writes) + len(batch.others)
     if count > MAX_BATCH_COMMANDS:
         raise MalformedPayloadError(f"too many commands in a batch: {count}")

@@ -14,6 +14,7 @@ from anchor.fsm.commands import (
     Compact,
     KeepAlive,
     OpenSession,
+    SessionCommand,
     SetAccess,
     Write,
 )
@@ -33,25 +34,13 @@ from anchor.fsm.encoding.transactions import (
     transaction_to_message,
 )
 from anchor.fsm.errors import MalformedPayloadError
-from anchor.fsm.fsm_pb2 import AccessRecord as _AccessRecord
-from anchor.fsm.fsm_pb2 import CloseSession as _CloseSession
 from anchor.fsm.fsm_pb2 import Command as _Command
-from anchor.fsm.fsm_pb2 import Compact as _Compact
 from anchor.fsm.fsm_pb2 import Condition as _Condition
-from anchor.fsm.fsm_pb2 import KeepAlive as _KeepAlive
-from anchor.fsm.fsm_pb2 import Leap as _Leap
-from anchor.fsm.fsm_pb2 import OpenSession as _OpenSession
-from anchor.fsm.fsm_pb2 import SetAccess as _SetAccess
-from anchor.fsm.transaction import (
-    Transaction,
-    stores_values,
-)
-from anchor.fsm.write_options import Condition, IdempotencyKey, Lifetime, SessionSequence
+from anchor.fsm.transaction import Transaction, stores_values
+from anchor.fsm.write_options import Condition, Dedup, IdempotencyKey, Lifetime
 
 IDEMPOTENCY_DIGEST_BYTES = 16
-WriteOptions: TypeAlias = (
-    "tuple[Condition | None, SessionSequence | IdempotencyKey | None, Lifetime | None]"
-)
+WriteOptions: TypeAlias = "tuple[Condition | None, Dedup | None, Lifetime | None]"
 """The fields of a ``Write`` after its key and value."""
 
 
@@ -62,15 +51,13 @@ def encode_write(write: Write) -> bytes:
     return command + encode_write_options(condition, dedup, lifetime)
 
 
-def encode_dedup(dedup: SessionSequence | IdempotencyKey | None) -> bytes:
+def encode_dedup(dedup: Dedup | None) -> bytes:
     """Return the suffix that makes an encoded write or transaction exactly-once."""
     if dedup is None:
         return b""
-    return (
-        encode_idempotency_key(*dedup)
-        if isinstance(dedup, IdempotencyKey)
-        else encode_session_sequence(*dedup)
-    )
+    if isinstance(dedup, IdempotencyKey):
+        return encode_idempotency_key(*dedup)
+    return encode_session_sequence(*dedup)
 
 
 def encode_condition(condition: Condition) -> bytes:
@@ -85,33 +72,15 @@ def encode_command(command: Command) -> bytes:
     """Encode a command of any type."""
     if isinstance(command, Write):
         return encode_write(command)
+    if isinstance(command, Transaction):  # the suffix goes first, in field number order
+        message = _Command(transaction=transaction_to_message(command))
+        return encode_dedup(command.dedup) + message.SerializeToString()
     if isinstance(command, SetAccess):
-        changes = [_AccessRecord(name=name, record=record) for name, record in command.changes]
-        message = _Command(set_access=_SetAccess(version=command.version, changes=changes))
+        changes = [{"name": name, "record": record} for name, record in command.changes]
+        message = _Command(set_access={"version": command.version, "changes": changes})
     else:
-        message = _to_message(command)
-    encoded: bytes = message.SerializeToString()
-    if isinstance(command, Transaction):
-        return encode_dedup(command.dedup) + encoded  # in field number order
-    return encoded
-
-
-def _to_message(
-    command: OpenSession | KeepAlive | CloseSession | Transaction | Compact | BumpRevision,
-) -> _Command:
-    match command:
-        case OpenSession():
-            return _Command(open_session=_OpenSession(**command._asdict()))
-        case KeepAlive():
-            return _Command(keep_alive=_KeepAlive(**command._asdict()))
-        case CloseSession():
-            return _Command(close_session=_CloseSession(**command._asdict()))
-        case Transaction():
-            return _Command(transaction=transaction_to_message(command))
-        case Compact():
-            return _Command(compact=_Compact(**command._asdict()))
-        case _:
-            return _Command(leap=_Leap(**command._asdict()))
+        message = _Command(**{_FIELD_NAMES[type(command)]: command._asdict()})  # type: ignore[arg-type]
+    return message.SerializeToString()
 
 
 def decode_write_options(options: bytes) -> WriteOptions:
@@ -121,9 +90,7 @@ def decode_write_options(options: bytes) -> WriteOptions:
 
 
 def encode_write_options(
-    condition: Condition | None,
-    dedup: SessionSequence | IdempotencyKey | None,
-    lifetime: Lifetime | None,
+    condition: Condition | None, dedup: Dedup | None, lifetime: Lifetime | None
 ) -> bytes:
     """Encode the part of a write that follows its key and value."""
     options = b"" if condition is None else encode_condition(condition)
@@ -171,10 +138,8 @@ def command_from_message(command: _Command) -> Command:
     if condition or dedup:
         raise MalformedPayloadError("a command has conditions that only a write can have")
     if operation == "set_access":
-        changes = command.set_access.changes
-        return SetAccess(
-            command.set_access.version, tuple((each.name, each.record) for each in changes)
-        )
+        changes = tuple((each.name, each.record) for each in command.set_access.changes)
+        return SetAccess(command.set_access.version, changes)
     kind = _PLAIN_COMMANDS.get(operation)
     if kind is None:
         raise MalformedPayloadError("the batch has an operation this version does not know")
@@ -183,20 +148,17 @@ def command_from_message(command: _Command) -> Command:
 
 
 # Commands whose fields have the same names as those of their protobuf messages.
-_PLAIN_COMMANDS: dict[
-    str | None, type[OpenSession | KeepAlive | CloseSession | Compact | BumpRevision]
-] = {
+_PLAIN_COMMANDS: dict[str | None, type[SessionCommand | Compact | BumpRevision]] = {
     "open_session": OpenSession,
     "keep_alive": KeepAlive,
     "close_session": CloseSession,
     "compact": Compact,
     "leap": BumpRevision,
 }
+_FIELD_NAMES: dict[type, str] = {kind: str(name) for name, kind in _PLAIN_COMMANDS.items()}
 
 
-def _conditions(
-    command: _Command,
-) -> tuple[Condition | None, SessionSequence | IdempotencyKey | None]:
+def _conditions(command: _Command) -> tuple[Condition | None, Dedup | None]:
     """Return a command's precondition and deduplication marker."""
     condition: Condition | None = None
     if command.HasField("condition"):
@@ -205,9 +167,8 @@ def _conditions(
     in_session = command.in_session
     if not command.HasField("by_key"):
         return condition, decode_session_sequence(in_session) if in_session else None
-    by_key = IdempotencyKey(
-        command.by_key.digest, command.by_key.fingerprint, command.by_key.other_digest
-    )
+    key = command.by_key
+    by_key = IdempotencyKey(key.digest, key.fingerprint, key.other_digest)
     for digest in (by_key.digest, by_key.other_digest or by_key.digest):
         if in_session or len(digest) != IDEMPOTENCY_DIGEST_BYTES:
             raise MalformedPayloadError(

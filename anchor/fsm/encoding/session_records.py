@@ -70,10 +70,8 @@ def encode(session: SessionFields, attached: AttachedKeys = NO_KEYS) -> bytes:
     ttl_ms, used_ms, used_index, owner, sequence, fingerprint, result, earlier = session
     number, extra = 3 if result[4] else 2, b""
     if owner:
-        number, extra = (
-            _FORMAT_WITH_OWNER,
-            _ATTACHED.pack(*attached) + _OWNER_SIZE.pack(len(owner)) + owner,
-        )
+        number = _FORMAT_WITH_OWNER
+        extra = _ATTACHED.pack(*attached) + _OWNER_SIZE.pack(len(owner)) + owner
     elif attached.keys:
         number, extra = _FORMAT_WITH_KEYS, _ATTACHED.pack(*attached)
     if not sequence:
@@ -94,11 +92,9 @@ def _split_results(fields: tuple[int | bytes, ...]) -> list[CachedResult]:
 
 def decode_attached(record: bytes) -> AttachedKeys:
     """Return the attached-key totals of a record that ``decode`` has validated."""
-    return (
-        AttachedKeys(*_ATTACHED.unpack_from(record, _HEADER.size))
-        if record[0] >= _FORMAT_WITH_KEYS
-        else NO_KEYS
-    )
+    if record[0] < _FORMAT_WITH_KEYS:
+        return NO_KEYS
+    return AttachedKeys(*_ATTACHED.unpack_from(record, _HEADER.size))
 
 
 def decode(record: bytes) -> Session:

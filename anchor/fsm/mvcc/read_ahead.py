@@ -15,9 +15,8 @@ from anchor.fsm.encoding.records import HISTORY_PREFIX
 from anchor.fsm.mvcc.records import decode_changes, history_key, last_revision_of, next_change
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
     from anchor.fsm.mvcc.records import KeyChanges, StoredChange
+    from anchor.fsm.store import Iterate
 
 MAX_BUFFER_BYTES = 8 << 20
 """The size limit of the buffer. A single larger entry may exceed it."""
@@ -31,9 +30,7 @@ _ENTRY_BYTES, _CHANGE_BYTES = 200, 280  # memory overhead in addition to the rec
 class ReadAhead:
     """The buffered changes after revision ``since``, up to revision ``last``."""
 
-    def __init__(
-        self, iterate: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]], since: int
-    ) -> None:
+    def __init__(self, iterate: Iterate, since: int) -> None:
         """``iterate`` is the store's method of that name."""
         self._iterate = iterate
         self.since = self.last = since

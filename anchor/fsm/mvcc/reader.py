@@ -52,7 +52,6 @@ class ReadableStore(IterableStore, Protocol):
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``, or None."""
-        ...
 
 
 def mod_revision_of(record: bytes) -> int:
@@ -92,9 +91,7 @@ class HistoryReader:
 
     def __init__(self, store: ReadableStore) -> None:
         self._store = store
-        self._entries: dict[
-            int, HistoryEntry
-        ] = {}  # by last revision; ``_last_revisions`` sorts them
+        self._entries: dict[int, HistoryEntry] = {}  # by last revision
         self._last_revisions: list[int] = []
         self._size_bytes = 0
         self._read_aheads: deque[ReadAhead] = deque(maxlen=MAX_READ_AHEADS)
@@ -140,19 +137,12 @@ class HistoryReader:
                 for at, changes in groupby(entry.changes, attrgetter("revision")):
                     if at > revision:
                         matching = [each for each in changes if matches(each.stored_key)]
-                        yield (
-                            at,
-                            [
-                                (
-                                    at,
-                                    each.stored_key,
-                                    self._record_written_by(each, entry),
-                                    each.previous,
-                                )
-                                for each in matching
-                            ],
-                        )
+                        yield at, [self._complete(each, entry) for each in matching]
             entry = self.entry_after(entry.last)
+
+    def _complete(self, change: StoredChange, entry: HistoryEntry) -> Change:
+        after = self._record_written_by(change, entry)
+        return change.revision, change.stored_key, after, change.previous
 
     def _record_written_by(self, change: StoredChange, entry: HistoryEntry) -> bytes | None:
         """Return the record that a change wrote, or None for a deletion."""
@@ -182,11 +172,7 @@ class HistoryReader:
     def get(self, stored_key: bytes, revision: int) -> bytes | None:
         """Return a key's record at ``revision``, or None if it did not exist."""
         record = self._store.get(stored_key)
-        changed_at = (
-            self.deleted_before(stored_key, 2**64 - 1)
-            if record is None
-            else mod_revision_of(record)
-        )
+        changed_at = self._changed_at(stored_key, record, 2**64 - 1)
         scanned_to = revision
         while changed_at is not None and changed_at > revision:
             entry = self._require_entry_after(scanned_to)
@@ -196,12 +182,14 @@ class HistoryReader:
             scanned_to = entry.last
             record = self.change(stored_key, changed_at).previous
             # If that change created the key, an earlier deletion may precede it.
-            changed_at = (
-                self.deleted_before(stored_key, changed_at)
-                if record is None
-                else mod_revision_of(record)
-            )
+            changed_at = self._changed_at(stored_key, record, changed_at)
         return record
+
+    def _changed_at(self, stored_key: bytes, record: bytes | None, before: int) -> int | None:
+        """Return the revision that wrote ``record`` or, if it is None, deleted the key."""
+        if record is None:
+            return self.deleted_before(stored_key, before)
+        return mod_revision_of(record)
 
     def deleted_before(self, stored_key: bytes, revision: int) -> int | None:
         """Return the key's last deletion before ``revision``, or None if none is retained."""

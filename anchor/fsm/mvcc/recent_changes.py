@@ -51,19 +51,14 @@ class RecentChanges:
             self._entries.append((changes, size_bytes))
             self._count += count
             self._size_bytes += size_bytes
-        delivered_revision = self.delivered_revision
-        max_bytes = (
-            MAX_UNWATCHED_BYTES if delivered_revision is None and not memory_only else MAX_BYTES
-        )
+        delivered = self.delivered_revision
+        max_bytes = MAX_UNWATCHED_BYTES if delivered is None and not memory_only else MAX_BYTES
         while self._count > self._max_changes or self._size_bytes > max_bytes:
             if len(self._entries) == 1:
                 return
             changes, size_bytes = self._entries[0]
-            if (
-                delivered_revision is not None
-                and changes[-1][0] > delivered_revision
-                and self._size_bytes <= MAX_UNDELIVERED_BYTES
-            ):
+            is_undelivered = delivered is not None and changes[-1][0] > delivered
+            if is_undelivered and self._size_bytes <= MAX_UNDELIVERED_BYTES:
                 return
             self._entries.popleft()
             self._count -= len(changes)

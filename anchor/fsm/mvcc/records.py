@@ -156,8 +156,6 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[StoredC
 
 def _read_header(record: bytes) -> tuple[int, int, int, int]:
     if len(record) < _HEADER.size or record[0] != FORMAT:
-        raise MalformedStateError(
-            f"a history record is truncated or has unknown format {record[:1].hex()}"
-        )
+        raise MalformedStateError(f"invalid history record of format {record[:1].hex()}")
     _, clock_ms, bytes_before, first, count = _HEADER.unpack_from(record)
     return clock_ms, bytes_before, first, count

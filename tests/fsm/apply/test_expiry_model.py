@@ -120,7 +120,7 @@ class Model:
             if isinstance(command, CloseSession):
                 self.remove_session(full_id)
             else:
-                used = {"used_ms": self.clock_ms, "used_at": self.index}
+                used = {"used_ms": self.clock_ms, "used_index": self.index}
                 self.sessions[full_id] = self.sessions[full_id]._replace(**used)
             return Status.DONE
         if isinstance(command, Write):

@@ -1,4 +1,4 @@
-"""The rules of transactions, one per test. ``tests/fsm/mvcc/test_history_model.py`` tests random ones."""
+"""The rules of transactions, one per test. The history model tests random ones."""
 
 from __future__ import annotations
 

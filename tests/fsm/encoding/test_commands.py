@@ -96,7 +96,7 @@ COMMANDS = (
     | st.builds(
         SetAccess, NUMBERS, st.lists(st.tuples(st.binary(), st.binary()), max_size=3).map(tuple)
     )
-    | st.builds(Transaction._replace, transactions(), once=st.none() | DEDUP)
+    | st.builds(Transaction._replace, transactions(), dedup=st.none() | DEDUP)
 )
 
 
