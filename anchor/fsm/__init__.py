@@ -3,6 +3,9 @@
 It is deterministic and performs no I/O of its own. All durable state is in the :class:`StateStore`
 passed to it, and the same entries produce the same bytes on every member.
 
+``machine.py`` has the state machine and ``commands.py`` its inputs. ``apply/`` executes commands,
+``mvcc/`` reads the history, and ``encoding/`` has the byte formats.
+
 The caller's duties, in order
 =============================
 
@@ -114,33 +117,11 @@ and an unknown format is an error.
 A cached result is the request's fingerprint (8 bytes), a flags byte (twice the status, plus 1 if
 the key existed), create_index, mod_index and version. A long result adds the revision and a
 transaction's per-operation counts, preceded by their length (2 bytes).
-
-Modules
-=======
-
-====================  ==========================================================================
-``machine.py``        the state machine; ``reads.py``: its reads of keys, ranges and changes
-``commands.py``       command and result types; ``write_options.py``: the options of a write
-``transaction.py``    transaction types and their validation
-``apply/``            executes commands: writes, transactions, sessions, expiry, compaction
-``mvcc/``             stores and reads the history
-``encoding/``         the byte formats of commands and records
-``store.py``          the storage protocol
-``write_buffer.py``   buffers changes to the store; ``overlay.py``: iterates over both
-``listing.py``        lists keys; ``locks.py``: lists locks and their waiters
-``errors.py``         fatal errors
-====================  ==========================================================================
 """
 
 from __future__ import annotations
 
-from anchor.fsm.apply.batch import (
-    EXPIRY_INTERVAL_MS,
-    MAX_ORIGINS,
-    AppliedEntry,
-    BatchOutcome,
-    EntryKind,
-)
+from anchor.fsm.apply.batch import EXPIRY_INTERVAL_MS, AppliedEntry, BatchOutcome, EntryKind
 from anchor.fsm.apply.expiry import MAX_ATTACHED
 from anchor.fsm.apply.history import records_without_history
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
@@ -148,7 +129,6 @@ from anchor.fsm.commands import (
     ANY_TOKEN,
     BATCH_POSITION_BITS,
     MAX_LEGACY_SESSION_TTL_MS,
-    MAX_SESSIONS,
     MAX_TTL_MS,
     REPLAYED,
     AbortReason,
@@ -214,7 +194,7 @@ from anchor.fsm.encoding.session_records import MAX_CACHED_RESULTS, SessionInfo
 from anchor.fsm.errors import FsmError, MalformedPayloadError, MalformedStateError, OutOfOrderError
 from anchor.fsm.listing import CommonPrefix, ListedKey, ListQuery, export_entries, list_keys
 from anchor.fsm.locks import Lock, LockQueueEntry, list_locks
-from anchor.fsm.machine import MAX_DIGESTS, StateMachine, read_position
+from anchor.fsm.machine import StateMachine, read_position
 from anchor.fsm.mvcc.reader import HistoryReader, KeysAtRevision
 from anchor.fsm.mvcc.records import Change
 from anchor.fsm.mvcc.revision_bump import revision_by_clock
@@ -254,12 +234,9 @@ __all__ = [
     "LIMITS_GRACE_SUFFIX",
     "MAX_ATTACHED",
     "MAX_CACHED_RESULTS",
-    "MAX_DIGESTS",
     "MAX_LEGACY_SESSION_TTL_MS",
     "MAX_OPERATIONS",
-    "MAX_ORIGINS",
     "MAX_SCANNED_KEYS",
-    "MAX_SESSIONS",
     "MAX_TTL_MS",
     "REPLAYED",
     "AbortReason",

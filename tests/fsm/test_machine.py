@@ -8,8 +8,6 @@ from hashlib import blake2b
 import pytest
 
 from anchor.fsm import (
-    MAX_DIGESTS,
-    MAX_ORIGINS,
     Condition,
     EntryKind,
     FsmError,
@@ -26,6 +24,8 @@ from anchor.fsm import (
     read_position,
 )
 from anchor.fsm.apply import batch as batch_module
+from anchor.fsm.apply.batch import MAX_ORIGINS
+from anchor.fsm.machine import MAX_DIGESTS
 from anchor.raft.entry import EntryKind as LogEntryKind
 from tests.fsm.entries import Operation, command, delete, entry, entry_of, legacy_value, put
 from tests.fsm.stores import DictStore

@@ -78,21 +78,13 @@ class EntryKind(IntEnum):
 class AppliedEntry(Protocol):
     """A committed log entry, such as ``raft.Entry``."""
 
-    @property
-    def index(self) -> int:
-        """The log index."""
-
-    @property
-    def term(self) -> int:
-        """The term of the leader that appended the entry."""
+    index: int
+    term: int
+    payload: bytes  # a batch, a configuration or empty, depending on ``kind``
 
     @property
     def kind(self) -> int:
         """An EntryKind value."""
-
-    @property
-    def payload(self) -> bytes:
-        """A batch, a configuration or empty, depending on ``kind``."""
 
 
 class BatchOutcome(NamedTuple):

@@ -18,10 +18,8 @@ CachedResult: TypeAlias = tuple[int, int, int, int, int, int, bytes]
 
 CACHED_RESULT_FIELDS = 7
 
-LAYOUT = "QBQQQ"  # no revision and no transaction counts
-LAYOUT_WITH_REVISION = "QBQQQQH"  # the last field is the length of the counts
-_SHORT = struct.Struct(">" + LAYOUT)
-_LONG = struct.Struct(">" + LAYOUT_WITH_REVISION)
+_SHORT = struct.Struct(">QBQQQ")  # no revision and no transaction counts
+_LONG = struct.Struct(">QBQQQQH")  # the last field is the length of the counts
 
 
 class Layout(NamedTuple):
@@ -64,10 +62,7 @@ def _unpack(layout: struct.Struct, record: bytes, offset: int) -> tuple[int, ...
     return numbers
 
 
-LAYOUTS = {
-    layout.number: layout
-    for layout in (Layout(1, _encode_short, _decode_short), Layout(2, _encode_long, _decode_long))
-}
+LAYOUTS = {1: Layout(1, _encode_short, _decode_short), 2: Layout(2, _encode_long, _decode_long)}
 
 
 def layout_for(cached: CachedResult) -> Layout:

@@ -15,9 +15,6 @@ FORMAT = 1
 FORMAT_WITH_REVISIONS = 2  # of a value record
 FORMAT_WITH_TTL, FORMAT_WITH_SESSION = 3, 4  # of the value record of an expiring key
 EXPIRED_FLAG = 0x80  # added to those two formats in the history when the key expires
-APPLIED_FORMAT_WITH_CLOCK = 3  # format 2 was never released
-APPLIED_FORMAT_WITH_REVISIONS = 4
-APPLIED_FORMAT_WITH_ELECTION = 5
 DIGEST_BYTES = 16
 
 KEY_PREFIX = b"k"
@@ -42,10 +39,9 @@ _TTL = struct.Struct(">QQQ")
 _REVISIONS_AND_TTL = struct.Struct(">x8Q")
 _HEADER_WITH_TTL = struct.Struct(">B8Q")
 _ORIGIN = struct.Struct(">BQQ")
-_APPLIED = struct.Struct(f">BQQ{DIGEST_BYTES}s")
-_APPLIED_WITH_CLOCK = struct.Struct(f">BQQ{DIGEST_BYTES}sQQQ")
-_APPLIED_WITH_REVISIONS = struct.Struct(f">BQQ{DIGEST_BYTES}s7Q")
-_APPLIED_WITH_ELECTION = struct.Struct(f">BQQ{DIGEST_BYTES}s8Q")
+# The applied record's field count by format. Format 2 was never released.
+_APPLIED_FIELDS = {1: 3, 3: 6, 4: 10, 5: 11}
+_APPLIED = {n: struct.Struct(f">BQQ{DIGEST_BYTES}s{k - 3}Q") for n, k in _APPLIED_FIELDS.items()}
 _CONFIGURATION_HEADER = struct.Struct(">BQ")
 _ACCESS_VERSION = struct.Struct(">BQ")
 _ACCESS_MARK = bytes((FORMAT,))
@@ -147,17 +143,11 @@ def unpack_header(record: bytes) -> Header:
         record_format, create_index, mod_index, version = _VALUE_HEADER.unpack_from(record)
     except (struct.error, IndexError):
         raise MalformedStateError(f"a value record is truncated at {len(record)} bytes") from None
-    if (
-        record_format in _HEADER_BYTES
-        and record_format != FORMAT
-        and len(record) >= _HEADER_BYTES[record_format]
-    ):
-        return _unpack_revisions(record)
-    if record_format != FORMAT:
-        raise MalformedStateError(
-            f"a value record has format {record_format}; this version knows {FORMAT_WITH_SESSION}"
-        )
-    return create_index, mod_index, version, create_index, mod_index
+    if record_format == FORMAT:
+        return create_index, mod_index, version, create_index, mod_index
+    if record_format not in _HEADER_BYTES or len(record) < _HEADER_BYTES[record_format]:
+        raise MalformedStateError(f"a value record of format {record_format} is invalid or unknown")
+    return _unpack_revisions(record)
 
 
 def value_of(record: bytes) -> bytes:
@@ -235,29 +225,14 @@ def decode_origin(record: bytes) -> Origin:
 
 def encode_applied(applied: AppliedState) -> bytes:
     """Encode the applied state in the oldest format that can represent it."""
-    if applied.elected_ms:
-        return _APPLIED_WITH_ELECTION.pack(APPLIED_FORMAT_WITH_ELECTION, *applied)
-    if applied.revision:
-        return _APPLIED_WITH_REVISIONS.pack(APPLIED_FORMAT_WITH_REVISIONS, *applied[:10])
-    if not any(applied[3:]):
-        return _APPLIED.pack(FORMAT, *applied[:3])
-    return _APPLIED_WITH_CLOCK.pack(APPLIED_FORMAT_WITH_CLOCK, *applied[:6])
+    number = 5 if applied.elected_ms else 4 if applied.revision else 3 if any(applied[3:]) else 1
+    return _APPLIED[number].pack(number, *applied[: _APPLIED_FIELDS[number]])
 
 
 def decode_applied(record: bytes) -> AppliedState:
     """Decode the applied state."""
-    layout = _APPLIED_LAYOUTS.get(record[:1])
-    if layout is None:
-        return AppliedState(*_unpack(_APPLIED, record, "the applied record"))
-    _check_size(layout, record, "the applied record")
-    return AppliedState(*layout.unpack(record)[1:])
-
-
-_APPLIED_LAYOUTS = {
-    bytes((APPLIED_FORMAT_WITH_CLOCK,)): _APPLIED_WITH_CLOCK,
-    bytes((APPLIED_FORMAT_WITH_REVISIONS,)): _APPLIED_WITH_REVISIONS,
-    bytes((APPLIED_FORMAT_WITH_ELECTION,)): _APPLIED_WITH_ELECTION,
-}
+    number = record[0] if record and record[0] in _APPLIED else FORMAT
+    return AppliedState(*_unpack(_APPLIED[number], record, "the applied record", number))
 
 
 def encode_access(record: bytes) -> bytes:
@@ -295,17 +270,11 @@ def decode_configuration(record: bytes) -> tuple[int, bytes]:
     return index, record[size:]
 
 
-def _unpack(layout: struct.Struct, record: bytes, description: str) -> tuple[Any, ...]:
-    """Unpack a fixed-size record and return its fields after the format byte."""
-    _check_size(layout, record, description)
-    record_format, *fields = layout.unpack(record)
-    if record_format != FORMAT:
-        raise MalformedStateError(
-            f"{description} is of format {record_format}; this version knows {FORMAT}"
-        )
-    return tuple(fields)
-
-
-def _check_size(layout: struct.Struct, record: bytes, description: str) -> None:
+def _unpack(layout: struct.Struct, record: bytes, name: str, number: int = FORMAT) -> list[Any]:
+    """Unpack a fixed-size record of format ``number`` and return its other fields."""
     if len(record) != layout.size:
-        raise MalformedStateError(f"{description} has {len(record)} bytes, not {layout.size}")
+        raise MalformedStateError(f"{name} has {len(record)} bytes, not {layout.size}")
+    record_format, *fields = layout.unpack(record)
+    if record_format != number:
+        raise MalformedStateError(f"{name} has unknown format {record_format}")
+    return fields

@@ -101,10 +101,7 @@ def decode(record: bytes) -> Session:
     """Decode a session, without its attached-key totals. Raises MalformedStateError."""
     layout = _LAYOUTS.get(record[0]) if len(record) >= _HEADER.size else None
     if layout is None:
-        raise MalformedStateError(
-            f"a session's record of {len(record)} bytes is of format {record[:1].hex()}; this "
-            f"version knows {max(_LAYOUTS)}"
-        )
+        raise MalformedStateError(f"invalid session record of format {record[:1].hex()}")
     _, count, ttl_ms, used_ms, used_index, sequence = _HEADER.unpack_from(record)
     offset, results, owner = _HEADER.size, [], b""
     if record[0] >= _FORMAT_WITH_KEYS:

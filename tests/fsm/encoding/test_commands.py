@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.fsm import (
-    MAX_SESSIONS,
     MAX_TTL_MS,
     BumpRevision,
     CloseSession,
@@ -45,7 +44,7 @@ from anchor.fsm import (
     write_options_offset,
 )
 from anchor.fsm import Command as AnyCommand
-from anchor.fsm.commands import ANY_TOKEN, write_from_fields
+from anchor.fsm.commands import ANY_TOKEN, MAX_SESSIONS, write_from_fields
 from anchor.fsm.encoding import batches, fast_path
 from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
 from anchor.fsm.encoding.fast_path import read_writes
