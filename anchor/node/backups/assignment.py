@@ -19,13 +19,11 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.node.backups.directory import BackupFile, BackupListing
-    from anchor.node.node import Node
+    from anchor.raft import Raft
     from anchor.transport import Transport
 
 TAKEOVER_SECONDS = 600.0
 """A shorter absence is treated as a restart, and a shorter pause in a backup as slowness."""
-
-_REQUIRED_CHECKS = {"membership", "leader", "caught_up"}
 
 
 class ProgressTracker:
@@ -56,12 +54,15 @@ class BackupAssignment:
 
     def __init__(
         self,
-        node: Node,
+        raft: Raft,
         transport: Transport,
+        is_up_to_date: Callable[[], bool],
         interval_seconds: float,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._node = node
+        """``is_up_to_date`` returns False while this node is partitioned or catching up."""
+        self._raft = raft
+        self._is_up_to_date = is_up_to_date
         self._transport = transport
         self._interval_seconds = interval_seconds
         self._takeover_seconds = min(TAKEOVER_SECONDS, interval_seconds)
@@ -72,7 +73,7 @@ class BackupAssignment:
 
     def is_due(self, listing: BackupListing, now: float) -> bool:
         """Return whether this node should take a backup at Unix time ``now``. Call periodically."""
-        self._is_shared |= listing.is_shared(self._node.raft.id)
+        self._is_shared |= listing.is_shared(self._raft.id)
         idle_seconds, rank = self._progress.idle_seconds(listing), self._rank()
         if rank is None or idle_seconds < (rank - 1) * self._takeover_seconds:
             return False
@@ -86,22 +87,18 @@ class BackupAssignment:
         predecessors = self._count_predecessors()
         return 1 + predecessors if not predecessors or self._is_shared else None
 
-    def _is_up_to_date(self) -> bool:
-        """Return False while this node is partitioned or still catching up after a start."""
-        return all(check.passed for check in self._node.health() if check.name in _REQUIRED_CHECKS)
-
     def _count_predecessors(self) -> int:
         """Count the live voters that precede this node in name order."""
-        raft = self._node.raft
+        raft = self._raft
         return sum(
             map(self._is_alive, (voter for voter in raft.configuration.voters if voter < raft.id))
         )
 
     def _is_alive(self, member_id: str) -> bool:
-        quiet_seconds = self._transport.silent_seconds(member_id)
-        if quiet_seconds is None:
+        silent_seconds = self._transport.silent_seconds(member_id)
+        if silent_seconds is None:
             now = self._clock()
-            quiet_seconds = now - self._unseen_since.setdefault(member_id, now)
+            silent_seconds = now - self._unseen_since.setdefault(member_id, now)
         else:
             self._unseen_since.pop(member_id, None)
-        return quiet_seconds < self._takeover_seconds
+        return silent_seconds < self._takeover_seconds

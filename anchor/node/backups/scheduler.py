@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
     from anchor.node.backups.directory import BackupFile
     from anchor.node.dependencies import NodeDependencies
-    from anchor.node.node import Node
+    from anchor.node.diskspace.monitor import DiskSpaceMonitor
+    from anchor.node.snapshots.snapshots import SnapshotManager
 
 CHECK_SECONDS = 1.0  # interval between checks for a due backup
 LIST_INTERVAL_SECONDS = 60.0  # interval between directory listings
@@ -38,12 +39,21 @@ MAX_CLOCK_SKEW_SECONDS = 600.0  # between nodes that share a directory
 class BackupScheduler:
     """Takes scheduled backups if a directory is configured. Start ``run`` in its own greenlet."""
 
-    def __init__(self, node: Node, deps: NodeDependencies) -> None:
+    def __init__(
+        self,
+        deps: NodeDependencies,
+        snapshots: SnapshotManager,
+        space: DiskSpaceMonitor,
+        is_up_to_date: Callable[[], bool],
+    ) -> None:
         self.options = options = deps.backups
         self.failures = BackupFailures(deps.events, options.directory)
-        self._node = node
+        self._snapshots = snapshots
+        self._space = space
         self._deps = deps
-        self._assignment = BackupAssignment(node, deps.transport, options.interval_seconds)
+        self._assignment = BackupAssignment(
+            deps.raft, deps.transport, is_up_to_date, options.interval_seconds
+        )
         self._launcher = BackupLauncher()
         self._pending_listing: Any = None  # the listing that is running in a native thread
         self._listing = BackupListing()
@@ -55,11 +65,15 @@ class BackupScheduler:
         """The newest finished backup in the last directory listing."""
         return self._listing.newest(time.time())
 
+    @property
+    def _cluster_id(self) -> str:
+        return self._deps.directory.identity.cluster_id
+
     def run(self) -> None:
         """Run the schedule forever. Returns at once if no directory is configured."""
         while self.options.directory is not None:
             gevent.sleep(aligned_timers.until(CHECK_SECONDS))
-            if self._node.cluster_id:
+            if self._cluster_id:
                 self._check()
 
     def _check(self) -> None:
@@ -72,11 +86,11 @@ class BackupScheduler:
             return
         if not self._refresh_listing():  # another node may have taken the backup meanwhile
             return
-        task = self._due_job()
-        if task is None:
+        job = self._due_job()
+        if job is None:
             return
         try:
-            task()
+            job()
         except BackupError as failure:
             self.failures.record_failure(failure.step, str(failure), failure.output)
             self._retry_at = time.monotonic() + min(
@@ -93,7 +107,7 @@ class BackupScheduler:
         if self._assignment.is_due(self._listing, time.time()):
             return self._take_backup
         if newest is not None and newest.command_pending and self.options.command:
-            is_own = newest.node_id == self._node.member_id
+            is_own = newest.node_id == self._deps.raft.id
             return partial(self._run_command, newest) if is_own else None
         return None
 
@@ -101,10 +115,10 @@ class BackupScheduler:
 
     def _refresh_listing(self) -> bool:
         """List the directory; return False if it is unreadable or read-only."""
-        node, directory = self._node, self.options.directory
+        directory = self.options.directory
         assert directory is not None  # noqa: S101 - ``run`` has checked it
         if self._pending_listing is None:
-            call = partial(_list_or_error, directory, node.cluster_id, node.member_id)
+            call = partial(_list_or_error, directory, self._cluster_id, self._deps.raft.id)
             self._pending_listing = gevent.get_hub().threadpool.spawn(call)
         self._pending_listing.wait(LIST_TIMEOUT_SECONDS)
         self._next_listing_at = time.monotonic() + min(
@@ -139,14 +153,14 @@ class BackupScheduler:
 
     def _take_backup(self) -> None:
         """Take a backup, apply retention and run the post-backup command. Raises BackupError."""
-        options, node = self.options, self._node
+        options = self.options
         started_at, now = time.monotonic(), datetime.now(UTC)
         try:
-            held = node.snapshots.take()
+            held = self._snapshots.take()
         except DiskFullError as error:
             raise BackupError("backup", str(error)) from None
         with held:
-            name = backup_name(node.cluster_id, node.member_id, now)
+            name = backup_name(self._cluster_id, self._deps.raft.id, now)
             # After the clock was set back, the new backup can have the name of an old one.
             own_names = (name, marker_name(name))
             expired = [
@@ -159,12 +173,12 @@ class BackupScheduler:
                 options.command,
                 COMMAND_TIMEOUT_SECONDS,
                 state=str(held.snapshot.path / STATE),
-                cluster_id=node.cluster_id,
-                node_id=node.member_id,
+                cluster_id=self._cluster_id,
+                node_id=self._deps.raft.id,
                 created=now.strftime("%Y-%m-%dT%H:%M:%SZ"),
                 version=self._deps.version,
                 data_directory=str(self._deps.directory.path),
-                reserve_bytes=2 * node.space.reserve_bytes,
+                reserve_bytes=2 * self._space.reserve_bytes,
                 leftovers=self._listing.leftovers,
                 expired=tuple(expired),
             )

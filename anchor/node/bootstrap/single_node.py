@@ -36,6 +36,7 @@ from anchor.fsm import ListQuery, list_keys
 from anchor.node.bootstrap.expect import bootstrap_single_node
 from anchor.node.bootstrap.join import adopt_cluster_id
 from anchor.raft import Configuration
+from anchor.replica.errors import WrongCluster
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -120,6 +121,11 @@ class SingleNodeGuard:
             gevent.sleep(POLL_SECONDS)
 
     # ----------------------------------------------------------------- conflict detection
+
+    def check(self) -> None:
+        """Raise WrongCluster while this node must not serve clients."""
+        if self.reason:
+            raise WrongCluster(self.reason)
 
     def check_peers(self, responses: Iterable[Identification]) -> None:
         """Check the peers' ``Identify`` responses for a different cluster id."""

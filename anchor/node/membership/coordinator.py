@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.node.dependencies import NodeDependencies
-    from anchor.node.node import Node
     from anchor.raft import Configuration, Member
     from anchor.transport import AdminResponse, JoinResponse, RemoveResponse
 
@@ -47,8 +46,12 @@ RETRY_SECONDS = 0.02  # poll interval while a change is in progress
 class ChangeCoordinator:
     """Makes a change as leader or forwards it to the leader, and waits until it is committed."""
 
-    def __init__(self, node: Node, deps: NodeDependencies) -> None:
-        self._node = node
+    def __init__(
+        self, deps: NodeDependencies, wake: Callable[[], None], check_cluster: Callable[[], None]
+    ) -> None:
+        """``wake`` makes the node send proposals now. ``check_cluster`` raises WrongCluster."""
+        self.wake = wake
+        self._check_cluster = check_cluster
         self._directory = deps.directory
         self.raft = deps.raft
         self.transport = deps.transport
@@ -71,7 +74,7 @@ class ChangeCoordinator:
         ``forwarded`` is not forwarded again: its sender looks up the leader. Raises a NodeError.
         """
         raft = self.raft
-        self._node.check_cluster()
+        self._check_cluster()
         if not self._directory.identity.cluster_id:
             raise NoLeader(f"{raft.id} is not in a cluster yet")
         while True:
@@ -97,12 +100,8 @@ class ChangeCoordinator:
         """Sleep before a retry, or raise ``error`` with the message if the deadline has passed."""
         if time.monotonic() >= deadline:
             raise error(message)
-        self._node.wake()
+        self.wake()
         gevent.sleep(RETRY_SECONDS)
-
-    def wake(self) -> None:
-        """Wake the node so that it sends new proposals immediately."""
-        self._node.wake()
 
     # ----------------------------------------------------------------- as leader
 

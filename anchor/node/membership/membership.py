@@ -44,28 +44,27 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.node.dependencies import NodeDependencies
-    from anchor.node.node import Node
+    from anchor.node.work_loop import WorkLoop
     from anchor.transport import TargetMember
 
 MAINTENANCE_SECONDS = 0.2
 DIGEST_SECONDS = 1.0
-FORWARDED_TIMEOUT_SHARE = (
-    0.9  # of the forwarding node's timeout, so that the error still reaches it
-)
+# of the forwarding node's timeout, so that the error still reaches it
+FORWARDED_TIMEOUT_SHARE = 0.9
 REMOVED_LINGER_SECONDS = 30.0  # how long the transport keeps sending to a removed member
 
 
 class Membership:
     """Serves membership queries, and delegates each kind of change to its component."""
 
-    def __init__(self, node: Node, deps: NodeDependencies) -> None:
-        self._node = node
+    def __init__(self, loop: WorkLoop, deps: NodeDependencies) -> None:
+        self._loop = loop
         self._raft = deps.raft
         self._transport = deps.transport
         self._directory = deps.directory
         self._events = deps.events
         self.local = deps.local_member
-        self.corruption_check = CorruptionCheck(deps.raft, deps.machine, deps.transport, node.die)
+        self.corruption_check = CorruptionCheck(deps.raft, deps.machine, deps.transport, loop.die)
         self._protocol = ProtocolNegotiator(
             deps.raft, deps.transport, deps.events, deps.max_protocol
         )
@@ -82,7 +81,7 @@ class Membership:
             deps.peers,
         )
         self._election_timeout_seconds = deps.election_timeout_seconds
-        self._coordinator = ChangeCoordinator(node, deps)
+        self._coordinator = ChangeCoordinator(deps, loop.wake, self.single_node.check)
         self.leader_transfer = LeaderTransfer(self._coordinator, deps.election_timeout_seconds)
         coordinator = self._coordinator
         self._remover = MemberRemover(coordinator, self.leader_transfer)
@@ -91,7 +90,7 @@ class Membership:
             coordinator, self._remover, replace_check, lambda: self.cluster_id
         )
         self.addresses = AddressAnnouncer(
-            deps, coordinator, self._adder, self._update_transport, node.die
+            deps, coordinator, self._adder, self._update_transport, loop.die
         )
         self.dead_members = DeadMemberRemover(deps, self._remover, self.addresses.overrides.apply)
         self._joint_change = JointChange(
@@ -381,7 +380,7 @@ class Membership:
         while True:
             gevent.sleep(aligned_timers.until(MAINTENANCE_SECONDS))
             self.single_node.poll()
-            replica = self._node.replica
+            replica = self._loop.replica
             replica.writes.bootstrap_reason = replica.reads.bootstrap_reason = self.bootstrap.reason
             if self._recently_removed:
                 self._update_transport()
@@ -389,9 +388,9 @@ class Membership:
                 continue
             warn_about_lost_entries(self._raft, self._events)
             if self.bootstrap.promote():
-                self._node.wake()
+                self._loop.wake()
             if self._protocol.try_upgrade():
-                self._node.wake()
+                self._loop.wake()
             if time.monotonic() - compared_at >= DIGEST_SECONDS:
                 compared_at = time.monotonic()
                 self.corruption_check.compare(self._raft.configuration.voters)

@@ -5,6 +5,7 @@
 ``metrics.py``         ``GET /metrics``: collects the values
 ``catalog.py``         the name, type, labels and help text of every metric
 ``health.py``          ``GET /readyz``
+``view.py``            the components that these three report on
 ``sd_notify.py``       systemd readiness, status and watchdog
 ``stats.py``           owns the runtime statistics below
 ``requests.py``        counts, latencies and errors of client requests

@@ -9,7 +9,7 @@ from anchor.node.membership.views import role_of
 from anchor.replica.errors import WrongCluster
 
 if TYPE_CHECKING:
-    from anchor.node.node import Node
+    from anchor.node.monitoring.view import NodeView
 
 NOT_READY = "not_ready"
 
@@ -23,12 +23,17 @@ class Check(NamedTuple):
     code: str = NOT_READY  # the error code if the check failed
 
 
-def run_checks(node: Node) -> list[Check]:
+def run_checks(node: NodeView) -> list[Check]:
     """Run all readiness checks."""
     return [_check_membership(node), _check_leader(node), _check_caught_up(node), _check_disk(node)]
 
 
-def _check_membership(node: Node) -> Check:
+def is_up_to_date(checks: list[Check]) -> bool:
+    """Return whether the node is a voter that has a leader and has caught up with it."""
+    return all(check.passed for check in checks if check.name != "disk")
+
+
+def _check_membership(node: NodeView) -> Check:
     role = role_of(node.raft, node.raft.id)
     if role == "removed":
         return Check("membership", False, "this node was removed from its cluster", role)
@@ -43,30 +48,30 @@ def _check_membership(node: Node) -> Check:
     return Check("membership", True, "this node is a voter")
 
 
-def _check_leader(node: Node) -> Check:
+def _check_leader(node: NodeView) -> Check:
     leader_id, term = node.raft.leader_id, node.raft.term
     advice = f"; {node.timeouts.advice}" if node.timeouts.advice else ""
     if leader_id is None:
         reason = node.membership.addresses.reason or "no leader is known here"
         return Check("leader", False, f"{reason}{advice}", "no_leader")
-    if node.vitals.elections.is_flapping:
+    if node.stats.elections.is_flapping:
         reason = f"leadership is unstable: {leader_id} leads term {term} for now"
         return Check("leader", False, f"{reason}{advice}")
     return Check("leader", True, f"{leader_id} leads term {term}{advice}")
 
 
-def _check_caught_up(node: Node) -> Check:
+def _check_caught_up(node: NodeView) -> Check:
     if node.apply_stall.reason:
         return Check("caught_up", False, node.apply_stall.reason)
-    keeps_up, applied = node.vitals.apply_lag.keeps_up, node.applied_index
-    if not keeps_up and not node.vitals.leader_commit_index:
+    keeps_up, applied = node.stats.apply_lag.keeps_up, node.machine.applied_index
+    if not keeps_up and not node.stats.leader_commit_index:
         return Check("caught_up", False, "no leader has reported its commit index yet")
-    newest = max(node.vitals.leader_commit_index, applied)
+    newest = max(node.stats.leader_commit_index, applied)
     reason = f"{applied} of {newest} committed entries are applied"
     return Check("caught_up", keeps_up, reason)
 
 
-def _check_disk(node: Node) -> Check:
+def _check_disk(node: NodeView) -> Check:
     if not node.space.accepts_deletions:
         return Check("disk", False, "the disk is full")
     if node.replica.disk_stalls:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from anchor.node.monitoring.catalog import METRICS, PREFIX, Metric
+from anchor.node.monitoring.health import run_checks
 from anchor.node.monitoring.histograms import Histogram
 from anchor.raft import Role
 from anchor.settings import VERSION
@@ -16,11 +17,8 @@ from anchor.settings import VERSION
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.node.dependencies import NodeDependencies
-    from anchor.node.monitoring.timing import TimedMachine
-    from anchor.node.node import Node
+    from anchor.node.monitoring.view import NodeView
     from anchor.raft import Raft
-    from anchor.storage import RocksLog
     from anchor.transport import Transport
 
 Value: TypeAlias = float | Histogram
@@ -40,20 +38,14 @@ def family(name: str, samples: Value | Mapping[Any, Value]) -> Family:
     )
 
 
-def figures_of(node: Node, deps: NodeDependencies) -> list[Family]:
+def collect_metrics(node: NodeView) -> list[Family]:
     """Read the current value of every node metric, in a few tens of µs."""
-    return [
-        *_consensus(node),
-        *_requests(node, deps.machine),
-        *_members(node, deps.transport),
-        *_disk(node, deps.directory.log),
-        *_snapshots(node),
-        *_backups(node),
-    ]
+    sections = (_consensus, _requests, _members, _disk, _snapshots, _backups)
+    return [values for section in sections for values in section(node)]
 
 
-def _consensus(node: Node) -> Iterator[Family]:
-    raft, elections = node.raft, node.vitals.elections
+def _consensus(node: NodeView) -> Iterator[Family]:
+    raft, elections = node.raft, node.stats.elections
     yield family("server_has_leader", raft.leader_id is not None)
     yield family("server_is_leader", raft.role is Role.LEADER)
     yield family("server_is_learner", raft.is_learner)
@@ -63,13 +55,13 @@ def _consensus(node: Node) -> Iterator[Family]:
     yield family("server_leader_changes_seen_total", elections.leader_changes)
     yield family("server_leaderless_seconds_total", elections.leaderless_seconds)
     yield family("server_proposals_committed_total", raft.commit_index)
-    yield family("server_proposals_applied_total", node.applied_index)
-    yield family("server_ready", {check.name: check.passed for check in node.health()})
+    yield family("server_proposals_applied_total", node.machine.applied_index)
+    yield family("server_ready", {check.name: check.passed for check in run_checks(node)})
     yield family("server_events_total", node.events.counts)
 
 
-def _requests(node: Node, machine: TimedMachine) -> Iterator[Family]:
-    requests = node.vitals.requests
+def _requests(node: NodeView) -> Iterator[Family]:
+    requests, machine = node.stats.requests, node.machine
     yield family("server_proposals_pending", node.replica.writes.waiting)
     yield family("server_proposals_failed_total", requests.failed_writes)
     yield family(
@@ -77,18 +69,18 @@ def _requests(node: Node, machine: TimedMachine) -> Iterator[Family]:
     )
     yield family("server_commit_duration_seconds", machine.commits.durations)
     yield family("server_apply_duration_seconds", machine.durations)
-    yield family("server_hub_lag_seconds", node.vitals.hub_lag)
+    yield family("server_hub_lag_seconds", node.stats.hub_lag)
     yield family(
         "event_loop_stall_max_seconds",
-        {"cpu": node.vitals.stalls.cpu.value, "wall": node.vitals.stalls.wall.value},
+        {"cpu": node.stats.stalls.cpu.value, "wall": node.stats.stalls.wall.value},
     )
-    yield family("server_sessions", node.session_count)
+    yield family("server_sessions", node.machine.session_count)
 
 
-def _members(node: Node, transport: Transport) -> Iterator[Family]:
-    raft = node.raft
+def _members(node: NodeView) -> Iterator[Family]:
+    raft, transport = node.raft, node.transport
     others = sorted(raft.configuration.members.keys() - {raft.id})
-    round_trips = node.vitals.round_trips.durations
+    round_trips = node.stats.round_trips.durations
     silent = {member_id: transport.silent_seconds(member_id) for member_id in others}
     yield family(
         "server_quorum_margin",
@@ -119,9 +111,9 @@ def _quorum_margin(raft: Raft, transport: Transport) -> int:
     return min(len(side & alive) - len(side) // 2 - 1 for side in majorities if side)
 
 
-def _disk(node: Node, log: RocksLog) -> Iterator[Family]:
+def _disk(node: NodeView) -> Iterator[Family]:
     space = node.space
-    yield family("disk_wal_fsync_duration_seconds", node.vitals.syncs.durations)
+    yield family("disk_wal_fsync_duration_seconds", node.stats.syncs.durations)
     yield family("disk_free_bytes", space.free_bytes)
     yield family("disk_reserve_bytes", space.reserve_bytes)
     yield family("disk_full", space.is_full)
@@ -130,15 +122,15 @@ def _disk(node: Node, log: RocksLog) -> Iterator[Family]:
     yield family("mvcc_db_total_size_in_use_in_bytes", space.used_bytes)
     yield family("mvcc_db_total_size_in_bytes", space.table_bytes)
     yield family("mvcc_keys", space.key_count)
-    yield family("mvcc_current_revision", node.revision)
-    yield family("mvcc_compact_revision", node.compacted)
-    yield family("mvcc_history_size_bytes", node.history_bytes())
+    yield family("mvcc_current_revision", node.machine.revision)
+    yield family("mvcc_compact_revision", node.machine.compacted)
+    yield family("mvcc_history_size_bytes", node.machine.history_bytes())
     yield family("mvcc_watchers", node.watches.count)
-    yield family("log_entries", node.raft.last_log_index - node.first_log_index + 1)
-    yield family("log_size_bytes", log.sizes.bytes_after(0))
+    yield family("log_entries", node.raft.last_log_index - node.log.first_index() + 1)
+    yield family("log_size_bytes", node.log.sizes.bytes_after(0))
 
 
-def _snapshots(node: Node) -> Iterator[Family]:
+def _snapshots(node: NodeView) -> Iterator[Family]:
     snapshots = node.snapshots
     newest = snapshots.newest
     yield family("snapshot_save_duration_seconds", snapshots.save_durations)
@@ -146,12 +138,12 @@ def _snapshots(node: Node) -> Iterator[Family]:
     yield family("snapshot_timestamp_seconds", snapshots.taken_at or 0.0)
     yield family("network_snapshot_send_success_total", snapshots.sent)
     yield family("network_snapshot_send_failures_total", snapshots.failed)
-    yield family("network_snapshot_receive_success_total", node.vitals.installed_snapshots)
+    yield family("network_snapshot_receive_success_total", node.stats.installed_snapshots)
 
 
-def _backups(node: Node) -> Iterator[Family]:
+def _backups(node: NodeView) -> Iterator[Family]:
     """Yield the backup metrics, unless scheduled backups are off."""
-    scheduler = node.archivist
+    scheduler = node.backups
     if scheduler.options.directory is None:
         return
     newest, failures = scheduler.newest, scheduler.failures

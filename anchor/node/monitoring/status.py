@@ -10,11 +10,10 @@ from anchor.node.membership.views import role_of
 from anchor.raft import Role
 
 if TYPE_CHECKING:
-    from anchor.node.node import Node
-    from anchor.transport import Transport
+    from anchor.node.monitoring.view import NodeView
 
 
-def build_status(node: Node, transport: Transport, version: str) -> dict[str, object]:
+def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[str, object]:
     """Return the status as a JSON object. ``anchor/manual/monitoring.md`` documents the fields."""
     raft = node.raft
     local = node.membership.local
@@ -24,34 +23,34 @@ def build_status(node: Node, transport: Transport, version: str) -> dict[str, ob
         "term": raft.term,
         "commit_index": raft.commit_index,
         "leader_id": raft.leader_id,
-        "peers": [_peer(node, transport, member_id) for member_id in _other_member_ids(node)],
+        "peers": [_peer(node, member_id) for member_id in _other_member_ids(node)],
         "replication_lag": _replication_lag(node),
         "cluster_id": node.membership.cluster_id,
         # Set if the node seems to belong to another cluster; its member list is then wrong too.
         "wrong_cluster": node.membership.single_node.reason or None,
-        "applied_index": node.applied_index,
+        "applied_index": node.machine.applied_index,
         "last_log_index": raft.last_log_index,
-        "first_log_index": node.first_log_index,
+        "first_log_index": node.log.first_index(),
         **node.snapshots.status(),
         "address": local.address,
         "http_address": local.http_address,
         "http_addr": local.http_address,
-        "digest": node.digest.hex(),
-        "revision": node.revision,
-        "oldest_revision": node.compacted,
-        "sessions": node.session_count,
+        "digest": node.machine.digest.hex(),
+        "revision": node.machine.revision,
+        "oldest_revision": node.machine.compacted,
+        "sessions": node.machine.session_count,
         "disk": node.space.status(),
         "backup": _backup(node),
-        "requests": node.vitals.requests.status(),
+        "requests": node.stats.requests.status(),
         "protocol_version": raft.committed_configuration.protocol_version,
         "version": version,
-        "uptime_seconds": round(node.uptime_seconds, 3),
+        "uptime_seconds": round(uptime_seconds, 3),
     }
 
 
-def _backup(node: Node) -> dict[str, object]:
+def _backup(node: NodeView) -> dict[str, object]:
     """Describe the newest backup in this node's backup directory, and any current failure."""
-    newest, failure = node.archivist.newest, str(node.archivist.failures) or None
+    newest, failure = node.backups.newest, str(node.backups.failures) or None
     if newest is None:
         return {"time": None, "age_seconds": None, "size_bytes": None, "failure": failure}
     return {
@@ -62,19 +61,19 @@ def _backup(node: Node) -> dict[str, object]:
     }
 
 
-def _other_member_ids(node: Node) -> list[str]:
+def _other_member_ids(node: NodeView) -> list[str]:
     return sorted(node.raft.configuration.members.keys() - {node.raft.id})
 
 
-def _peer(node: Node, transport: Transport, member_id: str) -> dict[str, object]:
+def _peer(node: NodeView, member_id: str) -> dict[str, object]:
     member = node.raft.configuration.members[member_id]
     progress = node.raft.progress.get(member_id)
     return {
         "id": member_id,
         "role": role_of(node.raft, member_id),
-        "connected": transport.connected(member_id),
-        "last_contact_ms": _ms(transport.silent_seconds(member_id)),
-        "round_trip_ms": _ms(node.vitals.round_trip_seconds(member_id)),
+        "connected": node.transport.connected(member_id),
+        "last_contact_ms": _ms(node.transport.silent_seconds(member_id)),
+        "round_trip_ms": _ms(node.stats.round_trip_seconds(member_id)),
         # Only the leader knows the other members' progress.
         "match_index": progress.match_index if progress is not None else None,
         "address": member.address,
@@ -86,7 +85,7 @@ def _ms(seconds: float | None) -> float | None:
     return None if seconds is None else round(1000 * seconds, 3)
 
 
-def _replication_lag(node: Node) -> dict[str, int]:
+def _replication_lag(node: NodeView) -> dict[str, int]:
     raft = node.raft
     if raft.role is not Role.LEADER:
         return {}

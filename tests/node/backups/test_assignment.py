@@ -5,15 +5,11 @@ from __future__ import annotations
 from math import inf
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
 
 from anchor.node.backups.assignment import TAKEOVER_SECONDS, BackupAssignment
 from anchor.node.backups.directory import BackupFile, BackupListing
+from anchor.node.monitoring.health import Check, is_up_to_date
 from tests.storage.builders import configuration
-
-if TYPE_CHECKING:
-    from anchor.node.node import Node
-    from anchor.transport import Transport
 
 INTERVAL, NOW = 21_600.0, 1e9
 
@@ -50,20 +46,17 @@ class World:
         return self.due(node_id, *finished)
 
     def _make(self, node_id: str) -> BackupAssignment:
-        checks = ("membership", "leader", "caught_up", "disk")
-        node: Any = SimpleNamespace(
-            raft=SimpleNamespace(id=node_id, configuration=configuration("n1", "n2", "n3")),
-            health=lambda: [
-                SimpleNamespace(name=name, passed=f"{node_id} {name}" not in self.failing)
-                for name in checks
-            ],
-        )
-        transport: Any = SimpleNamespace(
+        def is_ready() -> bool:
+            names = ("membership", "leader", "caught_up", "disk")
+            return is_up_to_date(
+                [Check(n, f"{node_id} {n}" not in self.failing, "") for n in names]
+            )
+
+        raft = SimpleNamespace(id=node_id, configuration=configuration("n1", "n2", "n3"))
+        transport = SimpleNamespace(
             silent_seconds=lambda member_id: self.silent.get(member_id, 0.1)
         )
-        return BackupAssignment(
-            cast("Node", node), cast("Transport", transport), INTERVAL, lambda: self.now
-        )
+        return BackupAssignment(raft, transport, is_ready, INTERVAL, lambda: self.now)
 
 
 def test_first_voter_takes_a_backup_when_the_newest_file_is_old() -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import stat
 import threading
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
 import gevent
 import pytest
 
-from anchor.node.backups import directory as folder
 from anchor.node.backups import launcher, scheduler, subprocess_io
+from anchor.node.backups.directory import list_backups
 from anchor.node.backups.options import BackupOptions
 from anchor.node.backups.scheduler import BackupScheduler
 from tests.node.snapshots.test_snapshots import Member
@@ -21,38 +22,29 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.node.backups.directory import BackupListing
-    from anchor.node.dependencies import NodeDependencies
-    from anchor.node.node import Node
-
-
-class FakeNode:
-    """A single-node cluster, which also stands in for its own dependencies."""
-
-    cluster_id, member_id, version = "c0ffee00", "node1", "1.2.3"
-
-    def __init__(self, member: Member, options: BackupOptions) -> None:
-        self.raft, self.events, self.snapshots = member.raft, member.events, member.snapshots
-        self.directory, self.backups = member.directory, options
-        self.space: Any = self
-        self.transport: Any = None
-        self.reserve_bytes = 0
-
-    def health(self) -> list[Any]:
-        """No check fails."""
-        return []
 
 
 class Harness:
     """A scheduler for a node that has applied 30 entries."""
 
     def __init__(self, member: Member, options: BackupOptions) -> None:
-        self.node = FakeNode(member, options)
+        self.node = member
+        self._deps = SimpleNamespace(
+            raft=member.raft,
+            events=member.events,
+            directory=member.directory,
+            transport=None,
+            backups=options,
+            version="1.2.3",
+        )
         self.directory = cast("Path", options.directory)
         self.restart()
 
     def restart(self) -> None:
         """Create a new scheduler, as after a restart."""
-        self.backups = BackupScheduler(cast("Node", self.node), cast("NodeDependencies", self.node))
+        self.backups = BackupScheduler(
+            self._deps, self.node.snapshots, SimpleNamespace(reserve_bytes=0), lambda: True
+        )
 
     @property
     def messages(self) -> list[str]:
@@ -114,7 +106,7 @@ def test_first_backup_is_immediate_and_a_restart_triggers_no_other(
 
 def test_oldest_backups_beyond_keep_are_deleted(make_harness: Callable[..., Harness]) -> None:
     harness = make_harness(keep=2)
-    old = [f"anchor-c0ffee00-200{year}0101T000000Z-node1.backup" for year in range(3)]
+    old = [f"anchor-c-200{year}0101T000000Z-node1.backup" for year in range(3)]
     for name in old:
         (harness.directory / name).touch()
     harness.run_until(lambda: old[1] not in harness.names)
@@ -146,7 +138,7 @@ def test_hung_directory_is_listed_once_and_used_when_it_responds(
     def list_slowly(*arguments: Any) -> BackupListing:
         calls.append(arguments)
         responds.wait()
-        return folder.list_backups(*arguments)
+        return list_backups(*arguments)
 
     monkeypatch.setattr(scheduler, "LIST_TIMEOUT_SECONDS", 0.01)
     monkeypatch.setattr(scheduler, "list_backups", list_slowly)
@@ -212,7 +204,7 @@ def test_future_dated_backups_do_not_displace_good_ones(
 ) -> None:
     """The node warns about them once."""
     harness = make_harness(keep=3)
-    old = [f"anchor-c0ffee00-{year}0101T000000Z-node1.backup" for year in (2001, 2002, 2998, 2999)]
+    old = [f"anchor-c-{year}0101T000000Z-node1.backup" for year in (2001, 2002, 2998, 2999)]
     for name in old:
         (harness.directory / name).touch()
     harness.run_until(lambda: len(set(old) & set(harness.names)) == 2)

@@ -73,10 +73,8 @@ class Cluster:
             events=Events(),
             remove_dead_after_seconds=0.0,
         )
-        node: Any = SimpleNamespace(
-            wake=lambda: None, die=self.fatal_errors.append, check_cluster=lambda: None
-        )
-        membership = self.at[address] = Membership(node, deps)
+        loop: Any = SimpleNamespace(wake=lambda: None, die=self.fatal_errors.append)
+        membership = self.at[address] = Membership(loop, deps)
         membership.configuration_changed(replica.raft.configuration)
         return membership
 

@@ -89,8 +89,8 @@ def membership_of(world: World, member_id: str) -> Membership:
         remove_dead_after_seconds=0.0,
         max_protocol=NEWEST_PROTOCOL,
     )
-    node = SimpleNamespace(wake=lambda: None, die=print, check_cluster=lambda: None)
-    return Membership(node, deps)  # type: ignore[arg-type]  # see above
+    loop = SimpleNamespace(wake=lambda: None, die=print)
+    return Membership(loop, deps)  # type: ignore[arg-type]  # see above
 
 
 def join_request(address: str = NEW.address, incarnation: int = 0) -> JoinRequest:

@@ -11,7 +11,7 @@ import pytest
 from anchor.node.monitoring.apply_lag import MAX_ROUND_SECONDS, ApplyLag
 from anchor.raft import Configuration, Member, Role
 from anchor.settings import VERSION
-from tests.node.fake_node import FakeNode
+from tests.node.monitoring.fake_node import FakeNode
 
 
 class Clock:
@@ -45,7 +45,7 @@ def test_voter_with_a_leader_and_a_working_disk_is_ready(node: FakeNode) -> None
 def test_learner_joining_or_removed_node_is_not_ready(node: FakeNode) -> None:
     node.become(members(n1="learner", n2="voter"))
     assert node.failed() == [("membership", "not_ready")]
-    assert node.figure("server_is_learner") == {"": True}
+    assert node.metric("server_is_learner") == {"": True}
     node.become(members(n2="voter"))
     assert node.failed() == [("membership", "not_ready")]
     # the configuration has another incarnation
@@ -58,7 +58,7 @@ def test_learner_joining_or_removed_node_is_not_ready(node: FakeNode) -> None:
 
 
 def test_node_in_conflict_with_another_cluster_is_not_ready(node: FakeNode) -> None:
-    node.membership.alone.reason = "n2 expects n1 here"
+    node.membership.single_node.reason = "n2 expects n1 here"
     assert node.failed() == [("membership", "wrong_cluster")]
 
 
@@ -68,7 +68,7 @@ def test_node_without_a_leader_is_not_ready(node: FakeNode) -> None:
 
 
 def test_flapping_leadership_fails_the_check_with_advice(node: FakeNode) -> None:
-    node.vitals.elections = SimpleNamespace(is_flapping=True)  # type: ignore[assignment]
+    node.stats.elections = SimpleNamespace(is_flapping=True)  # type: ignore[assignment]
     node.timeouts.advice = "set it to 3s"
     assert node.failed() == [("leader", "not_ready")]
     (check,) = [check for check in node.health() if not check.passed]
@@ -83,7 +83,7 @@ def test_moved_node_reports_why_it_has_no_leader(node: FakeNode) -> None:
 
 
 def test_node_without_a_leaders_commit_index_is_not_caught_up(node: FakeNode) -> None:
-    stats: Any = node.vitals
+    stats: Any = node.stats
     stats.apply_lag, stats._raft = ApplyLag(), SimpleNamespace(role=Role.FOLLOWER)
     reasons = [check.reason for check in node.health() if not check.passed]
     assert reasons == ["no leader has reported its commit index yet"]
@@ -96,7 +96,7 @@ def test_full_disk_that_accepts_deletions_is_ready(node: FakeNode) -> None:
     assert "the disk is full: only reads and deletions are accepted" in [
         c.reason for c in node.health()
     ]
-    assert node.figure("disk_full") == {"": True}
+    assert node.metric("disk_full") == {"": True}
 
 
 def test_critically_full_or_hung_disk_is_not_ready(node: FakeNode) -> None:
@@ -112,37 +112,37 @@ def test_critically_full_or_hung_disk_is_not_ready(node: FakeNode) -> None:
 
 def test_metrics_report_disk_snapshot_and_identity_values(node: FakeNode) -> None:
     node.space.free_bytes, node.space.reserve_bytes, node.space.quota_bytes = 70, 7, 50
-    assert node.figure("server_quota_exceeded") == {"": False}
+    assert node.metric("server_quota_exceeded") == {"": False}
     node.space.is_over_quota = True
     node.snapshots.failed["n2"] = 3
-    assert node.figure("disk_free_bytes") == {"": 70}
-    assert node.figure("disk_reserve_bytes") == {"": 7}
-    assert node.figure("server_quota_backend_bytes") == {"": 50}
-    assert node.figure("server_quota_exceeded") == {"": True}
-    assert node.figure("network_snapshot_send_failures_total") == {"n2": 3}
-    assert node.figure("server_id") == {"n1": 1}
-    assert node.figure("server_version") == {VERSION: 1}
+    assert node.metric("disk_free_bytes") == {"": 70}
+    assert node.metric("disk_reserve_bytes") == {"": 7}
+    assert node.metric("server_quota_backend_bytes") == {"": 50}
+    assert node.metric("server_quota_exceeded") == {"": True}
+    assert node.metric("network_snapshot_send_failures_total") == {"n2": 3}
+    assert node.metric("server_id") == {"n1": 1}
+    assert node.metric("server_version") == {VERSION: 1}
 
 
 def test_quorum_margin_is_the_smaller_of_both_majorities_and_leader_only(node: FakeNode) -> None:
-    assert node.figure("server_quorum_margin") == {"": 1}
+    assert node.metric("server_quorum_margin") == {"": 1}
     node.world.cut.add("n3")
-    assert node.figure("server_quorum_margin") == {"": 0}
+    assert node.metric("server_quorum_margin") == {"": 0}
     five = members(n1="voter", n2="voter", n3="learner", n4="voter", n5="voter", n6="voter")
     node.become(five)
-    assert node.figure("server_quorum_margin") == {"": 2}
+    assert node.metric("server_quorum_margin") == {"": 2}
     node.become(replace(five, voters_outgoing=frozenset({"n1", "n2", "n3"})))
-    assert node.figure("server_quorum_margin") == {"": 0}
+    assert node.metric("server_quorum_margin") == {"": 0}
     node.become(five, role=Role.FOLLOWER)
-    assert node.figure("server_quorum_margin") == {}
+    assert node.metric("server_quorum_margin") == {}
 
 
 def test_disconnected_member_has_no_round_trip_time(node: FakeNode) -> None:
     """An old value would suggest that it is healthy."""
     node.transport.round_trip_seconds = lambda _: 0.08
-    assert node.vitals.round_trip_seconds("n3") == 0.08
+    assert node.stats.round_trip_seconds("n3") == 0.08
     node.world.cut.add("n3")
-    assert node.vitals.round_trip_seconds("n3") is None
+    assert node.stats.round_trip_seconds("n3") is None
 
 
 # --------------------------------------------------------------------- apply lag

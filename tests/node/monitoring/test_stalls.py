@@ -12,7 +12,7 @@ import pytest
 from anchor.node.monitoring import stalls
 from anchor.node.monitoring.stalls import RecentMaximum, StallMonitor
 from anchor.system.yielding import yield_to_loop
-from tests.node.fake_node import FakeNode
+from tests.node.monitoring.fake_node import FakeNode
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -131,6 +131,6 @@ def test_a_maximum_is_reported_for_one_minute() -> None:
 def test_both_clocks_are_exported() -> None:
     """The alert and the soak test read this metric."""
     node = FakeNode()
-    node.vitals.stalls.cpu.add(0.25)
-    node.vitals.timer_fired(0.5)
-    assert node.figure("event_loop_stall_max_seconds") == {"cpu": 0.25, "wall": 0.5}
+    node.stats.stalls.cpu.add(0.25)
+    node.stats.timer_fired(0.5)
+    assert node.metric("event_loop_stall_max_seconds") == {"cpu": 0.25, "wall": 0.5}

@@ -1,0 +1,102 @@
+"""A ``NodeView`` of fake components around a real replica."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+from anchor.node.backups.failures import BackupFailures
+from anchor.node.backups.options import BackupOptions
+from anchor.node.events import Events
+from anchor.node.monitoring.health import Check, run_checks
+from anchor.node.monitoring.metrics import Family, collect_metrics
+from anchor.node.monitoring.stats import NodeStats
+from anchor.node.monitoring.timing import TimedMachine
+from anchor.storage.log.sizes import LogSizes
+from tests.replica.replicas import DictStore, World
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from anchor.raft import Configuration
+
+
+class FakeNode:
+    """n1, the leader of three members, with a disk that the test controls."""
+
+    def __init__(self) -> None:
+        self.world = World()
+        self.replica = self.world.elect("n1")
+        self.raft: Any = self.replica.raft
+        self.events = Events()
+        self.machine = TimedMachine(DictStore())
+        self.log = SimpleNamespace(first_index=lambda: 1, sizes=LogSizes())
+        self.transport = SimpleNamespace(
+            connected=lambda member_id: member_id not in self.world.cut,
+            silent_seconds=lambda _: 0.1,
+            round_trip_seconds=lambda _: None,
+        )
+        self.stats = NodeStats(self.replica, self.transport, self.events, 1.0)
+        self.apply_stall = SimpleNamespace(reason="")
+        self.timeouts = SimpleNamespace(advice="")
+        self.space = SimpleNamespace(
+            is_full=False,
+            accepts_deletions=True,
+            is_over_quota=False,
+            free_bytes=100,
+            reserve_bytes=10,
+            quota_bytes=0,
+            used_bytes=5,
+            table_bytes=5,
+            key_count=1,
+        )
+        self.snapshots = SimpleNamespace(
+            newest=None, taken_at=None, save_durations=self.machine.durations, sent={}, failed={}
+        )
+        self.watches = SimpleNamespace(count=0)
+        self.backups = SimpleNamespace(
+            options=BackupOptions(Path("backups")),
+            newest=None,
+            failures=BackupFailures(self.events, "backups"),
+        )
+        self.membership = SimpleNamespace(
+            single_node=SimpleNamespace(reason=""),
+            addresses=SimpleNamespace(reason=""),
+            joiner=SimpleNamespace(reason=""),
+            bootstrap=SimpleNamespace(reason=""),
+            dead_members=SimpleNamespace(removed_count=0),
+        )
+        self.stats.sweep()  # records that it has caught up
+
+    def health(self) -> list[Check]:
+        return run_checks(self)
+
+    def failed(self) -> list[tuple[str, str]]:
+        """Return the name and error code of each failed check."""
+        return [(check.name, check.code) for check in self.health() if not check.passed]
+
+    def metrics(self) -> list[Family]:
+        return collect_metrics(self)
+
+    def metric(self, name: str) -> Mapping[str, object]:
+        """Return the samples of one metric, named without its prefix."""
+        return {family.metric.name: family.samples for family in self.metrics()}[f"anchor_{name}"]
+
+    def become(self, configuration: Configuration, **overrides: object) -> None:
+        """Replace the Raft core by a fake that has this configuration."""
+        raft = self.raft
+        defaults = {
+            "id": "n1",
+            "term": 2,
+            "role": raft.role,
+            "leader_id": "n2",
+            "commit_index": raft.commit_index,
+            "last_log_index": raft.last_log_index,
+            "configuration": configuration,
+            "progress": {},
+            "is_in": lambda configuration: "n1" in configuration.members,
+            "is_removed": False,
+            "is_learner": "n1" in configuration.learners,
+        }
+        self.raft = SimpleNamespace(**defaults | overrides)
