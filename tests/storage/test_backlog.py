@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 LARGE = bytes(1 << 20)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("database", ["log", "state"])
 def test_no_call_of_the_event_loop_waits_for_a_hung_sync(tmp_path: Path, database: str) -> None:
     """The binding holds the GIL, so such a call would stop heartbeats and probes."""

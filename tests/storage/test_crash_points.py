@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 EVERY = 29
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("name", "lacks"),
     [*((name, "") for name in SCENARIOS), ("compact", "links"), ("install", "links")],

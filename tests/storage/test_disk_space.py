@@ -139,6 +139,7 @@ def test_full_compaction_fits_after_deletions_when_no_slice_does(
         assert state.table_bytes() < 6 * MIB
 
 
+@pytest.mark.system
 def test_compactions_resume_after_reopening_a_state_that_ran_out_of_space(
     tmp_path: Path,
 ) -> None:

@@ -47,6 +47,7 @@ def files_of_anchor(volume: Path) -> list[Path]:
     return [path for path in volume.rglob("*") if path.name != "lost+found"]
 
 
+@pytest.mark.system
 @as_root
 def test_group_writable_volume_works_with_a_warning_and_private_files(volume: Path) -> None:
     for last_index in (10, 20):
@@ -58,12 +59,14 @@ def test_group_writable_volume_works_with_a_warning_and_private_files(volume: Pa
     assert {path.stat().st_mode & 0o077 for path in files} == {0}
 
 
+@pytest.mark.system
 @as_root
 def test_volume_closed_to_other_users_causes_no_warning(volume: Path) -> None:
     volume.chmod(0o2770)
     assert run_as(USER, GROUP, volume, 10) == []
 
 
+@pytest.mark.system
 @as_root
 def test_files_of_a_previous_user_work_through_group_permissions(volume: Path) -> None:
     """Kubernetes resets the group permissions whenever it mounts a volume."""
@@ -74,6 +77,7 @@ def test_files_of_a_previous_user_work_through_group_permissions(volume: Path) -
         assert len(run_as(ANOTHER, GROUP, volume, last_index)) == 1
 
 
+@pytest.mark.system
 @as_root
 def test_permission_error_names_the_owner(volume: Path) -> None:
     """This happens after a trial start as root, which prints a warning."""
@@ -92,6 +96,7 @@ def test_permission_error_names_the_owner(volume: Path) -> None:
     assert "let its owner root read and write it" in permission_denied_message(denied, volume)
 
 
+@pytest.mark.system
 @as_root
 def test_directory_is_created_below_a_writable_but_unlistable_parent(volume: Path) -> None:
     volume.chmod(0o1733)
@@ -99,6 +104,7 @@ def test_directory_is_created_below_a_writable_but_unlistable_parent(volume: Pat
     assert stat.S_IMODE((volume / "a" / "b").stat().st_mode) == 0o700
 
 
+@pytest.mark.system
 @as_root
 def test_root_cannot_restore_to_a_root_owned_volume_that_a_user_has_used(volume: Path) -> None:
     run_as(USER, GROUP, volume, 10)

@@ -14,6 +14,7 @@ from anchor.system.fsync import sync_file
 from tests.cluster.harness import loop_disk
 from tests.storage.builders import NODE_ID, configuration, opened
 from tests.storage.test_torn_tails import PAGE_BYTES, append, newest_log
+from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -40,6 +41,7 @@ def write_back(path: Path, start: int) -> None:
         assert sync_file_range(file.fileno(), start, 0, WRITE_AND_WAIT) == 0
 
 
+@pytest.mark.system
 def test_synced_entries_survive_when_only_later_unsynced_pages_reach_the_disk(
     disk: loop_disk.Disk,
 ) -> None:
@@ -66,5 +68,5 @@ def test_synced_entries_survive_when_only_later_unsynced_pages_reach_the_disk(
     with opened(path) as directory:
         assert directory.log.entries(2, synced[-1].index, 1 << 30) == synced
         if not has_hole:
-            pytest.skip("this kernel wrote the pages in order")
+            pytest.skip(UNSUPPORTED + "this kernel wrote the pages in order")
         assert any(line.startswith(f"{log}: discarded") for line in directory.warnings)

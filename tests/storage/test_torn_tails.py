@@ -25,6 +25,7 @@ from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.record_file import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.unwritten import SECTOR_BYTES, Tail, find_tails
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
+from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -398,7 +399,7 @@ def test_a_background_sync_is_covered_by_the_mark_and_by_a_receipt(tmp_path: Pat
         append(directory, 10)
         synced = database.counts
         if not directory.log.begin_sync():
-            pytest.skip("the kernel cannot sync in the background here")
+            pytest.skip(UNSUPPORTED + "the kernel cannot sync in the background here")
         append(directory, 10)
         assert directory.log.synced_event is not None
         select.select([directory.log.synced_event], [], [])

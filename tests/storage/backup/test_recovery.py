@@ -347,6 +347,7 @@ def test_failed_sync_fails_the_recovery(tmp_path: Path, monkeypatch: pytest.Monk
         recover(examine(tmp_path / "d"), ALONE, "new")
 
 
+@pytest.mark.system
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can leave files that others cannot use")
 def test_root_cannot_recover_or_restore_another_users_directory(tmp_path: Path) -> None:
     """The node could not open root's files afterwards."""

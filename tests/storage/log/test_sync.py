@@ -7,6 +7,8 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
+import pytest
+
 from anchor.raft import HardState
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.sync_mark import SyncMark
@@ -16,9 +18,8 @@ from tests.storage.builders import entry, opened
 if TYPE_CHECKING:
     from pathlib import Path
 
-    import pytest
 
-
+@pytest.mark.system
 def test_sync_calls_fsync_and_reports_its_failure(tmp_path: Path) -> None:
     faults = {
         "LD_PRELOAD": str(compile_shim("fsync_faults", tmp_path)),
