@@ -147,11 +147,11 @@ def leader_with(**overrides: object) -> Leader:
         "role": Role.LEADER,
         "term": 3,
         "options": Options(),
-        "cluster_speaks": lambda _version: True,
+        "cluster_supports": lambda _version: True,
         "applied_term": 3,
         "clock_ms": 500,
-        "nothing_ends_before_ms": 0,
-        "has_more_to_end": False,
+        "earliest_expiry_ms": 0,
+        "has_more_to_expire": False,
         "has_ttls": False,
         "applied_index": 7,
         "last_log_index": 7,
@@ -180,7 +180,7 @@ def test_expiry_is_due_once_per_second() -> None:
     assert clock.is_due()
     leader.clock_ms = 1000
     assert not clock.is_due()
-    leader.has_more_to_end = True  # leftover expiries do not wait for the next second
+    leader.has_more_to_expire = True  # leftover expiries do not wait for the next second
     assert clock.is_due()
 
 

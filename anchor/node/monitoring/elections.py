@@ -28,7 +28,7 @@ class ElectionTracker:
         self,
         replica: Replica,
         events: Events,
-        quiet_seconds: Callable[[str], float | None],
+        silent_seconds: Callable[[str], float | None],
         election_timeout_seconds: float,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -36,7 +36,7 @@ class ElectionTracker:
         self._replica = replica
         self._raft = replica.raft
         self._events = events
-        self._quiet_seconds = quiet_seconds
+        self._silent_seconds = silent_seconds
         self._election_timeout_seconds = election_timeout_seconds
         self._clock = clock
         self._losses: deque[float] = deque(
@@ -95,7 +95,7 @@ class ElectionTracker:
     def _leader_lost(self, leader_id: str | None) -> None:
         """Start the leaderless period, backdated to the old leader's last message."""
         if self._leaderless_since is None:
-            quiet = None if leader_id is None else self._quiet_seconds(leader_id)
+            quiet = None if leader_id is None else self._silent_seconds(leader_id)
             self._leaderless_since = self._clock() - (quiet or 0.0)
             self._losses.append(self._clock())
 

@@ -46,7 +46,7 @@ class SnapshotInbox:
     def receive(
         self, message: InstallSnapshot, manifest: transport.SnapshotManifest
     ) -> IncomingSnapshot:
-        """Start a transfer, or resume the same one. Raises ``SnapshotRefused``."""
+        """Start a transfer, or resume the same one. Raises SnapshotRejected."""
         parsed = self._parse_manifest(message.snapshot, manifest)
         sink = self._sink
         snapshots = self._directory.snapshots
@@ -150,7 +150,7 @@ class IncomingSnapshot:
         return self._staging.missing_bytes + install_bytes
 
     def write(self, position: SnapshotPosition, content: bytes) -> None:  # noqa: ARG002 - always the next byte
-        """Append the chunk. Raises ``SnapshotRefused`` if it is corrupt or the disk is full."""
+        """Append the chunk. Raises SnapshotRejected if it is corrupt or the disk is full."""
         self._unchecked_bytes += len(content)
         if self._unchecked_bytes >= SPACE_CHECK_BYTES:
             self._unchecked_bytes = 0
@@ -171,7 +171,7 @@ class IncomingSnapshot:
             raise SnapshotRejected(f"the disk has filled up: {free} bytes are free")
 
     def finish(self) -> None:
-        """Publish the snapshot and prepare a state from it. Raises ``SnapshotRefused``."""
+        """Publish the snapshot and prepare a state from it. Raises SnapshotRejected."""
         if self.installation is None:
             try:
                 with self._directory.snapshots.holding(self.manifest.metadata):

@@ -241,7 +241,7 @@ def bootstrap_of(network: Network) -> tuple[ExpectBootstrap, Raft, Disk]:
     disk = Disk(raft)
     deps = SimpleNamespace(
         peers=("anchor:7001",),
-        local=N1,
+        local_member=N1,
         raft=raft,
         directory=disk,
         transport=network,

@@ -50,9 +50,9 @@ def test_each_obstacle_is_logged_once_and_reported_until_the_join_succeeds(
     deps = SimpleNamespace(
         raft=raft,
         transport=peers,
-        directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", forgotten="")),
+        directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", lost_state="")),
         peers=("n1:1", "n2:1", "n4:1"),
-        local=Member("n3", "n3:1", incarnation=33),
+        local_member=Member("n3", "n3:1", incarnation=33),
         join_options=JoinOptions(replace_lost=True),
         events=Events(),
     )

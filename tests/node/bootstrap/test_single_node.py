@@ -45,7 +45,7 @@ class World:
             directory=directory,
             events=self.events,
             machine=self.machine,
-            local=self.local,
+            local_member=self.local,
             peers=peers,
             election_timeout_seconds=1.0,
             max_protocol=NEWEST_PROTOCOL,

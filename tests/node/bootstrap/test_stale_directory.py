@@ -150,7 +150,7 @@ def test_running_node_stops_when_a_returning_peer_proves_it_stale(
             raft=raft,
             transport=others,
             directory=directory,
-            local=Member("n1", "n1:1", incarnation=incarnation),
+            local_member=Member("n1", "n1:1", incarnation=incarnation),
             peers=(),
         )
         monitor = StaleDirectoryMonitor(

@@ -26,7 +26,7 @@ class FakeDisk:
         self.has_stopped_compacting = False
         self.now = 0.0
         self.log: list[str] = []
-        self.space = SimpleNamespace(rejects=True)
+        self.space = SimpleNamespace(rejects_writes=True)
         self.directory = SimpleNamespace(
             slice_bytes=lambda: self.slices_that_fit and ORDINARY.slice_bytes,
             full_compaction_limit_bytes=lambda: self.spare_bytes,
@@ -38,10 +38,10 @@ class FakeDisk:
                 compact=lambda *_: self.compact(),
             ),
         )
-        snapshots = SimpleNamespace(alone=lambda call: call(), reopen_state=self.reopen)
+        snapshots = SimpleNamespace(run_exclusive=lambda call: call(), reopen_state=self.reopen)
         machine = SimpleNamespace(
             flush=lambda: self.log.append("flush"),
-            forgotten=lambda: (self.removed_bytes, (b"h", b"h5")),
+            trimmed_history=lambda: (self.removed_bytes, (b"h", b"h5")),
         )
         self.compactor = StateCompactor(
             cast("DataDirectory", self.directory),
@@ -78,7 +78,7 @@ def test_compaction_is_due_only_after_new_entries_and_a_pause() -> None:
     disk.now += PAUSE_SECONDS
     assert not disk.compactor.is_due(5)
     assert disk.compactor.is_due(6)
-    disk.space.rejects = False
+    disk.space.rejects_writes = False
     assert not disk.compactor.is_due(6)
 
 

@@ -66,7 +66,7 @@ class Cluster:
             transport=FakeTransport(self),
             directory=SimpleNamespace(identity=identity),
             peers=peers,
-            local=local,
+            local_member=local,
             join_options=JoinOptions(),
             election_timeout_seconds=0.05,
             max_protocol=NEWEST_PROTOCOL,

@@ -82,7 +82,7 @@ def membership_of(world: World, member_id: str) -> Membership:
         transport=FakeTransport(world),
         directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", restored=False)),
         peers=(),
-        local=Member(member_id),
+        local_member=Member(member_id),
         join_options=JoinOptions(),
         election_timeout_seconds=1.0,
         events=Events(),

@@ -30,7 +30,7 @@ class FakeNode:
         self.events = Events()
         self.notifications: list[tuple[str, ...]] = []
         manager: Any = SimpleNamespace(
-            tell=lambda *lines: self.notifications.append(lines), watchdog_seconds=3600
+            notify=lambda *lines: self.notifications.append(lines), watchdog_seconds=3600
         )
         node: Any = self
         self.notifying = gevent.spawn(notify_until_stopped, node, manager)

@@ -59,8 +59,9 @@ def test_entries_reported_durable_are_in_the_synced_file(tmp_path: Path) -> None
 
 
 @pytest.mark.system
-@pytest.mark.skipif(bool(unavailable_reason()), reason=str(unavailable_reason()))
 def test_background_sync_survives_a_power_cut_and_fails_after_it(tmp_path: Path) -> None:
+    if reason := unavailable_reason():
+        pytest.skip(reason)
     disk = Disk(tmp_path / "disk", 64, commit_seconds=600)
     try:
         with opened(disk.path / "d"):
