@@ -35,7 +35,7 @@ def has_current_permissions(raft: Raft, machine: StateMachine) -> bool:
 
 
 def check_auth_revision(auth_revision: int, raft: Raft, machine: StateMachine) -> None:
-    """As leader, raise ``Refused`` unless ``auth_revision`` is known to be current."""
+    """As leader, raise RejectedError unless ``auth_revision`` is known to be current."""
     if not has_current_permissions(raft, machine):
         raise RejectedError("this leader has not applied all committed entries yet")
     if auth_revision < machine.access_version:

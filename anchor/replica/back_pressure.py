@@ -50,16 +50,6 @@ class StorageLoad(Protocol):
         """Estimate the size of the value that a write of this key replaces; 0 if it is small."""
 
 
-class NoLoad:
-    """The load of a storage that is never behind, such as one in memory."""
-
-    def backlog(self) -> float:
-        return 0.0
-
-    def replaced_bytes(self, key: bytes) -> int:  # noqa: ARG002 - required by StorageLoad
-        return 0
-
-
 class BackPressure:
     """Decides which writes one member accepts now."""
 

@@ -28,3 +28,6 @@ class ImmediatePolicy:
 
     def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - required by BatchPolicy
         return True
+
+
+IMMEDIATE = ImmediatePolicy()

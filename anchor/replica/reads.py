@@ -13,7 +13,7 @@ from __future__ import annotations
 import heapq
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.replica.batch_policy import ImmediatePolicy
+from anchor.replica.batch_policy import IMMEDIATE
 from anchor.replica.errors import NodeError, NoLeader, RequestTimeout
 
 if TYPE_CHECKING:
@@ -35,15 +35,10 @@ class ReadIndexRequest(NamedTuple):
 class ReadQueue:
     """Batches reads into ReadIndex requests, and releases them once that index is applied."""
 
-    def __init__(
-        self, policy: BatchPolicy | None = None, lease_policy: BatchPolicy | None = None
-    ) -> None:
+    def __init__(self, policy: BatchPolicy = IMMEDIATE, lease: BatchPolicy = IMMEDIATE) -> None:
         self.max_rounds = 1  # requests in flight at once; each kind of read may always have one
         self.bootstrap_reason = ""  # what the bootstrap is waiting for, used in timeout errors
-        self._policies: dict[bool, BatchPolicy] = {
-            False: policy or ImmediatePolicy(),
-            True: lease_policy or ImmediatePolicy(),
-        }
+        self._policies = {False: policy, True: lease}
         self._queued: dict[bool, list[Pending]] = {False: [], True: []}  # by lease
         self._in_flight: dict[int, ReadIndexRequest] = {}
         self._number = 0
@@ -115,10 +110,7 @@ class ReadQueue:
         """Fail the reads whose deadline has passed."""
         if not (self._in_flight or self._confirmed or any(self._queued.values())):
             return
-        waiting: list[list[Pending]] = list(self._queued.values())
-        waiting += [request.waiters for request in self._in_flight.values()]
-        waiting += [waiters for _, _, waiters in self._confirmed]
-        for waiters in waiting:
+        for waiters in self._all_waiters():
             if waiters and waiters[0].deadline <= now:
                 for waiter in waiters:
                     if waiter.deadline <= now:
@@ -126,6 +118,10 @@ class ReadQueue:
                 waiters[:] = [waiter for waiter in waiters if waiter.deadline > now]
         # A request that never gets a response must not block later ones.
         self._in_flight = {n: request for n, request in self._in_flight.items() if request.waiters}
+
+    def _all_waiters(self) -> list[list[Pending]]:
+        in_flight = (request.waiters for request in self._in_flight.values())
+        return [*self._queued.values(), *in_flight, *(entry[2] for entry in self._confirmed)]
 
     def _timeout_error(self, leader_known: Callable[[], bool]) -> NodeError:
         if self.bootstrap_reason and not leader_known():
@@ -136,11 +132,7 @@ class ReadQueue:
 
     def fail_all(self, error: Callable[[str], NodeError], message: str) -> None:
         """Fail all waiting reads with ``error(message)``."""
-        waiting = [
-            *self._queued.values(),
-            *(request.waiters for request in self._in_flight.values()),
-        ]
-        for waiters in [*waiting, *(entry[2] for entry in self._confirmed)]:
+        for waiters in self._all_waiters():
             for waiter in waiters:
                 waiter.resolve(error(message))
             waiters.clear()

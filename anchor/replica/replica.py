@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections import deque
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import Compact, batch_takes_space, takes_space
@@ -29,8 +30,8 @@ from anchor.replica.auth_revision import (
     stamp_auth_revision,
 )
 from anchor.replica.auto_compaction import AutoCompactor
-from anchor.replica.back_pressure import BackPressure, NoLoad
-from anchor.replica.batch_policy import ImmediatePolicy
+from anchor.replica.back_pressure import BackPressure
+from anchor.replica.batch_policy import IMMEDIATE
 from anchor.replica.errors import DiskFull, PermissionsChanged
 from anchor.replica.leader_clock import LeaderClock
 from anchor.replica.reads import ReadQueue
@@ -42,15 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import StateMachine
-    from anchor.raft import (
-        Configuration,
-        Entry,
-        HardState,
-        Message,
-        Proposed,
-        Raft,
-        Ready,
-    )
+    from anchor.raft import Configuration, Entry, HardState, Message, Proposed, Raft, Ready
     from anchor.replica.back_pressure import StorageLoad
     from anchor.replica.batch_policy import BatchPolicy
     from anchor.replica.errors import NodeError
@@ -67,7 +60,6 @@ MAX_HELD_READYS = 4096
 HUNG_ELECTION_TIMEOUTS = 5
 
 KEEP_ALL_HISTORY = Compact()
-NO_LOAD = NoLoad()
 
 # One round of writes at a time, so that writes queued meanwhile share the next messages and fsync.
 # With 64 clients, two rounds were no faster and sent more messages. See ``set_max_rounds``.
@@ -75,7 +67,7 @@ ROUNDS_IN_FLIGHT = 1
 
 
 class Log(Protocol):
-    """The write side of a member's log. :mod:`anchor.storage` has two implementations."""
+    """The write side of a member's log. The core reads it directly."""
 
     def append(self, entries: Sequence[Entry], hard_state: HardState | None = None) -> None:
         """Write without syncing, replacing any entries from the first new index on."""
@@ -125,13 +117,9 @@ class Replica:
         origin: int,
         tick_ms: float,
         wall_clock: Callable[[], float],
-        policies: tuple[BatchPolicy, BatchPolicy, BatchPolicy] = (
-            ImmediatePolicy(),
-            ImmediatePolicy(),
-            ImmediatePolicy(),
-        ),
+        policies: tuple[BatchPolicy, BatchPolicy, BatchPolicy] = (IMMEDIATE,) * 3,
         history: Compact = KEEP_ALL_HISTORY,
-        load: StorageLoad = NO_LOAD,
+        load: StorageLoad,
     ) -> None:
         """``policies`` batch writes, reads and lease reads. ``history`` holds the retention limits.
 
@@ -274,10 +262,7 @@ class Replica:
             self.reads.add(waiter, lease=lease)
 
     def lease_covers_now(self) -> bool:
-        """Return whether a lease read may be served now.
-
-        Call ``tick`` for all elapsed time first.
-        """
+        """Return whether a lease read may be served now. ``tick`` must be up to date."""
         raft = self.raft
         return (
             raft.role is Role.LEADER
@@ -307,7 +292,7 @@ class Replica:
     def propose_for(
         self, member_id: str, batches: Sequence[bytes], auth_revision: int = 0
     ) -> Proposed:
-        """Propose another node's batches, all or none. Raises ``Refused``.
+        """Propose another node's batches, all or none. Raises RejectedError.
 
         ``auth_revision`` is the version of the access records under which that node authorized
         them.
@@ -344,7 +329,9 @@ class Replica:
         adds data, only such writes fail, and the others are retried.
         """
         if isinstance(error, PermissionsChanged):
-            self._reauthorize(batches)
+            self.writes.rejected(batches)
+            self.writes.abandon(batches, "the leader and permissions have changed")
+            self.writes.reauthorize_queued()
             return
         has_values = any(takes_space(command) for batch in batches for command in batch.commands)
         self.writes.rejected(batches)
@@ -355,11 +342,6 @@ class Replica:
                 lambda command: error if takes_space(command) or not has_values else None
             )
         self._retry_after_tick = True
-
-    def _reauthorize(self, batches: Sequence[Batch]) -> None:
-        self.writes.rejected(batches)
-        self.writes.abandon(batches)
-        self.writes.reauthorize_queued()
 
     def read_confirmed(self, number: int, index: int) -> None:
         """Handle the leader's response to ``forward_read``."""
@@ -523,7 +505,7 @@ class Replica:
                 self._host.forward_writes(leader_id, batches)
         for request in self.reads.take_due(leader):
             if is_leader:
-                self._request_read_index(self._local_read_callback(request.number))
+                self._request_read_index(partial(self._on_local_read_index, request.number))
             else:
                 self._host.forward_read(leader_id, request.number, lease=request.lease)
 
@@ -542,7 +524,7 @@ class Replica:
             self.writes_rejected(batches)
 
     def _append(self, payloads: Sequence[bytes]) -> Proposed:
-        """Propose the payloads; on a full disk, only if none adds data. Raises ``Refused``."""
+        """Propose the payloads; on a full disk, only if none adds data. Raises RejectedError."""
         payloads = self._with_suffixes(payloads)
         try:
             return self.raft.propose(payloads)
@@ -568,15 +550,12 @@ class Replica:
         else:
             self._read_handlers[self._read_contexts] = callback
 
-    def _local_read_callback(self, number: int) -> Callable[[int | None], None]:
-        def callback(index: int | None) -> None:
-            if index is None:
-                self.read_aborted(number)
-            else:
-                self.read_confirmed(number, index)
-
-        return callback
+    def _on_local_read_index(self, number: int, index: int | None) -> None:
+        if index is None:
+            self.read_aborted(number)
+        else:
+            self.read_confirmed(number, index)
 
     def _on_read_index(self, context: object, index: int | None) -> None:
-        assert isinstance(context, int)  # noqa: S101 - narrows the type; contexts come from the counter
+        assert isinstance(context, int)  # noqa: S101 - narrows the type
         self._read_handlers.pop(context)(index)

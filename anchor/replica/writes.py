@@ -34,17 +34,12 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import CloseSession, encode_batch, encode_command
-from anchor.replica.batch_policy import ImmediatePolicy
-from anchor.replica.errors import (
-    CommitUnknown,
-    NodeError,
-    NoLeader,
-    Overloaded,
-    PermissionsChanged,
-)
+from anchor.replica.batch_policy import IMMEDIATE
+from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, Overloaded, PermissionsChanged
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Sequence
@@ -75,10 +70,7 @@ _EXPIRED = _Expired()
 
 
 class _EveryKey(set[bytes]):
-    """A set that contains every key, so that no other write joins the batch."""
-
-    def __contains__(self, key: object) -> bool:
-        return True
+    """A set that overlaps with every other, so that no other write joins the batch."""
 
     def isdisjoint(self, _others: Iterable[object]) -> bool:
         return False
@@ -102,53 +94,26 @@ BULK_SHARE = 7 / 8
 """Bulk writes may fill this share of the queue. The rest is reserved for small writes."""
 
 
+@dataclass(slots=True, eq=False)
 class Batch:
     """The commands of one log entry, with their waiters."""
 
-    __slots__ = (
-        "auth_revision",
-        "commands",
-        "has_single_waiter",
-        "in_doubt",
-        "is_bulk",
-        "keys",
-        "number",
-        "payload",
-        "replaced_bytes",
-        "round",
-        "sent_to",
-        "since",
-        "size_bytes",
-        "waiters",
-        "was_in_doubt",
-    )
-
-    def __init__(self, *, is_bulk: bool = False) -> None:
-        self.is_bulk = is_bulk
-        self.replaced_bytes = 0  # an estimate of the large values that its commands replace
-        self.commands: list[bytes] = []
-        self.keys: set[bytes] = set()
-        self.waiters: list[Pending] = []
-        self.size_bytes = 0
-        self.has_single_waiter = False  # a single waiter stands for all commands
-        self.number = 0
-        self.payload = b""
-        self.auth_revision = 0  # see auth_revision.py; 0 until the batch is first sent
-        self.round = 0
-        self.since: float | None = None  # when ``expire`` first saw it queued, or in flight
-        self.sent_to: Hashable = None
-        # Sent to a leader that may have proposed it, so its outcome is unknown until it is applied.
-        self.in_doubt = False
-        self.was_in_doubt = False  # the value of ``in_doubt`` before the last send
-
-    @classmethod
-    def with_single_waiter(cls, commands: list[bytes], waiter: Pending) -> Batch:
-        """Create a closed batch with a single waiter."""
-        batch = cls(is_bulk=max(map(len, commands), default=0) >= BULK_BYTES)
-        batch.commands, batch.keys, batch.waiters = commands, _EVERY_KEY, [waiter]
-        batch.size_bytes = sum(map(len, commands))
-        batch.has_single_waiter = True
-        return batch
+    is_bulk: bool = False
+    commands: list[bytes] = field(default_factory=list)
+    keys: set[bytes] = field(default_factory=set)
+    waiters: list[Pending] = field(default_factory=list)
+    size_bytes: int = 0
+    replaced_bytes: int = 0  # an estimate of the large values that its commands replace
+    has_single_waiter: bool = False  # one waiter stands for all commands
+    auth_revision: int = 0  # see auth_revision.py; 0 until the batch is first sent
+    number: int = 0
+    payload: bytes = b""
+    round: int = 0
+    since: float | None = None  # when ``expire`` first saw it queued, or in flight
+    sent_to: Hashable = None
+    # Sent to a leader that may have proposed it, so its outcome is unknown until it is applied.
+    in_doubt: bool = False
+    was_in_doubt: bool = False  # the value of ``in_doubt`` before the last send
 
     @property
     def is_range_transaction(self) -> bool:
@@ -211,7 +176,7 @@ class WriteQueue:
         max_batch_bytes: int = 512 << 10,
         max_rounds: int = 2,
         max_waiting_bytes: int = 96 << 20,
-        policy: BatchPolicy | None = None,
+        policy: BatchPolicy = IMMEDIATE,
         replaced_bytes: Callable[[bytes], int] = lambda _: 0,
     ) -> None:
         """``replaced_bytes`` estimates the size of the value that a write of a key replaces."""
@@ -221,7 +186,7 @@ class WriteQueue:
         self._max_batch_bytes = max_batch_bytes
         self.max_rounds = max_rounds
         self._max_waiting_bytes = max_waiting_bytes
-        self._policy = policy or ImmediatePolicy()
+        self._policy = policy
         self._small, self._bulk = _Lane(), _Lane()
         self._queued_bytes = 0
         self._in_flight: dict[int, Batch] = {}  # by number, in increasing order
@@ -275,8 +240,10 @@ class WriteQueue:
         Two writes of one key in the batch share an index; the caller must separate them if that
         matters.
         """
-        batch = Batch.with_single_waiter(commands, waiter)
-        self._reserve(batch.size_bytes, is_bulk=batch.is_bulk)
+        sizes = [*map(len, commands)]
+        is_bulk = max(sizes, default=0) >= BULK_BYTES
+        self._reserve(sum(sizes), is_bulk=is_bulk)
+        batch = Batch(is_bulk, commands, _EVERY_KEY, [waiter], sum(sizes), has_single_waiter=True)
         self._lane_of(batch).append(batch)
 
     def _batch_for(
@@ -318,12 +285,8 @@ class WriteQueue:
             self._sent_to = leader
         if self._small and self._has_capacity(self._small) and self._may_begin():
             to_send.extend(self._new_round(self._small))
-        if (
-            with_bulk
-            and self._bulk
-            and self._has_capacity(self._bulk)
-            and (to_send or self._may_begin())
-        ):
+        has_bulk = with_bulk and self._bulk and self._has_capacity(self._bulk)
+        if has_bulk and (to_send or self._may_begin()):
             to_send.extend(self._new_round(self._bulk))
         for batch in to_send:
             batch.sent_to = leader
@@ -407,14 +370,13 @@ class WriteQueue:
         changed = PermissionsChanged("permissions have changed meanwhile; nothing was written")
         self.reject_queued(lambda _: changed)
 
-    def abandon(self, batches: Sequence[Batch]) -> None:
+    def abandon(self, batches: Sequence[Batch], cause: str) -> None:
         """Fail those batches with CommitUnknown that are in doubt and cannot be sent again."""
         for batch in batches:
             if self._in_flight.pop(batch.number, None) is not None:
                 self._leave_round(batch)
-                message = "the leader and permissions have changed; the write's outcome is unknown"
                 for waiter in batch.waiters:
-                    waiter.resolve(CommitUnknown(message))
+                    waiter.resolve(CommitUnknown(f"{cause}; the write's outcome is unknown"))
 
     def connection_lost(self) -> None:
         """Mark all batches in flight for resending, because the leader connection was lost."""
@@ -445,13 +407,8 @@ class WriteQueue:
 
     def snapshot_installed(self, last_number: int) -> None:
         """Fail the batches up to this number, whose outcome an installed snapshot has hidden."""
-        for batch in [b for b in self._in_flight.values() if b.number <= last_number]:
-            del self._in_flight[batch.number]
-            self._leave_round(batch)
-            for waiter in batch.waiters:
-                waiter.resolve(
-                    CommitUnknown("this node installed a snapshot; the write's outcome is unknown")
-                )
+        covered = [batch for batch in self._in_flight.values() if batch.number <= last_number]
+        self.abandon(covered, "this node installed a snapshot")
         self.connection_lost()
 
     def _leave_round(self, batch: Batch) -> None:
@@ -466,11 +423,9 @@ class WriteQueue:
 
     def _requeue(self, batch: Batch) -> None:
         # Its number cannot be reused. Its order among the other batches was never guaranteed.
-        fresh = Batch(is_bulk=batch.is_bulk)
-        fresh.commands, fresh.waiters = batch.commands, batch.waiters
-        fresh.keys, fresh.replaced_bytes = batch.keys, batch.replaced_bytes
-        fresh.size_bytes, fresh.has_single_waiter = batch.size_bytes, batch.has_single_waiter
-        fresh.auth_revision = batch.auth_revision
+        fresh = Batch(batch.is_bulk, batch.commands, batch.keys, batch.waiters, batch.size_bytes)
+        fresh.replaced_bytes, fresh.auth_revision = batch.replaced_bytes, batch.auth_revision
+        fresh.has_single_waiter = batch.has_single_waiter
         self._lane_of(fresh).appendleft(fresh)
         self._queued_bytes += fresh.size_bytes
 

@@ -73,29 +73,6 @@ the start, read or scrub that finds it:
   repair (:mod:`~anchor.storage.inspection`).
 - Every open checks the identity and format, that the log has no gaps, that the hard state is not
   older than the log, and that the state matches the log.
-
-Modules
-=======
-
-=====================  =============================================================================
-``directory.py``       opens the data directory, and switches to an installed snapshot
-``directory_lock.py``  locks it for one process
-``network_volume.py``  locks it for one host, where file locks do not work across hosts
-``ownership.py``       its owner and file permissions
-``formats.py``         raises the directory format when a protocol needs that
-``inspection.py``      checks ``raft.db`` for damage before RocksDB can attempt a repair
-``torn_tails.py``      discards the unsynced writes that a power cut left incomplete
-``scrub.py``           periodically reads all data to find corruption
-``disk_space.py``      free space, the reserve and the ballast
-``hard_links.py``      links table files, or copies them where there are no hard links
-``rocks.py``           RocksDB options and helpers
-``errors.py``          the storage errors
-``log/``               the Raft log and hard state
-``state/``             the state machine's database
-``snapshots/``         snapshot directories
-``backup/``            backup, restore and recovery from quorum loss
-``rocksdb_files/``     parses RocksDB's own files
-=====================  =============================================================================
 """
 
 from __future__ import annotations
@@ -111,10 +88,8 @@ from anchor.storage.errors import (
     UnsupportedFormatError,
     translate_os,
 )
-from anchor.storage.log.memory_log import MemoryLog
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import Identity
-from anchor.storage.scrub import Scrub
 from anchor.storage.snapshots.manifest import (
     SNAPSHOT_FORMAT,
     TABLE_SUFFIX,
@@ -136,10 +111,8 @@ __all__ = [
     "Identity",
     "Installation",
     "LockedError",
-    "MemoryLog",
     "RocksLog",
     "RocksState",
-    "Scrub",
     "Snapshot",
     "SnapshotManifest",
     "SnapshotStaging",

@@ -59,9 +59,9 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.node.membership.probe import probe
 from anchor.raft import Configuration, Member
 from anchor.settings import join_address, split_address
-from anchor.transport import TransportError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -71,7 +71,6 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("anchor.membership")
 
-RPC_TIMEOUT_SECONDS = 1.0
 LOG_DELAY_SECONDS = 5.0  # nodes that are started together are up within this time
 PERSIST_POLL_SECONDS = 0.01  # poll interval while entry 1 is being synced
 JOINED_POLL_SECONDS = 0.02
@@ -232,16 +231,7 @@ class ExpectBootstrap:
     ) -> dict[str, Identification | None]:
         """Send ``Identify`` to all addresses; keep one address family's responses per peer name."""
         addresses = {each for families in resolved for family in families for each in family}
-        calls = {each: gevent.spawn(self._identify, each) for each in sorted(addresses)}
-        gevent.joinall(list(calls.values()))
-        responses = {address: greenlet.get() for address, greenlet in calls.items()}
-        return select_address_family(resolved, responses)
-
-    def _identify(self, address: str) -> Identification | None:
-        try:
-            return self._deps.transport.identify(address, RPC_TIMEOUT_SECONDS)
-        except TransportError:
-            return None
+        return select_address_family(resolved, probe(self._deps.transport, sorted(addresses)))
 
 
 def bootstrap_single_node(deps: NodeDependencies, detail: str) -> None:

@@ -32,20 +32,19 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.node.membership.probe import probe
 from anchor.raft import Configuration
 from anchor.system import aligned_timers
-from anchor.transport import TransportError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
-    from anchor.node.events import Events
-    from anchor.raft import Member, Raft
-    from anchor.transport import Identification, Transport
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.raft import Member
+    from anchor.transport import Identification
 
 
 POLL_SECONDS = 0.2
-RPC_TIMEOUT_SECONDS = 1.0
 LEADERLESS_TIMEOUTS = 3.0  # election timeouts without a leader before the first check
 MAX_PAUSE_SECONDS = 10.0
 MAX_HOPS = 4  # rounds of following the members named in responses
@@ -69,23 +68,14 @@ class ConfigurationReport:
 class RemovalCheck:
     """Checks whether this node was removed while it was down, and logs a removal once."""
 
-    def __init__(  # noqa: PLR0913, PLR0917 - one argument per dependency
-        self,
-        raft: Raft,
-        transport: Transport,
-        local: Member,
-        cluster_id: Callable[[], str],
-        election_timeout_seconds: float,
-        events: Events,
-        peers: Sequence[str] = (),
-    ) -> None:
-        self._raft = raft
-        self._transport = transport
-        self._local = local
-        self._cluster_id = cluster_id
-        self._events = events
-        self._peers = peers  # the members' addresses may have changed while it was down
-        self._delay_seconds = LEADERLESS_TIMEOUTS * election_timeout_seconds
+    def __init__(self, deps: NodeDependencies) -> None:
+        self._raft = deps.raft
+        self._transport = deps.transport
+        self._local = deps.local_member
+        self._directory = deps.directory
+        self._events = deps.events
+        self._peers = deps.peers  # the members' addresses may have changed while it was down
+        self._delay_seconds = LEADERLESS_TIMEOUTS * deps.election_timeout_seconds
 
     def run(self) -> None:
         """Run the check for the lifetime of the node."""
@@ -136,23 +126,15 @@ class RemovalCheck:
         reports: list[ConfigurationReport] = []
         known = self._peer_addresses()
         for _ in range(MAX_HOPS):
-            calls = [gevent.spawn(self._query, address) for address in sorted(known - queried)]
+            responses = probe(self._transport, sorted(known - queried))
             queried |= known
-            gevent.joinall(calls)
-            new_reports = [greenlet.value for greenlet in calls if greenlet.value is not None]
-            reports += new_reports
-            for report in new_reports:
-                known |= {member.address for member in report.configuration.members.values()}
+            for response in filter(None, responses.values()):
+                if report := parse_report(response, self._directory.identity.cluster_id):
+                    reports.append(report)
+                    known |= {member.address for member in report.configuration.members.values()}
             if known <= queried:
                 break
         return reports
-
-    def _query(self, address: str) -> ConfigurationReport | None:
-        try:
-            identity = self._transport.identify(address, RPC_TIMEOUT_SECONDS)
-        except TransportError:
-            return None
-        return parse_report(identity, self._cluster_id())
 
 
 def parse_report(identity: Identification, cluster_id: str) -> ConfigurationReport | None:

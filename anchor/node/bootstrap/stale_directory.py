@@ -30,24 +30,23 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.node.membership.probe import RPC_TIMEOUT_SECONDS, try_identify
 from anchor.storage import StorageError
 from anchor.storage.backup.recovery import latest_configuration
-from anchor.transport import Identification, TransportError
+from anchor.transport import Identification
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.events import Events
+    from anchor.node.membership.probe import Identify
     from anchor.raft import Configuration, Raft
     from anchor.settings import Settings
     from anchor.storage import DataDirectory
 
-    Identify = Callable[[str, float], Identification]  # arguments: address, timeout in seconds
-
 FIRST_PAUSE_SECONDS = 0.5
 MAX_PAUSE_SECONDS = 10.0
-RPC_TIMEOUT_SECONDS = 1.0
 MAX_STARTUP_WAIT_SECONDS = 3.0  # longest start-up delay for unreachable peers, even on slow links
 
 
@@ -147,14 +146,7 @@ def identify_all(
     identify: Identify, addresses: Iterable[str], seconds: float
 ) -> list[Identification]:
     """Send ``Identify`` to all addresses concurrently; return the responses that arrive in time."""
-
-    def identify_one(address: str) -> Identification | None:
-        try:
-            return identify(address, seconds)
-        except TransportError:
-            return None
-
-    calls = [gevent.spawn(identify_one, address) for address in addresses]
+    calls = [gevent.spawn(try_identify, identify, address, seconds) for address in addresses]
     gevent.joinall(calls, timeout=seconds)
     gevent.killall(calls)
     return [call.value for call in calls if isinstance(call.value, Identification)]

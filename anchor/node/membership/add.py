@@ -29,6 +29,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.node.membership.coordinator import call_leader
+from anchor.node.membership.probe import try_identify
 from anchor.node.membership.protocol_version import check_joiner_protocol
 from anchor.raft import Member
 from anchor.replica.errors import INCARNATION_CONFLICT, UNREACHABLE, WRONG_NODE, MembershipError
@@ -199,11 +200,9 @@ class MemberAdder:
         """Reject an operator's add request if the member now runs on another data directory."""
         if member.id == self._raft.id or self._transport.connected(member.id):
             return
-        try:
-            identity = self._transport.identify(member.address, IDENTIFY_TIMEOUT_SECONDS)
-        except TransportError:
-            return  # a member that is down remains a member
-        if identity.member_id == member.id and member.incarnation not in {0, identity.incarnation}:
+        # A member that is down remains a member.
+        peer = try_identify(self._transport.identify, member.address, IDENTIFY_TIMEOUT_SECONDS)
+        if peer and peer.member_id == member.id and member.incarnation not in {0, peer.incarnation}:
             raise wiped_member_error(member)
 
     def _check_old_is_gone(self, request: JoinRequest, deadline: float) -> None:
@@ -217,11 +216,8 @@ class MemberAdder:
             self._replace_check.check(old.id, deadline)
 
     def _check_stopped(self, old: Member) -> None:
-        try:
-            identity = self._transport.identify(old.address, IDENTIFY_TIMEOUT_SECONDS)
-        except TransportError:
-            return
-        if (identity.member_id, identity.incarnation) == (old.id, old.incarnation):
+        peer = try_identify(self._transport.identify, old.address, IDENTIFY_TIMEOUT_SECONDS)
+        if peer and (peer.member_id, peer.incarnation) == (old.id, old.incarnation):
             raise MembershipError(
                 f"{old.id} is still running at {old.address}: stop it before replacing it",
                 INCARNATION_CONFLICT,

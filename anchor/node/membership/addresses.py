@@ -37,6 +37,7 @@ import gevent
 from anchor.node.bootstrap.expect import resolve_peer
 from anchor.node.bootstrap.stale_directory import duplicate_member_message
 from anchor.node.membership.coordinator import call_leader
+from anchor.node.membership.probe import try_identify
 from anchor.raft import Role
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
@@ -58,11 +59,10 @@ if TYPE_CHECKING:
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.membership.add import MemberAdder
     from anchor.node.membership.coordinator import ChangeCoordinator
+    from anchor.node.membership.probe import Identify
     from anchor.raft import Configuration, Member
-    from anchor.transport import Identification
 
 RPC_TIMEOUT_SECONDS = 5.0
-IDENTIFY_TIMEOUT_SECONDS = 1.0
 PAUSE_SECONDS = (0.2, 10.0)
 LEADERLESS_TIMEOUTS = 3.0  # election timeouts without a leader before announcing anyway
 WARN_AFTER_SECONDS = 3.0  # members that moved together need a moment to find each other
@@ -295,13 +295,9 @@ class AddressAnnouncer:
         self._coordinator.commit_change(with_address, has_address, deadline)
 
 
-def check_not_duplicate(
-    identify: Callable[[str, float], Identification], known: Member, address: str
-) -> None:
+def check_not_duplicate(identify: Identify, known: Member, address: str) -> None:
     """Raise MembershipError if the member is also running at its old address."""
-    try:
-        identity = identify(known.address, IDENTIFY_TIMEOUT_SECONDS)
-    except TransportError:
+    if (identity := try_identify(identify, known.address)) is None:
         return
     is_same_disk = (identity.member_id, identity.incarnation) == (known.id, known.incarnation)
     if is_same_disk and identity.address != address:  # otherwise one process has two addresses

@@ -134,7 +134,9 @@ class DeadMemberRemover:
         configuration = raft.configuration
         others = [m for i, m in sorted(configuration.members.items()) if i != raft.id]
         needs_probe = not all(map(self._had_recent_contact, others))
-        responses = probe_members(self._transport, map(self._locate, others if needs_probe else ()))
+        responses = probe_members(
+            self._transport, [*map(self._locate, others)] if needs_probe else []
+        )
         if raft.term != term or raft.role is not Role.LEADER:
             return
         self._silence.update(term, self._clock(), others, self._last_contacts(others, responses))

@@ -71,19 +71,10 @@ class Membership:
         self.joiner = Joiner(deps)
         self.bootstrap = BootstrapState(deps, self.joiner)
         self.single_node = SingleNodeGuard(deps)
-        self.removal_check = RemovalCheck(
-            deps.raft,
-            deps.transport,
-            deps.local_member,
-            lambda: self.cluster_id,
-            deps.election_timeout_seconds,
-            deps.events,
-            deps.peers,
-        )
+        self.removal_check = RemovalCheck(deps)
         self._election_timeout_seconds = deps.election_timeout_seconds
-        self._coordinator = ChangeCoordinator(deps, loop.wake, self.single_node.check)
-        self.leader_transfer = LeaderTransfer(self._coordinator, deps.election_timeout_seconds)
-        coordinator = self._coordinator
+        coordinator = self._coordinator = ChangeCoordinator(deps, loop.wake, self.single_node.check)
+        self.leader_transfer = LeaderTransfer(coordinator, deps.election_timeout_seconds)
         self._remover = MemberRemover(coordinator, self.leader_transfer)
         replace_check = AutoReplaceCheck(coordinator, deps.election_timeout_seconds)
         self._adder = MemberAdder(

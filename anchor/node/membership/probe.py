@@ -1,4 +1,4 @@
-"""Checks which members are reachable right now. A recent message does not prove that."""
+"""Checks which nodes are reachable right now. A recent message does not prove that."""
 
 from __future__ import annotations
 
@@ -9,31 +9,40 @@ import gevent
 from anchor.transport import TransportError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from anchor.raft import Member
     from anchor.transport import Identification, Transport
 
+    Identify = Callable[[str, float], Identification]  # arguments: address, timeout in seconds
+
 RPC_TIMEOUT_SECONDS = 1.0
 
 
-def probe_members(transport: Transport, members: Iterable[Member]) -> dict[str, Identification]:
-    """Send ``Identify`` to all members concurrently; return matching responses by id.
+def try_identify(
+    identify: Identify, address: str, timeout_seconds: float = RPC_TIMEOUT_SECONDS
+) -> Identification | None:
+    """Send ``Identify`` to the address; return None if there is no response."""
+    try:
+        return identify(address, timeout_seconds)
+    except TransportError:
+        return None
 
-    A response matches if it has the member's configured id and incarnation.
-    """
 
-    def probe(member: Member) -> Identification | None:
-        try:
-            identity = transport.identify(member.address, RPC_TIMEOUT_SECONDS)
-        except TransportError:
-            return None
-        matches = identity.member_id == member.id and member.incarnation in {
-            0,
-            identity.incarnation,
-        }
-        return identity if matches else None
-
-    calls = {member.id: gevent.spawn(probe, member) for member in members}
+def probe(transport: Transport, addresses: Iterable[str]) -> dict[str, Identification | None]:
+    """Call ``try_identify`` for all addresses concurrently; return the results by address."""
+    calls = {to: gevent.spawn(try_identify, transport.identify, to) for to in addresses}
     gevent.joinall(list(calls.values()))
-    return {i: call.value for i, call in calls.items() if call.value is not None}
+    return {address: call.value for address, call in calls.items()}
+
+
+def probe_members(transport: Transport, members: Sequence[Member]) -> dict[str, Identification]:
+    """Return, by id, the responses that have the member's configured id and incarnation."""
+    responses = probe(transport, {member.address for member in members})
+    return {
+        member.id: response
+        for member in members
+        if (response := responses[member.address]) is not None
+        and response.member_id == member.id
+        and member.incarnation in {0, response.incarnation}
+    }

@@ -18,24 +18,21 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-import gevent
-
+from anchor.node.membership.probe import probe_members
 from anchor.raft import RejectedError
 from anchor.replica.errors import UNSUPPORTED_PROTOCOL, MembershipError
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.transport import TransportError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.events import Events
-    from anchor.raft import Configuration, Member, Raft
+    from anchor.raft import Configuration, Raft
     from anchor.transport import Identification, Transport
 
 _log = logging.getLogger("anchor.membership")
 
 POLL_SECONDS = 2.0
-RPC_TIMEOUT_SECONDS = 1.0
 
 
 class ProtocolNegotiator:
@@ -86,12 +83,11 @@ class ProtocolNegotiator:
         if self._clock() - self._polled_at < POLL_SECONDS:
             return False
         self._polled_at = self._clock()
-        calls = [
-            gevent.spawn(self._query_version, member)
-            for member in self._other_members(configuration)
-        ]
-        gevent.joinall(calls)
-        newest = min([self.newest, *(greenlet.get() for greenlet in calls)])
+        others = [member for i, member in configuration.members.items() if i != self._raft.id]
+        responses = probe_members(self._transport, others).values()
+        if len(responses) < len(others):
+            return False  # an unreachable member may run an old version
+        newest = min([self.newest, *(response.newest_protocol for response in responses)])
         # The configuration may have changed during the RPCs.
         if newest <= configuration.protocol_version or self._raft.configuration != configuration:
             return False
@@ -101,21 +97,6 @@ class ProtocolNegotiator:
             return False
         _log.info("cluster protocol upgraded to version %d", newest)
         return True
-
-    def _other_members(self, configuration: Configuration) -> list[Member]:
-        members = configuration.members
-        return [members[i] for i in sorted(members.keys() - {self._raft.id})]
-
-    def _query_version(self, member: Member) -> int:
-        try:
-            identity = self._transport.identify(member.address, RPC_TIMEOUT_SECONDS)
-        except TransportError:
-            return 0  # an unreachable member may run an old version
-        matches = identity.member_id == member.id and member.incarnation in {
-            0,
-            identity.incarnation,
-        }
-        return identity.newest_protocol if matches else 0
 
 
 def check_joiner_protocol(identity: Identification, configuration: Configuration) -> None:

@@ -1,11 +1,5 @@
 """Large reads: responses that are produced in chunks, within a node-wide memory budget.
 
-================  ==============================================================================
-``context.py``    what one request holds while it reads, and the budgets that limit all of them
-``snapshot.py``   reads key ranges at a revision from a consistent view of the state
-``stream.py``     turns the sections of a response into chunks, at the speed of the client
-================  ==============================================================================
-
 Theory of operation
 ===================
 

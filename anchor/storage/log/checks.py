@@ -1,4 +1,4 @@
-"""Argument checks shared by the on-disk and the in-memory log."""
+"""Checks the arguments of log operations."""
 
 from __future__ import annotations
 

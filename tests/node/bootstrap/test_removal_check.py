@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import replace
+from types import SimpleNamespace
 
 import gevent
 import pytest
@@ -183,7 +184,16 @@ class FakeRaft:
 
 def check_of(raft: FakeRaft, nodes: dict[str, Identification]) -> RemovalCheck:
     """Return the check of n3, with a very short election timeout."""
-    return RemovalCheck(raft, Network(nodes), N3, lambda: "c", 0.001, Events())  # type: ignore[arg-type]
+    deps = SimpleNamespace(
+        raft=raft,
+        transport=Network(nodes),
+        local_member=N3,
+        directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c")),
+        events=Events(),
+        peers=(),
+        election_timeout_seconds=0.001,
+    )
+    return RemovalCheck(deps)
 
 
 def identification(member_id: str, configuration: Configuration) -> Identification:
