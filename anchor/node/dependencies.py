@@ -15,7 +15,6 @@ NO_BACKUPS = BackupOptions()
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.node.bootstrap.join import JoinOptions
     from anchor.node.events import Events
     from anchor.node.monitoring.timing import TimedMachine
     from anchor.node.snapshots.compaction import Thresholds
@@ -23,6 +22,16 @@ if TYPE_CHECKING:
     from anchor.raft import Member, Raft
     from anchor.storage import DataDirectory
     from anchor.transport import Transport
+
+
+@dataclass(frozen=True, slots=True)
+class JoinOptions:
+    """How a node without data enters a cluster."""
+
+    learner: bool = False  # stay a non-voting member permanently
+    replace: bool = False  # replace the member with the same id, whose disk is lost
+    bootstrap_expect: int = 0  # bootstrap together with this many nodes; 0 only joins
+    replace_lost: bool = False  # like ``replace``, but only if no data can be lost
 
 
 @dataclass(frozen=True, slots=True)

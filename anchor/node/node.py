@@ -1,10 +1,10 @@
-"""A node: wires the components together and prefix their background tasks.
+"""A node: wires the components together and runs their background tasks.
 
 The greenlets
 =============
 
 ===============  ================================================================================
-work loop        prefix the replica whenever there is work (``work_loop.py``)
+work loop        runs the replica whenever there is work (``work_loop.py``)
 persist          waits for each sync of the log, then sends the messages that depend on it
 tick             turns the clock into Raft ticks, and fails requests whose deadline has passed
 scrub            slowly reads all files, to find corruption before the data is needed
@@ -39,11 +39,12 @@ from anchor.node.log_sync import LogSyncer
 from anchor.node.membership.membership import Membership
 from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.monitoring.apply_stall import ApplyStall
-from anchor.node.monitoring.health import Check, run_checks
-from anchor.node.monitoring.metrics import Family, figures_of
+from anchor.node.monitoring.health import Check, is_up_to_date, run_checks
+from anchor.node.monitoring.metrics import Family, collect_metrics
 from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.status import build_status
 from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
+from anchor.node.monitoring.view import NodeView
 from anchor.node.reads.queries import Queries
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.pipeline import RequestPipeline
@@ -55,7 +56,7 @@ from anchor.node.watch.leader_loss import LeaderLossGuard
 from anchor.node.work_loop import WorkLoop
 from anchor.raft import InstallSnapshot, InvalidMessage
 from anchor.replica.batch_policy import ImmediatePolicy
-from anchor.replica.errors import Stopping, WrongCluster
+from anchor.replica.errors import Stopping
 from anchor.replica.leader_clock import SESSIONS_PROTOCOL
 from anchor.replica.replica import Replica
 from anchor.settings import HISTORY_PROTOCOL
@@ -121,12 +122,11 @@ class Node(Queries):
             self.replica, signal, dependencies.tick_seconds, self._after_work, self._on_fatal
         )
         super().__init__(loop, dependencies)
-        self.wake, self.die = loop.wake, loop.die
         self._wan_pipelining = WanPipelining(self.replica, dependencies.transport, policies)
         self.forwarding = Forwarding(
             self.replica, dependencies.transport, lambda: self.space.needs_cleanup
         )
-        self.membership = Membership(self, dependencies)
+        self.membership = Membership(loop, dependencies)
         self._log_syncer = LogSyncer(dependencies.directory.log.sync, dependencies.directory.log)
         self.snapshots = SnapshotManager(
             dependencies.directory,
@@ -189,7 +189,25 @@ class Node(Queries):
             dependencies.events,
             round(dependencies.election_timeout_seconds * 1000),
         )
-        self.archivist = BackupScheduler(self, dependencies)
+        self.archivist = BackupScheduler(
+            dependencies, self.snapshots, self.space, lambda: is_up_to_date(self.health())
+        )
+        self._view = NodeView(
+            self.raft,
+            self.replica,
+            machine,
+            dependencies.directory.log,
+            dependencies.transport,
+            self.events,
+            self.membership,
+            self.vitals,
+            self.space,
+            self.snapshots,
+            self.watches,
+            self.archivist,
+            self.apply_stall,
+            self.timeouts,
+        )
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a client request: see :mod:`anchor.node.requests`."""
@@ -227,7 +245,7 @@ class Node(Queries):
         prefix, raft = f"running version {self._dependencies.version}", self.raft
         if not raft.last_log_index:
             return f"{prefix} with an empty log"
-        entries = f"{self.first_log_index} to {raft.last_log_index}"
+        entries = f"{self._dependencies.directory.log.first_index()} to {raft.last_log_index}"
         return f"{prefix}, in term {raft.term}, with entries {entries}"
 
     def stop(self, grace_seconds: float = 3.0) -> None:
@@ -339,11 +357,6 @@ class Node(Queries):
 
     # ----------------------------------------------------------------- state
 
-    def check_cluster(self) -> None:
-        """Raise WrongCluster if this node belongs to a different cluster than it should."""
-        if reason := self.membership.single_node.reason:
-            raise WrongCluster(reason)
-
     @property
     def applied_index(self) -> int:
         """The index of the last applied log entry."""
@@ -397,32 +410,17 @@ class Node(Queries):
     def term(self) -> int:
         return self.raft.term
 
-    @property
-    def first_log_index(self) -> int:
-        """The first entry the log still holds."""
-        return self._dependencies.directory.log.first_index()
-
-    @property
-    def digest(self) -> bytes:
-        """The state machine's running digest, at ``applied_index``."""
-        return self._machine.digest
-
     def status(self) -> dict[str, object]:
         """A JSON-ready object: see :mod:`anchor.node.monitoring.status`."""
-        return build_status(self, self._transport, self._dependencies.version)
+        return build_status(self._view, self._dependencies.version, self.loop.uptime_seconds)
 
     def health(self) -> list[Check]:
         """The readiness checks: see :mod:`anchor.node.monitoring.health`."""
-        return run_checks(self)
+        return run_checks(self._view)
 
     def figures(self) -> list[Family]:
         """The metrics: see :mod:`anchor.node.monitoring.metrics`."""
-        return figures_of(self, self._dependencies)
-
-    @property
-    def uptime_seconds(self) -> float:
-        """How long this node has been running."""
-        return self.loop.uptime_seconds
+        return collect_metrics(self._view)
 
     # ----------------------------------------------------------------- replica.ReplicaHost
 

@@ -15,8 +15,7 @@ from anchor.fsm import Compact
 from anchor.node.backups.options import BackupOptions
 from anchor.node.bootstrap import stale_directory
 from anchor.node.bootstrap.expect import cluster_id_of
-from anchor.node.bootstrap.join import JoinOptions
-from anchor.node.dependencies import NodeDependencies
+from anchor.node.dependencies import JoinOptions, NodeDependencies
 from anchor.node.events import Events
 from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.monitoring.timing import TimedMachine

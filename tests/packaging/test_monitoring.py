@@ -15,7 +15,7 @@ from anchor.api.app import create_app
 from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.security.credentials import Credentials
 from tests.api.fakes import FakeStore
-from tests.node.fake_node import FakeNode
+from tests.node.monitoring.fake_node import FakeNode
 from tests.packaging.conftest import ROOT
 from tests.prometheus import promtool
 from tests.security.pki import create_pki, files_in
@@ -60,7 +60,7 @@ def series(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
     node, store = FakeNode(), FakeStore()
     files = files_in(create_pki(tmp_path_factory.mktemp("secure"), "n1") / "n1")
     certificate = CertificateMonitor(Credentials(files, "n1"), store.events)
-    metrics = [*node.figures(), *certificate.metrics()]
+    metrics = [*node.metrics(), *certificate.metrics()]
     store.figures = lambda: metrics  # type: ignore[method-assign]  # use a real node's metrics
     text = TestClient(create_app(store)).simulate_get("/metrics", headers={"Host": "h"}).text
     suffixes = {"counter": ["_total"], "histogram": ["_bucket", "_count", "_sum"]}

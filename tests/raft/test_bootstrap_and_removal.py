@@ -17,9 +17,9 @@ from anchor.raft import (
     Raft,
     Role,
 )
-from anchor.storage import MemoryLog
 from tests.raft.harness import Cluster, configuration
 from tests.raft.messages import append_entries
+from tests.storage.log.memory_log import MemoryLog
 
 
 def fresh(member_id: str = "n1") -> Raft:

@@ -14,7 +14,7 @@ from anchor.raft import (
     Options,
     Raft,
 )
-from anchor.storage import MemoryLog
+from tests.storage.log.memory_log import MemoryLog
 
 
 def configuration(*members: Member, learners: frozenset[str] = frozenset()) -> Configuration:

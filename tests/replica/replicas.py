@@ -23,8 +23,8 @@ from anchor.replica.auth_revision import StaleAuthRevisionError, oldest_auth_rev
 from anchor.replica.errors import DiskFull, NodeError, PermissionsChanged
 from anchor.replica.replica import Replica
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import MemoryLog
 from tests.replica.test_writes import Client
+from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

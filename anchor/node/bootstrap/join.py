@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import random
 import time
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import gevent
@@ -22,16 +21,6 @@ BACKOFF_SECONDS = (0.1, 2.0)
 DISCOVERY_INTERVAL_SECONDS = (0.02, 0.2)  # the interval is reset when the view changes
 WARN_AFTER_SECONDS = 2.0
 RPC_TIMEOUT_SECONDS = 5.0
-
-
-@dataclass(frozen=True, slots=True)
-class JoinOptions:
-    """How a node without data enters a cluster."""
-
-    learner: bool = False  # stay a non-voting member permanently
-    replace: bool = False  # replace the member with the same id, whose disk is lost
-    bootstrap_expect: int = 0  # bootstrap together with this many nodes; 0 only joins
-    replace_lost: bool = False  # like ``replace``, but only if no data can be lost
 
 
 class Joiner:

@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.fsm import KeyRange, StateMachine
-    from anchor.node.reads.context import ReadContext
 
 MAX_UNSCANNED_BYTES = 2 << 20
 """Once a request has read this many bytes, its further reads need a scan slot."""
@@ -27,6 +26,12 @@ class View(Protocol):
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]: ...
 
     def close(self) -> None: ...
+
+
+class ReadCounter(Protocol):
+    """Counts the bytes that one request has read without a snapshot."""
+
+    read_bytes: int
 
 
 def is_single_key(key_range: KeyRange) -> bool:
@@ -46,7 +51,7 @@ def common_prefix(key_range: KeyRange) -> bytes:
 
 
 def read_at_once(
-    machine: StateMachine, key_range: KeyRange, revision: int, context: ReadContext
+    machine: StateMachine, key_range: KeyRange, revision: int, context: ReadCounter
 ) -> list[tuple[bytes, bytes]] | None:
     """Read a range in one short step, or return None if it needs a scan. Raises Compacted."""
     if not machine.can_read(revision):

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 
     from anchor.node.events import Events
     from anchor.node.snapshots.snapshots import SnapshotManager
+    from anchor.node.work_loop import WorkLoop
     from anchor.raft import InstallSnapshot, Raft
     from anchor.storage import Snapshot
     from anchor.transport import Transport
@@ -66,15 +67,10 @@ class SenderHost(Protocol):
 
     raft: Raft
     events: Events
-
-    def wake(self) -> None:
-        """Process the Raft core's new output soon."""
+    loop: WorkLoop
 
     def is_busy(self) -> bool:
         """Return whether client writes are pending."""
-
-    def die(self, message: str) -> None:
-        """Stop the node because of an unrecoverable error."""
 
 
 class _ObsoleteError(Exception):
@@ -118,7 +114,7 @@ class SnapshotSender:
                     self._failures.pop(recipient, None)
                     self._retain_log_for_catch_up(message)
         except Exception as error:  # noqa: BLE001 - fatal, as in every greenlet of the node
-            self._host.die(f"{error}" or type(error).__name__)
+            self._host.loop.die(f"{error}" or type(error).__name__)
         finally:
             del self._greenlets[recipient]
             self._snapshots.release_log(recipient)
@@ -151,7 +147,7 @@ class SnapshotSender:
             gevent.sleep(pause)
         if self._is_current(message):
             self._raft.snapshot_sent(message.recipient, success)
-            self._host.wake()
+            self._host.loop.wake()
         return success
 
     def _is_current(self, message: InstallSnapshot) -> bool:

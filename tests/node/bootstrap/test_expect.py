@@ -20,13 +20,14 @@ from anchor.node.bootstrap.expect import (
     resolve_peer,
     select_address_family,
 )
-from anchor.node.bootstrap.join import JoinOptions
+from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
 from anchor.node.startup import _resume_bootstrap
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import DataDirectory, MemoryLog
+from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
+from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.node.bootstrap.initial_voters import BootstrapState
-from anchor.node.bootstrap.join import JoinOptions
+from anchor.node.dependencies import JoinOptions
 from anchor.raft import Member, NotReady, Raft
 from anchor.storage import DataDirectory
 from tests.raft.harness import Cluster

@@ -17,8 +17,9 @@ from anchor.node.events import Events
 from anchor.node.monitoring.timing import TimedMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import DataDirectory, MemoryLog
+from anchor.storage import DataDirectory
 from anchor.transport import Claim, Identification
+from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import gevent
 import pytest
 
-from anchor.node.bootstrap.join import JoinOptions
+from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
 from anchor.node.membership import addresses
 from anchor.node.membership.addresses import AddressOverrides

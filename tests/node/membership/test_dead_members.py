@@ -18,10 +18,10 @@ from anchor.node.membership.dead_members import (
     no_member_ever_left,
 )
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
-from anchor.storage import MemoryLog
 from anchor.transport import Identification, Unreachable
 from tests.node.membership.test_membership import membership_of, run_during
 from tests.replica.replicas import IDS, World
+from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
     from anchor.node.dependencies import NodeDependencies

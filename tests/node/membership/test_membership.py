@@ -11,14 +11,13 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.bootstrap.join import JoinOptions
+from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
 from anchor.node.membership.membership import Membership
 from anchor.node.membership.views import role_of
 from anchor.raft import Configuration, Member, Options, Raft, Role
 from anchor.replica.errors import MembershipError, NoLeader, RequestTimeout
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import MemoryLog
 from anchor.transport import (
     AdminRequest,
     AdminResponse,
@@ -29,6 +28,7 @@ from anchor.transport import (
     Unreachable,
 )
 from tests.replica.replicas import IDS, World
+from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

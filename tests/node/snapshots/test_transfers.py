@@ -124,6 +124,7 @@ class Leader:
         self.transport = FakeTransport()
         self.deaths: list[str] = []
         self.wakes = 0
+        self.loop = self
         self.events = Events()
         self.snapshots = SnapshotManager(
             directory,

@@ -35,6 +35,7 @@ from anchor.replica.errors import NodeError, Removed
 from anchor.replica.replica import KEEP_ALL_HISTORY, Replica
 from anchor.settings import HISTORY_PROTOCOL
 from tests.raft.invariants import require
+from tests.replica.replicas import Load
 from tests.simulation.world.disk import Disk
 from tests.simulation.world.identity import CLUSTER_ID, Identity
 from tests.simulation.world.machine import Machine
@@ -183,6 +184,7 @@ class Node(Machine):
             wall_clock=lambda: STARTED_AT_SECONDS + self._agenda.now_ms / 1000,
             policies=(writes, reads, lease_reads),
             history=self.history,
+            load=Load(),
         )
         transport = cast("Transport", self)
         self._distance = WanPipelining(self.replica, transport, (writes, reads, lease_reads))

@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.raft import Compacted, Entry, EntryKind, HardState, LogStorage, Unavailable
-from anchor.storage import MemoryLog, RocksLog
 from tests.storage.builders import entries, entry, opened, snapshot
+from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
+
+    from anchor.storage import RocksLog
 
 ALL = 1 << 30
 
