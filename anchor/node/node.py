@@ -90,11 +90,11 @@ class Fatal(Protocol):
 class Node(Queries):
     """One running member of a cluster. Clients' reads and writes enter through ``submit``."""
 
-    def __init__(self, dependencies: NodeDependencies, fatal: Fatal) -> None:
-        self._dependencies = dependencies
+    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:
+        self._deps = deps
         self._fatal = fatal
-        self._transport = dependencies.transport
-        self.raft = dependencies.raft
+        self._transport = deps.transport
+        self.raft = deps.raft
         signal = Signal()
         timer = Timer(QUIET_SECONDS, signal.set)
         policies = (
@@ -103,73 +103,67 @@ class Node(Queries):
             IntervalPolicy(ImmediatePolicy(), timer.set),
         )
         self.replica = Replica(
-            dependencies.raft,
-            dependencies.directory.log,
-            dependencies.machine,
+            deps.raft,
+            deps.directory.log,
+            deps.machine,
             self,
-            origin=dependencies.origin,
-            tick_ms=dependencies.tick_seconds * 1000,
+            origin=deps.origin,
+            tick_ms=deps.tick_seconds * 1000,
             wall_clock=time.time,
             policies=(
                 IdleFlushPolicy(policies[0], signal.set),
                 IdleFlushPolicy(policies[1], signal.set),
                 policies[2],
             ),
-            history=dependencies.history,
-            load=DirectoryLoad(dependencies.directory),
+            history=deps.history,
+            load=DirectoryLoad(deps.directory),
         )
-        loop = WorkLoop(
-            self.replica, signal, dependencies.tick_seconds, self._after_work, self._on_fatal
-        )
-        super().__init__(loop, dependencies)
-        self._wan_pipelining = WanPipelining(self.replica, dependencies.transport, policies)
-        self.forwarding = Forwarding(
-            self.replica, dependencies.transport, lambda: self.space.needs_cleanup
-        )
-        self.membership = Membership(loop, dependencies)
-        self._log_syncer = LogSyncer(dependencies.directory.log.sync, dependencies.directory.log)
+        loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._after_work, self._on_fatal)
+        super().__init__(loop, deps)
+        self._wan_pipelining = WanPipelining(self.replica, deps.transport, policies)
+        self.forwarding = Forwarding(self.replica, deps.transport, lambda: self.space.needs_cleanup)
+        self.membership = Membership(loop, deps)
+        self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
         self.snapshots = SnapshotManager(
-            dependencies.directory,
-            dependencies.raft,
-            dependencies.thresholds,
-            dependencies.events,
+            deps.directory,
+            deps.raft,
+            deps.thresholds,
+            deps.events,
             die=loop.die_of,
         )
-        self.snapshots.before_taking = dependencies.machine.flush
-        self.watches = WatchHub(dependencies.machine)
-        self.access_records = dependencies.machine
+        self.snapshots.before_taking = deps.machine.flush
+        self.watches = WatchHub(deps.machine)
+        self.access_records = deps.machine
         self.when_rights_change: list[Callable[[], None]] = []
-        self._access_version = dependencies.machine.access_version
-        self._leader_loss = LeaderLossGuard(
-            self.watches, dependencies.raft, dependencies.election_timeout_seconds
-        )
+        self._access_version = deps.machine.access_version
+        self._leader_loss = LeaderLossGuard(self.watches, deps.raft, deps.election_timeout_seconds)
         self.apply_stall = ApplyStall(
-            self.replica, dependencies.election_timeout_seconds, self._stall_changed
+            self.replica, deps.election_timeout_seconds, self._stall_changed
         )
         self._disk_space = DiskSpaceManager(
-            dependencies,
+            deps,
             self.replica.writes,
             self.snapshots,
             self.membership.leader_transfer,
             partial(gevent.spawn, loop.guard),
         )
         self.space = self._disk_space.space
-        dependencies.receptions.run_exclusive = self.snapshots.run_exclusive
+        deps.receptions.run_exclusive = self.snapshots.run_exclusive
         self._snapshot_sender = SnapshotSender(
-            dependencies.transport, self.snapshots, self, dependencies.snapshot_rate
+            deps.transport, self.snapshots, self, deps.snapshot_rate
         )
         self._next_sweep = 0.0
         self._greenlets: list[gevent.Greenlet[..., None]] = []
-        self.events = dependencies.events
+        self.events = deps.events
         self.vitals = NodeStats(
             self.replica,
-            dependencies.transport,
-            dependencies.events,
-            dependencies.election_timeout_seconds,
+            deps.transport,
+            deps.events,
+            deps.election_timeout_seconds,
         )
         self._pipeline = RequestPipeline(
             loop,
-            dependencies,
+            deps,
             space=self.space,
             cluster_check=self.membership.single_node,
             apply_stall=self.apply_stall,
@@ -177,27 +171,27 @@ class Node(Queries):
             metrics=self.vitals.requests,
         )
         # The store's local lookups are those of the state machine.
-        machine = dependencies.machine
+        machine = deps.machine
         self.remembers, self.get_as_of = machine.can_read, machine.get_as_of
         self.deleted_before, self.get_first = machine.last_deletion, machine.get_first
         self.history_bytes, self.replaced_at = machine.history_bytes, machine.replaced_at
         self.session, self.sessions = machine.session, machine.sessions
-        self.election_timeout_seconds = dependencies.election_timeout_seconds
+        self.election_timeout_seconds = deps.election_timeout_seconds
         self.timeouts = TimeoutAdvisor(
-            dependencies.raft,
-            dependencies.transport,
-            dependencies.events,
-            round(dependencies.election_timeout_seconds * 1000),
+            deps.raft,
+            deps.transport,
+            deps.events,
+            round(deps.election_timeout_seconds * 1000),
         )
         self.archivist = BackupScheduler(
-            dependencies, self.snapshots, self.space, lambda: is_up_to_date(self.health())
+            deps, self.snapshots, self.space, lambda: is_up_to_date(self.health())
         )
         self._view = NodeView(
             self.raft,
             self.replica,
             machine,
-            dependencies.directory.log,
-            dependencies.transport,
+            deps.directory.log,
+            deps.transport,
             self.events,
             self.membership,
             self.vitals,
@@ -225,7 +219,7 @@ class Node(Queries):
         membership = self.membership
         tasks = [self.loop.run, self._persist, self._tick, self._scrub, self.snapshots.run]
         stale_check = StaleDirectoryMonitor(
-            self._dependencies, self.loop.die, membership.single_node.check_peers
+            self._deps, self.loop.die, membership.single_node.check_peers
         )
         tasks += [
             membership.run_maintenance,
@@ -238,14 +232,14 @@ class Node(Queries):
         ]
         self._greenlets = [gevent.spawn(self.loop.guard, task) for task in tasks]
         self.vitals.stalls.start()
-        self.events.emit("node", self._start_message(), version=self._dependencies.version)
+        self.events.emit("node", self._start_message(), version=self._deps.version)
         self.loop.wake()
 
     def _start_message(self) -> str:
-        prefix, raft = f"running version {self._dependencies.version}", self.raft
+        prefix, raft = f"running version {self._deps.version}", self.raft
         if not raft.last_log_index:
             return f"{prefix} with an empty log"
-        entries = f"{self._dependencies.directory.log.first_index()} to {raft.last_log_index}"
+        entries = f"{self._deps.directory.log.first_index()} to {raft.last_log_index}"
         return f"{prefix}, in term {raft.term}, with entries {entries}"
 
     def stop(self, grace_seconds: float = 3.0) -> None:
@@ -265,11 +259,11 @@ class Node(Queries):
         self._transport.stop(0.3)
         self._close_readers(timeout_seconds=0.5)
         with suppress(gevent.Timeout), gevent.Timeout(1):
-            self._dependencies.receptions.discard()
+            self._deps.receptions.discard()
         if self.snapshots.stop(timeout_seconds=2.0) and self._log_syncer.stop(timeout_seconds=1.0):
             with suppress(StorageError):  # the next start replays the log
                 self._machine.flush()
-            self._dependencies.directory.close()
+            self._deps.directory.close()
         else:
             _log.warning("disk I/O timed out during shutdown; exiting without closing the database")
 
@@ -312,9 +306,7 @@ class Node(Queries):
     def _tick(self) -> None:
         loop = self.loop
         while not loop.is_dead:
-            election_seconds = (
-                max(1, self.raft.ticks_until_election) * self._dependencies.tick_seconds
-            )
+            election_seconds = max(1, self.raft.ticks_until_election) * self._deps.tick_seconds
             pause_seconds = min(aligned_timers.until(loop.heartbeat_seconds), election_seconds)
             due = time.monotonic() + pause_seconds
             gevent.sleep(pause_seconds)
@@ -351,7 +343,7 @@ class Node(Queries):
         again_at = 0.0
         while True:
             gevent.sleep(aligned_timers.until(SCRUB_SECONDS))
-            self._dependencies.receptions.discard_if_overtaken(self.raft.last_applied)
+            self._deps.receptions.discard_if_overtaken(self.raft.last_applied)
             if time.monotonic() >= again_at and self.snapshots.scrub():
                 again_at = time.monotonic() + SCRUB_PAUSE_SECONDS
 
@@ -412,7 +404,7 @@ class Node(Queries):
 
     def status(self) -> dict[str, object]:
         """A JSON-ready object: see :mod:`anchor.node.monitoring.status`."""
-        return build_status(self._view, self._dependencies.version, self.loop.uptime_seconds)
+        return build_status(self._view, self._deps.version, self.loop.uptime_seconds)
 
     def health(self) -> list[Check]:
         """The readiness checks: see :mod:`anchor.node.monitoring.health`."""
@@ -464,8 +456,8 @@ class Node(Queries):
         """Replace the state with a snapshot whose files have been received from the leader."""
         assert ready.snapshot is not None  # noqa: S101 - narrows the type
         request = ready.snapshot
-        directory = self._dependencies.directory
-        directory.switch(self._dependencies.receptions.take(request.snapshot), ready.hard_state)
+        directory = self._deps.directory
+        directory.switch(self._deps.receptions.take(request.snapshot), ready.hard_state)
         self._machine.load(directory.state)
         self.snapshots.on_installed(ready.number)
         self.vitals.installed_snapshots += 1

@@ -27,7 +27,7 @@ def test_a_tick_runs_the_replica_immediately() -> None:
     )
     node = Mock(loop=loop, _next_sweep=float("inf"))
     node.raft.ticks_until_election = 10
-    node._dependencies.tick_seconds = 0.1
+    node._deps.tick_seconds = 0.1
     Node._tick(node)
     assert steps == ["clock", "step"]
 
