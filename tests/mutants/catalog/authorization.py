@@ -20,7 +20,8 @@ AUTHORIZATION = (
         "a token can be guessed piece by piece",
         "security/access_policy.py",
         "token = accounts.tokens.get(caller.token_hash)",
-        "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.token_hash[:1]), None)",
+        "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.token_"
+        "hash[:1]), None)",
         Tested("tests/security/test_access_policy.py::test_only_the_exact_token_authenticates"),
     ),
     Mutant(
@@ -56,7 +57,8 @@ AUTHORIZATION = (
         "a new route has no access rule",
         "api/app.py",
         'app.add_route("/livez", HealthResource(liveness_checks))',
-        'app.add_route("/livez", HealthResource(liveness_checks)); app.add_route("/new", VersionResource())',
+        'app.add_route("/livez", HealthResource(liveness_checks)); app.add_route("/new", '
+        "VersionResource())",
         Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
     ),
     Mutant(
@@ -168,7 +170,7 @@ AUTHORIZATION = (
         "error-leaks-cluster-state",
         "an invalid, unauthenticated request reveals the leader and the applied index",
         "api/kv/single_key.py",
-        "if self.judge is not None and self.judge.permissions() is None:",
+        "if self._authorizer is not None and self._authorizer.permissions() is None:",
         "if problem.status == 401:",
         Tested(
             "tests/api/test_admission.py"
@@ -201,8 +203,8 @@ AUTHORIZATION = (
         "etcd-rejection-in-wrong-format",
         "etcd clients get a rejection in a format that they cannot parse",
         "api/server/dispatch.py",
-        "return self._gateway.refuse(error, token) if is_gateway else self._key_values.refuse(error)",
-        "return self._key_values.refuse(error)",
+        "                if is_gateway\n",
+        "                if False\n",
         Tested(
             "tests/api/auth/test_connections.py"
             "::test_etcd_clients_are_denied_with_etcd_errors_on_both_paths[False]",
@@ -212,33 +214,32 @@ AUTHORIZATION = (
         "revocation-enforced-late",
         "a lagging member gets a write committed after its permission was revoked",
         "replica/auth_revision.py",
-        "if judged_by < machine.access_version:",
-        "if judged_by < 0:",
+        "if auth_revision < machine.access_version:",
+        "if auth_revision < 0:",
         Tested(
             "tests/replica/test_auth_revision.py::test_write_authorized_by_a_lagging_member_is_rejected",
         ),
     ),
     Mutant(
-        "callback-response-after-revocation",
-        "the callback path responds with data whose permission was revoked meanwhile",
-        "api/server/callback_path.py",
-        "self._access_version != self._judge.records.access_version",
-        "False",
+        "read-returned-after-revocation",
+        "a read returns data whose permission was revoked while it waited",
+        "api/auth/authorized_store.py",
+        "has_changed = version != self._records.access_version",
+        "has_changed = False",
         Tested(
-            "tests/api/test_callers_at_a_time.py"
-            "::test_what_was_taken_back_binds_while_a_request_waits",
-            "assert 404 == 401",
+            "tests/api/test_dispatch.py::test_a_permission_revoked_while_a_read_waits_is_enforced",
+            "== 401",
         ),
     ),
     Mutant(
-        "callback-options-unauthorized",
-        "a write on the callback path can use any user's sessions and idempotency keys",
-        "api/server/callback_path.py",
-        " and self._judge is None and ",
-        " and ",
+        "idempotency-key-skips-ownership",
+        "a write by a cached caller can use any user's idempotency keys",
+        "api/auth/ownership.py",
+        "if not session or caller.permissions is None:\n            return False",
+        "if not session or caller.permissions is None:\n            return not session",
         Tested(
-            "tests/api/test_callers_at_a_time.py::test_idempotency_keys_are_scoped_to_their_user",
-            "assert [None, None] == [None, 'true']",
+            "tests/api/auth/test_connections.py::test_idempotency_keys_are_scoped_to_their_user",
+            "assert ",
         ),
     ),
 )

@@ -12,7 +12,7 @@ ELECTIONS = (
         "raft/elections.py",
         "core.send_after_persist(\n            RequestVoteResponse(",
         "core.send(\n            RequestVoteResponse(",
-        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "sent before durable"),
     ),
     Mutant(
         "candidacy-before-sync",
@@ -20,7 +20,7 @@ ELECTIONS = (
         "raft/elections.py",
         "send = core.send if pre_vote else core.send_after_persist",
         "send = core.send",
-        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "sent before durable"),
     ),
     Mutant(
         "two-votes",
@@ -55,7 +55,7 @@ ELECTIONS = (
         Tested(
             "tests/simulation/scenarios/test_elections.py"
             "::test_returning_member_does_not_depose_the_leader",
-            "what the story waits for did not come about",
+            "scenario condition timed out",
         ),
     ),
     Mutant(
@@ -67,7 +67,7 @@ ELECTIONS = (
         Tested(
             "tests/simulation/scenarios/test_elections.py"
             "::test_leader_that_receives_nothing_steps_down",
-            "what the story waits for did not come about",
+            "scenario condition timed out",
         ),
     ),
     Mutant(
@@ -79,7 +79,7 @@ ELECTIONS = (
         Tested(
             "tests/simulation/scenarios/test_membership.py"
             "::test_promoted_learner_votes_before_it_learns_of_its_promotion",
-            "what the story waits for did not come about",
+            "scenario condition timed out",
         ),
     ),
     Mutant(

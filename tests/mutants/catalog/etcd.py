@@ -27,17 +27,16 @@ ETCD = (
         "a transaction's comparisons are evaluated on the receiving node, which may lag",
         "etcd/services/kv.py",
         "        transaction = to_transaction(request)\n",
-        """        transaction = to_transaction(request)
-        seen = {
-            each.key: self._store.get_as_of(each.key, self._store.revision)
-            for each in transaction.comparisons
-        }
-        if all(
-            (seen[each.key].mod_revision if seen[each.key] else 0) == each.wanted
-            for each in transaction.comparisons
-        ):
-            transaction = transaction._replace(comparisons=())
-""",
+        "        transaction = to_transaction(request)\n"
+        "        seen = {\n"
+        "            each.key: self._store.get_as_of(each.key, self._store.revision)\n"
+        "            for each in transaction.comparisons\n"
+        "        }\n"
+        "        if all(\n"
+        "            (seen[each.key].mod_revision if seen[each.key] else 0) == each.operand\n"
+        "            for each in transaction.comparisons\n"
+        "        ):\n"
+        "            transaction = transaction._replace(comparisons=())\n",
         Simulated(plans.ETCD_CLIENTS, "not linearizable"),
     ),
     Mutant(
@@ -46,7 +45,7 @@ ETCD = (
         "etcd/services/kv.py",
         "self._store.between(span, revision, context)",
         "self._store.between(span, max(revision - 1, self._store.compacted), context)",
-        Simulated(plans.ETCD_CLIENTS, "a range is not what it was"),
+        Simulated(plans.ETCD_CLIENTS, "wrong range result"),
     ),
     Mutant(
         "lease-shorter-than-granted",
@@ -54,22 +53,24 @@ ETCD = (
         "etcd/services/lease.py",
         "OpenSession(ttl_seconds * 1000,",
         "OpenSession(ttl_seconds * 500,",
-        Simulated(plans.ETCD_CLIENTS, "a key ended early"),
+        Simulated(plans.ETCD_CLIENTS, "key expired early"),
     ),
     Mutant(
         "member-urls-without-tls",
         "the member list has http URLs under TLS, so Patroni cannot connect",
         "etcd/service.py",
-        '"https" if encrypts else "http"',
+        '"https" if uses_tls else "http"',
         '"http"',
         Tested("tests/etcd/gateway/test_clients.py::test_patroni_with_tls_and_auth"),
     ),
     Mutant(
-        "callback-read-unconfirmed",
-        "a read on the callback path skips ReadIndex",
-        "node/requests/callbacks.py",
-        "        self._replica.read(asked, lease=consistency is Consistency.LEASE)\n",
-        "        asked.resolve(None)\n",
-        Tested("tests/etcd/test_single_keys.py::test_refusals_are_etcds", "DID NOT RAISE"),
+        "read-unconfirmed",
+        "the request pipeline serves a linearizable read without ReadIndex",
+        "node/requests/pipeline.py",
+        "self._replica.read(pending, lease=consistency is _LEASE)",
+        "pending.resolve(None)",
+        Tested(
+            "tests/etcd/test_single_keys.py::test_node_errors_become_etcd_errors", "DID NOT RAISE"
+        ),
     ),
 )

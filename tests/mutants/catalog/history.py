@@ -16,7 +16,7 @@ HISTORY = (
         "fsm/apply/kv.py",
         "self._shared_revision or revision + 1",
         "revision + 1",
-        Simulated(plans.WATCHES, "not what it does"),
+        Simulated(plans.WATCHES, "result differs from the model"),
     ),
     Mutant(
         "any-comparison-suffices",
@@ -24,7 +24,7 @@ HISTORY = (
         "fsm/apply/txn.py",
         "holds = all(map(self._holds",
         "holds = not transaction.comparisons or any(map(self._holds",
-        Simulated(plans.WATCHES, "not what it does"),
+        Simulated(plans.WATCHES, "result differs from the model"),
     ),
     Mutant(
         "new-store-skips-revision-1",
@@ -51,7 +51,7 @@ HISTORY = (
         "fsm/apply/history.py",
         "self.compacted = max(self.compacted, min(command.revision, kv.revision))",
         "self.compacted = min(command.revision or self.compacted, kv.revision)",
-        Simulated(plans.COMPACTIONS, "what is forgotten differs, or comes back"),
+        Simulated(plans.COMPACTIONS, "compacted revision differs or regresses"),
     ),
     Mutant(
         "trimmed-before-compacted",
@@ -59,15 +59,15 @@ HISTORY = (
         "fsm/apply/history.py",
         "            self.trimmed = last\n            self.compacted = max(self.compacted, last)",
         "            self.trimmed = last",
-        Simulated(plans.WATCHES, "not what it was"),
+        Simulated(plans.WATCHES, "wrong historical read"),
     ),
     Mutant(
         "tombstones-ignored",
         "a key that was deleted and recreated has no earlier history",
         "fsm/mvcc/reader.py",
-        "self.deleted_before(stored_key, changed_at)",
-        "None",
-        Simulated(plans.WATCHES, "not what it was"),
+        "self._changed_at(stored_key, record, changed_at)",
+        "record and mod_revision_of(record)",
+        Simulated(plans.WATCHES, "wrong historical read"),
     ),
     Mutant(
         "earlier-change-undone",
@@ -75,15 +75,15 @@ HISTORY = (
         "fsm/mvcc/records.py",
         "        if change.revision > revision:",
         "        if change.revision:",
-        Simulated(plans.WATCHES, "not what it was"),
+        Simulated(plans.WATCHES, "wrong historical read"),
     ),
     Mutant(
         "watch-repeats-events",
         "a watch that resumes inside an entry receives all of that entry's events again",
-        "fsm/machine.py",
+        "fsm/reads.py",
         "[each for each in changes if each[0] > revision and matches(each[1])]",
         "[each for each in changes if matches(each[1])]",
-        Simulated(replace(plans.WATCHES, seed=5), "a watch is wrong"),
+        Simulated(replace(plans.WATCHES, seed=5), "wrong watch events"),
     ),
     Mutant(
         "watch-events-reversed",
@@ -91,7 +91,7 @@ HISTORY = (
         "node/watch/fan_out.py",
         "for changes in reversed(list(self._machine.recent.after(before))):",
         "for changes in self._machine.recent.after(before):",
-        Simulated(plans.WATCHES, "a watch is wrong"),
+        Simulated(plans.WATCHES, "wrong watch events"),
     ),
     Mutant(
         "watch-synced-too-early",
@@ -99,7 +99,7 @@ HISTORY = (
         "node/watch/fan_out.py",
         "if revision != self.revision:\n            return False",
         "if revision > self.revision:\n            return False",
-        Simulated(plans.WATCHES, "a watch is wrong"),
+        Simulated(plans.WATCHES, "wrong watch events"),
     ),
     Mutant(
         "watch-misses-snapshot",
@@ -107,7 +107,7 @@ HISTORY = (
         "node/watch/fan_out.py",
         "if delivered < machine.recent.since:",
         "if delivered < 0:",
-        Simulated(plans.WATCHES, "a watch is wrong"),
+        Simulated(plans.WATCHES, "wrong watch events"),
     ),
     Mutant(
         "watch-skips-compacted",
@@ -115,7 +115,7 @@ HISTORY = (
         "node/watch/fan_out.py",
         "if not machine.has_changes_after(revision):",
         "if revision < 0:",
-        Simulated(plans.WATCHES, "a watch is wrong"),
+        Simulated(plans.WATCHES, "wrong watch events"),
     ),
     Mutant(
         "transaction-not-atomic",

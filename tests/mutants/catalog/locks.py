@@ -12,7 +12,7 @@ LOCKS = (
         "client/core/lock_protocol.py",
         "session.complete_write(sent_at)",
         "session.complete_write(clock() + (1 - SAFE_FRACTION) * session.ttl_seconds)",
-        Simulated(plans.LOCK_CONTENTION, "two hold a lock"),
+        Simulated(plans.LOCK_CONTENTION, "two lock holders"),
     ),
     Mutant(
         "grace-outlasts-the-lock",
@@ -20,7 +20,7 @@ LOCKS = (
         "client/core/lock_protocol.py",
         "self._seconds_until(GRACE_FRACTION)",
         "self._seconds_until(2 * GRACE_FRACTION)",
-        Simulated(plans.LOCK_CONTENTION, "two hold a lock"),
+        Simulated(plans.LOCK_CONTENTION, "two lock holders"),
     ),
     Mutant(
         "lock-queue-by-key",
@@ -28,7 +28,7 @@ LOCKS = (
         "client/core/lock_protocol.py",
         "key=lambda each: each.create_revision",
         "key=lambda each: each.key",
-        Simulated(plans.LOCK_CONTENTION, "out of turn"),
+        Simulated(plans.LOCK_CONTENTION, "lock granted out of order"),
     ),
     Mutant(
         "wrong-fencing-token",
@@ -36,7 +36,7 @@ LOCKS = (
         "client/core/lock_protocol.py",
         "self.token = own[0].create_revision",
         "self.token = snapshot.revision",
-        Simulated(plans.LOCK_CONTENTION, "a token that is not of its place"),
+        Simulated(plans.LOCK_CONTENTION, "token does not match the queue entry"),
     ),
     Mutant(
         "abandoned-waiter-keeps-session",
@@ -44,7 +44,7 @@ LOCKS = (
         "client/core/lock_protocol.py",
         "        except BaseException:\n            await self.release()\n            raise",
         "        except BaseException:\n            self._session = None\n            raise",
-        Simulated(plans.LOCK_CONTENTION, "a session is left behind"),
+        Simulated(plans.LOCK_CONTENTION, "session leaked"),
     ),
     Mutant(
         "reacquired-lock-counts-as-lost",

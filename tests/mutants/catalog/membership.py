@@ -28,7 +28,7 @@ MEMBERSHIP = (
         "raft/leader.py",
         "if configuration.voters_outgoing:\n            # Thesis §4.3",
         "if not configuration.voters:\n            # Thesis §4.3",
-        Simulated(plans.MEMBERSHIP_CHANGES, "not well in time after all was healed"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "no convergence after healing"),
     ),
     Mutant(
         "learners-count",
@@ -44,15 +44,15 @@ MEMBERSHIP = (
         "node/membership/promotion.py",
         "if not member.promote or not is_caught_up(raft, learner):",
         "if not member.promote:",
-        Simulated(plans.JOINING, "a vote for who is far behind"),
+        Simulated(plans.JOINING, "lagging learner promoted"),
     ),
     Mutant(
         "change-before-first-commit",
         "a new leader changes the membership before committing in its term (Ongaro 2015; "
         "pitfall 1)",
         "raft/leader.py",
-        "if not self.has_committed_in_term:\n            # Two leaders",
-        "if self._first_index < 0:\n            # Two leaders",
+        "if not self.has_committed_in_term:\n            # Otherwise",
+        "if self._first_index < 0:\n            # Otherwise",
         Tested(
             "tests/simulation/scenarios/test_membership.py"
             "::test_new_leader_changes_no_members_before_committing_in_its_term",
@@ -100,8 +100,8 @@ MEMBERSHIP = (
         "if entry.index > base_index:",
         "if not base_index:",
         Tested(
-            "tests/raft/test_pitfalls.py::test_trap_10"
-            "_a_configuration_after_the_snapshot_wins_over_the_snapshots",
+            "tests/raft/test_pitfalls.py"
+            "::test_pitfall_10_a_configuration_after_the_snapshot_takes_precedence",
             "not the newest configuration",
         ),
     ),
@@ -111,7 +111,7 @@ MEMBERSHIP = (
         "raft/leader.py",
         "core.step_down()  # thesis §4.2.2",
         "pass  # thesis §4.2.2",
-        Simulated(plans.MEMBERSHIP_CHANGES, "not well in time after all was healed"),
+        Simulated(plans.MEMBERSHIP_CHANGES, "no convergence after healing"),
     ),
     Mutant(
         "removed-member-campaigns",
@@ -186,7 +186,8 @@ MEMBERSHIP = (
         "node has",
         "node/bootstrap/expect.py",
         "Configuration(members, frozenset(members), protocol_version=protocol)",
-        "Configuration({parts.itself.id: parts.itself}, frozenset({parts.itself.id}))",
+        "Configuration({deps.local_member.id: deps.local_member}, frozenset({deps.local_"
+        "member.id}))",
         Tested(
             "tests/node/bootstrap/test_expect.py::test_one_name_for_all_nodes_bootstraps_with_all_as_voters"
         ),

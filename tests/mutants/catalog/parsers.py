@@ -6,9 +6,8 @@ from tests.mutants.mutant import Mutant, Tested
 
 
 def _found_by(target: str, claim: str) -> Tested:
-    test = "test_target_raises_only_declared_errors"
-    if target == "peers":
-        test += "_of_a_port"
+    kind = "port_target" if target == "peers" else "target"
+    test = f"test_{kind}_raises_only_declared_errors"
     return Tested(f"tests/fuzzing/test_fuzzing.py::{test}[{target}]", claim)
 
 
@@ -16,9 +15,9 @@ PARSERS = (
     Mutant(
         "short-frame-unchecked",
         "a frame that is too short kills the greenlet that reads from a peer",
-        "transport/rpc/http2.py",
-        "if len(content) != _NUMBER.size:",
-        "if len(content) > _NUMBER.size:",
+        "http2/frames.py",
+        "if len(payload) != _UINT32.size:",
+        "if len(payload) > _UINT32.size:",
         _found_by("peers", "a traceback was logged"),
     ),
     Mutant(
@@ -35,7 +34,7 @@ PARSERS = (
         "api/ipc/fd_passing.py",
         "return Handoff(sock, received, address",
         "return Handoff(sock, received[1:], address",
-        _found_by("fronts", "the paths differ"),
+        _found_by("frontends", "the paths differ"),
     ),
     Mutant(
         "malformed-response-unhandled",
@@ -54,7 +53,7 @@ PARSERS = (
         "security/users.py",
         "except (AttributeError, KeyError, RecursionError, TypeError, ValueError):",
         "except (KeyError, ValueError):",
-        _found_by("papers", "Error"),
+        _found_by("credentials", "Error"),
     ),
     Mutant(
         "short-csv-row-unhandled",
@@ -62,6 +61,6 @@ PARSERS = (
         "cli/importers/csv_env.py",
         "except (csv.Error, ValueError):",
         "except csv.Error:",
-        _found_by("foreign", "Error"),
+        _found_by("imports", "Error"),
     ),
 )

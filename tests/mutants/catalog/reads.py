@@ -26,8 +26,8 @@ READS = (
         "read-before-first-commit",
         "a new leader serves reads before committing in its term (thesis §6.4; pitfall 11)",
         "raft/leader.py",
-        "if not self.has_committed_in_term:\n            self._rounds.hold(context)",
-        "if self._first_index < 0:\n            self._rounds.hold(context)",
+        "if not self.has_committed_in_term:\n            self._rounds.defer",
+        "if self._first_index < 0:\n            self._rounds.defer",
         Tested(
             "tests/simulation/scenarios/test_reads.py"
             "::test_new_leader_serves_no_read_before_committing_in_its_term",

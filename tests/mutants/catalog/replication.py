@@ -20,7 +20,7 @@ REPLICATION = (
         "raft/follower.py",
         "send = core.send_after_persist\n",
         "send = core.send\n",
-        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "sent before durable"),
     ),
     Mutant(
         "heartbeat-acknowledges-unsynced",
@@ -28,7 +28,7 @@ REPLICATION = (
         "raft/follower.py",
         "match_index = min(match_index, self._log.persisted_index)",
         "match_index = min(match_index, self._log.last_index)",
-        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "sent before durable"),
     ),
     Mutant(
         "leader-counts-itself",
@@ -69,10 +69,14 @@ REPLICATION = (
         "old-epoch-acknowledgement",
         "a leader counts acknowledgements from before a disconnect (pitfall 15)",
         "raft/leader.py",
-        "if progress is None or message.epoch != progress.epoch:\n            return\n"
-        "        self.needs_replication = True\n        if message.match_index > self._log.last_index or",
-        "if progress is None:\n            return\n"
-        "        self.needs_replication = True\n        if message.match_index > self._log.last_index or",
+        "if progress is None or message.epoch != progress.epoch:\n"
+        "            return\n"
+        "        self.needs_replication = True\n"
+        "        if message.match_index > self._log.last_index or",
+        "if progress is None:\n"
+        "            return\n"
+        "        self.needs_replication = True\n"
+        "        if message.match_index > self._log.last_index or",
         Tested(
             "tests/raft/test_pitfalls.py"
             "::test_pitfall_15_acknowledgements_of_an_earlier_epoch_are_not_counted",
@@ -117,6 +121,6 @@ REPLICATION = (
         "raft/log.py",
         "high = min(self.commit_index, self.persisted_index)\n        if low",
         "high = self.commit_index\n        if low",
-        Simulated(plans.UNEVEN_DISKS, "state and log do not meet"),
+        Simulated(plans.UNEVEN_DISKS, "gap between state and log"),
     ),
 )

@@ -5,8 +5,6 @@ from __future__ import annotations
 from tests.mutants import plans
 from tests.mutants.mutant import Mutant, Simulated, Tested
 
-TESTS = "tests/raft/test_peer_acks.py::test_"
-NODE_TESTS = "tests/node/bootstrap/test_stale_directory.py::test_"
 
 STALE_DIRECTORIES = (
     Mutant(
@@ -15,7 +13,7 @@ STALE_DIRECTORIES = (
         "raft/peer_acks.py",
         "term < self.term\n            or",
         "False\n            or",
-        Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
+        Tested("tests/raft/test_peer_acks.py::test_a_disk_without_the_acknowledged_state_is_stale"),
     ),
     Mutant(
         "lost-acknowledgement-undetected",
@@ -23,7 +21,7 @@ STALE_DIRECTORIES = (
         "raft/peer_acks.py",
         "last_log_index < self.match_index",
         "last_log_index < 0",
-        Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
+        Tested("tests/raft/test_peer_acks.py::test_a_disk_without_the_acknowledged_state_is_stale"),
     ),
     Mutant(
         "lost-commit-undetected",
@@ -31,7 +29,7 @@ STALE_DIRECTORIES = (
         "raft/peer_acks.py",
         "last_log_index < self.committed_index",
         "last_log_index < 0",
-        Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
+        Tested("tests/raft/test_peer_acks.py::test_a_disk_without_the_acknowledged_state_is_stale"),
     ),
     Mutant(
         "truncation-taken-for-rollback",
@@ -39,7 +37,9 @@ STALE_DIRECTORIES = (
         "raft/peer_acks.py",
         "(term == self.term and last_log_index < self.match_index)",
         "(term >= self.term and last_log_index < self.match_index)",
-        Tested(TESTS + "a_disk_that_kept_its_word_has_not"),
+        Tested(
+            "tests/raft/test_peer_acks.py::test_a_disk_with_the_acknowledged_state_is_not_stale"
+        ),
     ),
     Mutant(
         "acknowledged-is-committed",
@@ -47,7 +47,7 @@ STALE_DIRECTORIES = (
         "raft/leader.py",
         "committed_index=min(progress.match_index, commit_index)",
         "committed_index=max(progress.match_index, commit_index)",
-        Simulated(plans.DEPOSED, "who forgot nothing is accused"),
+        Simulated(plans.DEPOSED, "false rollback report"),
     ),
     Mutant(
         "acks-lost-on-step-down",
@@ -55,7 +55,10 @@ STALE_DIRECTORIES = (
         "raft/raft.py",
         "self._leader.record_acks()\n            self._aborted_reads",
         "self._aborted_reads",
-        Tested(TESTS + "who_led_remembers_what_was_acknowledged"),
+        Tested(
+            "tests/raft/test_peer_acks.py"
+            "::test_a_former_leader_keeps_the_acknowledged_and_committed_indexes"
+        ),
     ),
     Mutant(
         "vote-not-recorded",
@@ -63,7 +66,10 @@ STALE_DIRECTORIES = (
         "raft/elections.py",
         "core.peer_acks.record(message.incarnation, term=message.term)\n        granted_pre_vote",
         "pass\n        granted_pre_vote",
-        Tested(TESTS + "a_vote_and_a_candidacy_are_remembered"),
+        Tested(
+            "tests/raft/test_peer_acks.py"
+            "::test_votes_and_vote_requests_are_recorded_but_pre_votes_are_not"
+        ),
     ),
     Mutant(
         "lost-entries-count",
@@ -72,7 +78,8 @@ STALE_DIRECTORIES = (
         "self.match_index = self.confirmed_index = 0",
         "self.confirmed_index = 0",
         Tested(
-            TESTS + "what_an_older_copy_has_lost_is_not_committed_by_counting_it",
+            "tests/raft/test_peer_acks.py"
+            "::test_entries_lost_by_a_rollback_do_not_count_towards_a_quorum",
             "committed without a quorum",
         ),
     ),
@@ -80,10 +87,11 @@ STALE_DIRECTORIES = (
         "transfer-without-probe",
         "leadership is transferred to a reconnected member based on its old match index",
         "raft/leader.py",
-        "if progress.state is ProgressState.REPLICATE:\n            self._asked",
-        "if progress.epoch:\n            self._asked",
+        "if progress.state is ProgressState.REPLICATE:\n            self._timeout_now_sent",
+        "if progress.epoch:\n            self._timeout_now_sent",
         Tested(
-            TESTS + "nobody_is_asked_to_take_over_who_was_out_of_touch_since_it_had_everything",
+            "tests/raft/test_peer_acks.py"
+            "::test_a_reconnected_transfer_target_is_probed_before_timeout_now",
             "a leader lacks a committed entry",
         ),
     ),
@@ -102,9 +110,13 @@ STALE_DIRECTORIES = (
         "stale-directory-restarts",
         "a data directory found to be stale is accepted at the next start",
         "storage/log/stable.py",
-        'fields["lost_state"] = identity.lost_state',
+        'fields["forgotten"] = identity.lost_state',
         "pass",
-        Tested(NODE_TESTS + "an_older_copy_is_refused_now_and_at_each_later_start", "DID NOT"),
+        Tested(
+            "tests/node/bootstrap/test_stale_directory.py"
+            "::test_stale_directory_is_rejected_now_and_at_every_later_start",
+            "DID NOT",
+        ),
     ),
     Mutant(
         "stale-directory-keeps-incarnation",
@@ -112,14 +124,21 @@ STALE_DIRECTORIES = (
         "storage/directory.py",
         "incarnation=incarnation, lost_state=lost_state",
         "lost_state=lost_state",
-        Tested(NODE_TESTS + "an_older_copy_is_refused_now_and_at_each_later_start"),
+        Tested(
+            "tests/node/bootstrap/test_stale_directory.py"
+            "::test_stale_directory_is_rejected_now_and_at_every_later_start"
+        ),
     ),
     Mutant(
         "stale-check-only-at-start",
         "a peer that was down at start-up never reports a stale directory",
         "node/bootstrap/stale_directory.py",
-        "            if lost_state:\n                self._directory.mark_stale",
-        "            if not others:\n                self._directory.mark_stale",
-        Tested(NODE_TESTS + "a_running_node_is_told_by_who_was_away", "Timeout"),
+        "            if lost_state:\n",
+        "            if not others:\n",
+        Tested(
+            "tests/node/bootstrap/test_stale_directory.py"
+            "::test_running_node_stops_when_a_returning_peer_proves_it_stale",
+            "Timeout",
+        ),
     ),
 )

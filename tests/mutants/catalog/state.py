@@ -51,9 +51,8 @@ STATE = (
         "configuration-not-stored",
         "a snapshot has the bootstrap configuration instead of the newest (pitfall 10)",
         "fsm/apply/batch.py",
-        "        if self.configuration is not None:\n            self._changes",
-        "        if self.configuration is not None and self.configuration[0] == 1:\n"
-        "            self._changes",
+        "if self.configuration is not None:",
+        "if self.configuration is not None and self.configuration[0] == 1:",
         Simulated(plans.REJOINING, "not the newest configuration"),
     ),
     Mutant(

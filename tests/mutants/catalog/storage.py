@@ -70,8 +70,8 @@ STORAGE = (
         "damaged-snapshot-is-installed",
         "a member installs a snapshot that differs from what was sent",
         "storage/snapshots/store.py",
-        "if found != file:",
-        "if found.name != file.name:",
+        "if actual != file:",
+        "if actual.name != file.name:",
         Tested(
             "tests/storage/snapshots/test_store.py::test_damaged_snapshot_is_not_installed_and_its_file_is_named",
             "CorruptionError",  # none, or one that says so too late
@@ -83,6 +83,6 @@ STORAGE = (
         "storage/log/rocks_log.py",
         "for index in range(start, last + 1):\n                changes.delete_entry(index)",
         "for index in range(start, start + 1):\n                changes.delete_entry(index)",
-        Tested("tests/storage/log/test_restart.py::test_overruled_entries_do_not_come_back"),
+        Tested("tests/storage/log/test_restart.py::test_overwritten_entries_do_not_come_back"),
     ),
 )

@@ -11,7 +11,7 @@ TLS = (
         "security/names.py",
         "if uri.startswith(NODE_URI)",
         'if uri.startswith("urn:anchor:")',
-        Tested("tests/security/test_names.py::test_a_users_certificate_is_no_nodes"),
+        Tested("tests/security/test_names.py::test_user_and_foreign_uris_name_no_node"),
     ),
     Mutant(
         "node-impersonation",

@@ -14,7 +14,7 @@ WRITES = (
         "replica/replica.py",
         "number, self._syncing = self._syncing, 0",
         "number, self._syncing = self._written, 0",
-        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "sent before durable"),
     ),
     Mutant(
         "messages-sent-before-persist",
@@ -22,7 +22,7 @@ WRITES = (
         "replica/replica.py",
         "self._held.append((ready.number, ready.messages_after_persist))",
         "self._host.send(ready.messages_after_persist)",
-        Simulated(plans.CRASHING_LEADERS, "promised before durable"),
+        Simulated(plans.CRASHING_LEADERS, "sent before durable"),
     ),
     Mutant(
         "batch-applied-twice",
@@ -52,11 +52,11 @@ WRITES = (
         "write-in-snapshot-retried",
         "a write that may be in a received snapshot is applied again",
         "replica/writes.py",
-        """            for waiter in batch.waiters:
-                waiter.resolve(
-                    CommitUnknown("this node got a snapshot; whether it has the write is not known")
-                )
-""",
+        "            for waiter in batch.waiters:\n"
+        "                waiter.resolve(\n"
+        "                    CommitUnknown(\"this node installed a snapshot; the write's "
+        'outcome is unknown")\n'
+        "                )\n",
         "            self._requeue(batch)\n",
         Simulated(replace(plans.LAGGING_FOLLOWERS, seed=3), "not linearizable"),
     ),
