@@ -268,9 +268,6 @@ class Raft:
         """Set whether the leader should send each commit index immediately; see duty 11."""
         self.is_eager = is_eager
 
-    def set_sparing(self, is_sparing: bool) -> None:  # noqa: FBT001 - one fact
-        """Do nothing."""
-
     def bootstrap(self, configuration: Configuration) -> Proposed:
         """Create a cluster by appending its first configuration as entry 1 of term 1.
 

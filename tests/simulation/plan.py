@@ -75,7 +75,6 @@ class Plan:
     distance_ms: float = 0.0  # one-way latency between any two nodes
     sync_ms: float = 2.0
     drift: float = 0.0
-    is_on_one_machine: bool = False  # as the members believe
     election_ticks: int = 20  # of 50 ms each; the timeout is 1 to 2 times this
     snapshot_entries: int = 1000
     fault_phase_ms: float = FAULT_PHASE_MS
@@ -139,7 +138,6 @@ def generate_plan(seed: int) -> Plan:
         lock_ttl_ms=rng.choice((1000, 2000)),
         etcd_clients=rng.choice((0, 0, 1, 2)),
         distance_ms=rng.choice((0.0, 0.0, 0.0, 20.0, 100.0)),
-        is_on_one_machine=rng.random() < 0.5,
     )
     return replace(
         plan, lock_ttl_ms=max(plan.lock_ttl_ms, int(MIN_LOCK_TTL_HOPS * plan.distance_ms))

@@ -62,7 +62,6 @@ class Simulation:
             plan.spares,
             raft_options(plan.election_ticks),
             plan.protocol_version,
-            is_on_one_machine=plan.is_on_one_machine,
         )
         if plan.lease_read_ratio:
             self.cluster.checkers.append(LeaseSafety(self.cluster.nodes))

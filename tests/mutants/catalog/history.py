@@ -7,8 +7,6 @@ from dataclasses import replace
 from tests.mutants import plans
 from tests.mutants.mutant import Mutant, Simulated, Tested
 
-TESTS = "tests/"
-
 HISTORY = (
     Mutant(
         "transaction-of-many-revisions",
@@ -41,8 +39,7 @@ HISTORY = (
         "return by_clock if known < by_clock < _MAX_CLOCK_REVISION else known + FALLBACK_BUMP",
         "return known + FALLBACK_BUMP",
         Tested(
-            TESTS
-            + "fsm/mvcc/test_revision_bump.py::test_each_restore_starts_after_all_earlier_ones"
+            "tests/fsm/mvcc/test_revision_bump.py::test_each_restore_starts_after_all_earlier_ones"
         ),
     ),
     Mutant(
@@ -123,7 +120,7 @@ HISTORY = (
         "fsm/apply/txn.py",
         "            plan.check_ranges()\n",
         "            pass\n",
-        Tested(TESTS + "fsm/mvcc/test_history.py::test_an_aborted_transaction_has_no_effect"),
+        Tested("tests/fsm/mvcc/test_history.py::test_an_aborted_transaction_has_no_effect"),
     ),
     Mutant(
         "recent-changes-gap",
@@ -131,7 +128,7 @@ HISTORY = (
         "fsm/mvcc/recent_changes.py",
         "            self.since = changes[-1][0]",
         "            pass",
-        Tested(TESTS + "fsm/mvcc/test_records.py::test_old_changes_are_evicted_by_count_and_size"),
+        Tested("tests/fsm/mvcc/test_records.py::test_old_changes_are_evicted_by_count_and_size"),
     ),
     Mutant(
         "skipped-history-not-compacted",
@@ -140,7 +137,7 @@ HISTORY = (
         "            self.compacted = kv.revision\n            return",
         "            return",
         Tested(
-            TESTS + "fsm/mvcc/test_history_model.py"
+            "tests/fsm/mvcc/test_history_model.py"
             "::test_with_history_disabled_changes_reach_watchers_but_are_not_stored"
         ),
     ),
@@ -151,7 +148,7 @@ HISTORY = (
         ".protocol_version >= HISTORY_PROTOCOL",
         ".protocol_version > 0",
         Tested(
-            TESTS + "replica/test_auto_compaction.py"
+            "tests/replica/test_auto_compaction.py"
             "::test_revisions_stay_off_until_all_members_support_them"
         ),
     ),
@@ -162,7 +159,7 @@ HISTORY = (
         "machine.applied_index < self._proposed_index",
         "machine.applied_index < 0",
         Tested(
-            TESTS + "replica/test_auto_compaction.py"
+            "tests/replica/test_auto_compaction.py"
             "::test_nothing_is_proposed_while_the_last_proposal_is_pending"
         ),
     ),

@@ -5,7 +5,6 @@ from __future__ import annotations
 from tests.mutants import plans
 from tests.mutants.mutant import Mutant, Simulated, Tested
 
-
 STALE_DIRECTORIES = (
     Mutant(
         "lost-term-undetected",

@@ -44,11 +44,8 @@ class Cluster:
         spares: int,
         options: Options,
         protocol_version: int = NEWEST_PROTOCOL,
-        *,
-        is_on_one_machine: bool = False,
     ) -> None:
         self.options = options
-        self.is_on_one_machine = is_on_one_machine
         self.healed = False
         self.node_awaiting_disk: Node | None = (
             None  # the node whose lost disk has not been replaced yet

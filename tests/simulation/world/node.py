@@ -164,7 +164,6 @@ class Node(Machine):
             incarnation=self.identity.incarnation,
         )
         self.raft.observer = self._on_ready
-        self.raft.set_sparing(self._cluster.is_on_one_machine)
         election_timeout_ms = self._cluster.options.election_timeout_ticks * TICK_MS
         self._watch_liveness = LeaderLossGuard(
             self.watches, self.raft, election_timeout_ms / 1000, lambda: self.clock_ms() / 1000
