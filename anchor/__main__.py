@@ -10,14 +10,14 @@ from __future__ import annotations
 import os
 import sys
 
-from anchor.system import gc_tuning, later
+from anchor.system import gc_tuning
 
 
 def main() -> int:
     """Run the command line and return the exit code."""
-    # These come first because they affect all later imports.
+    # These come first, because they affect the remaining imports.
     gc_tuning.raise_threshold()
-    later.put_off("calendar", "inspect", "ssl")
+
     from anchor.cli.process import sanitize  # noqa: PLC0415 - see above
 
     sanitize.reset_streams_and_signals()

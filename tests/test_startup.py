@@ -21,14 +21,13 @@ if TYPE_CHECKING:
 PROGRAM = """
 import json, sys
 from anchor.__main__ import main
-from anchor.system import cycles, later
+from anchor.system import gc_tuning
 
-def note(really=cycles.look_at_what_comes):
-    loaded = [name for name, module in sys.modules.items() if not isinstance(module, later._Later)]
-    print(json.dumps(loaded), flush=True)
-    really()
+def print_modules(original=gc_tuning.freeze_and_enable):
+    print(json.dumps(list(sys.modules)), flush=True)
+    original()
 
-cycles.look_at_what_comes = note
+gc_tuning.freeze_and_enable = print_modules
 sys.exit(main())
 """
 
@@ -38,23 +37,14 @@ UNNEEDED = {
     "anchor.cli.commands",
     "anchor.client",
     "anchor.tui",
-    "argparse",
     "asciimatics",
-    "asyncio",
-    "calendar",
     "cryptography",
     "google.protobuf.internal.decoder",
     "google.protobuf.text_format",
-    "html",
-    "http.cookiejar",
     "http.server",
-    "importlib.metadata",
-    "importlib.resources",
-    "logging.config",
     "multiprocessing",
     "unittest",
     "urllib.request",
-    "xml.etree.ElementTree",
 }
 # Modules that only the worker may import. RocksDB's threads would not survive the fork.
 WORKER_ONLY = {"anchor.fsm", "anchor.node", "anchor.raft", "falcon", "google._upb", "rocksdict"}

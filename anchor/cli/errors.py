@@ -8,7 +8,7 @@ import sys
 
 from anchor.cli import journal
 from anchor.cli.config.value_types import printable
-from anchor.cli.parse import DEFAULT_ENDPOINTS
+from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 
 _ENDPOINTS_HINT = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
 

@@ -121,10 +121,7 @@ def subcommand_help(name: str, program: str) -> str:
     if subcommand.details:
         lines += ["", textwrap.fill(subcommand.details, WIDTH)]
     lines += ["", "Options", _format_options(options)]
-    if subcommand.switches:
-        lines.append(
-            _format_columns((switch, _SWITCH_HELP[switch]) for switch in subcommand.switches)
-        )
+    lines += [_format_columns([(switch, _SWITCH_HELP[switch])]) for switch in subcommand.switches]
     if name in WITH_JSON:
         lines.append(_format_columns([("--json", "print JSON instead of a table")]))
     lines += ["", "Connection options can also be set as ANCHOR_ENDPOINTS, ANCHOR_CA and so on."]
@@ -134,16 +131,9 @@ def subcommand_help(name: str, program: str) -> str:
 
 def dashboard_help(program: str) -> str:
     """Return the ``--help`` text of ``dashboard``."""
-    return "\n".join(
-        [
-            f"{program} dashboard [options]: {DASHBOARD.summary}",
-            "",
-            textwrap.fill(DASHBOARD.details, WIDTH),
-            "",
-            "Options",
-            _format_options([*CLIENT_OPTIONS, *DASHBOARD_OPTIONS]),
-        ]
-    )
+    details = textwrap.fill(DASHBOARD.details, WIDTH)
+    options = _format_options([*CLIENT_OPTIONS, *DASHBOARD_OPTIONS])
+    return f"{program} dashboard [options]: {DASHBOARD.summary}\n\n{details}\n\nOptions\n{options}"
 
 
 _SNAPSHOT_HELP = """\
@@ -264,9 +254,7 @@ def usage_hint(program: str, *, first_time: bool) -> str:
 
 
 def _format_options(options: Iterable[Option]) -> str:
-    return _format_columns(
-        (f"{option.flag} {option.metavar}".rstrip(), option.help) for option in options
-    )
+    return _format_columns((f"{each.flag} {each.metavar}".rstrip(), each.help) for each in options)
 
 
 def _format_columns(rows: Iterable[tuple[str, str]]) -> str:

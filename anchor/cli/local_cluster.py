@@ -24,20 +24,22 @@ from anchor.cli.config.default_workers import worker_count
 from anchor.cli.config.options import SUPERVISED_VARIABLE
 from anchor.cli.help import program_name
 from anchor.cli.logs import color_enabled
+from anchor.cli.output import ERROR, OK
 from anchor.cli.preflight import StartError
 from anchor.cli.process.children import Child, Printer, describe_exit
 from anchor.cli.process.event_queue import EventQueue
 from anchor.client import Client, ClientError
+from anchor.client.core.members import peers_in
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from pathlib import Path
 
-    from anchor.cli.parse import RunCluster
+    from anchor.cli.parse.actions import RunCluster
     from anchor.settings import Settings
 
-OK, ERROR = 0, 1
+
 STOP_SECONDS = 10.0
 SECOND_CTRL_C_SECONDS = 0.3
 POLL_SECONDS = 0.1
@@ -198,12 +200,8 @@ class Supervisor:
         threading.Thread(target=self._await_readiness, daemon=True, name="readiness").start()
 
     def _next_event(self) -> object:
-        timeout = (
-            None
-            if self._stop_deadline is None
-            else max(0.0, self._stop_deadline - time.monotonic())
-        )
-        return self._events.get(timeout)
+        deadline = self._stop_deadline
+        return self._events.get(None if deadline is None else max(0.0, deadline - time.monotonic()))
 
     def _handle(self, event: object) -> None:
         match event:
@@ -317,12 +315,8 @@ class Supervisor:
     # ----------------------------------------------------------------- output
 
     def _forward_line(self, child: Child, line: bytes) -> None:
-        if self.plan.nodes[0].log_format == "json":
-            self._printer.print_line(
-                line
-            )  # each line already names its node and must stay valid JSON
-            return
-        self._printer.print_line(self._prefix(child.name) + line)
+        is_json = self.plan.nodes[0].log_format == "json"  # names its node, and must stay valid
+        self._printer.print_line(line if is_json else self._prefix(child.name) + line)
 
     def _prefix(self, name: str) -> bytes:
         width = len(self.plan.nodes[-1].node_id)
@@ -350,14 +344,12 @@ def _fetch_status(client: Client, node: Settings) -> dict[str, Any] | None:
         return None
 
 
-def not_ready_reason(statuses: Mapping[str, Mapping[str, Any] | None]) -> str:
+def not_ready_reason(statuses: Mapping[str, dict[str, Any] | None]) -> str:
     """Return why the nodes do not form one ready cluster yet, or "" if they do."""
-    silent = [name for name, status in statuses.items() if status is None]
-    if silent:
+    if silent := [name for name, status in statuses.items() if status is None]:
         return f"no response from {', '.join(silent)}"
     known = {name: status for name, status in statuses.items() if status is not None}
-    leaderless = [name for name, status in known.items() if not status.get("leader_id")]
-    if leaderless:
+    if leaderless := [name for name, status in known.items() if not status.get("leader_id")]:
         return f"no leader known to {', '.join(leaderless)}"
     if len({status["leader_id"] for status in known.values()}) > 1:
         return "the nodes disagree about the leader"
@@ -368,11 +360,6 @@ def not_ready_reason(statuses: Mapping[str, Mapping[str, Any] | None]) -> str:
     return ""
 
 
-def _voters(name: str, status: Mapping[str, Any]) -> set[str]:
-    peers = status.get("peers")
-    voters = {
-        str(peer.get("id"))
-        for peer in (peers if isinstance(peers, list) else [])
-        if isinstance(peer, dict) and peer.get("role") != "learner"
-    }
+def _voters(name: str, status: dict[str, Any]) -> set[str]:
+    voters = {str(peer.get("id")) for peer in peers_in(status) if peer.get("role") != "learner"}
     return voters | ({name} if status.get("role") not in {"learner", "joining"} else set())

@@ -21,11 +21,8 @@ from anchor.cli.config.value_types import printable
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-_STANDARD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {
-    "message",
-    "asctime",
-    "color_message",
-}
+_STANDARD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({})))
+_STANDARD_ATTRIBUTES |= {"message", "asctime", "color_message"}
 _RESERVED_FIELDS = frozenset({"time", "level", "node", "logger", "traceback"})
 
 _COLORS = {"DEBUG": "2", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
@@ -125,10 +122,8 @@ class TextFormatter(logging.Formatter):
             level = f"\x1b[{_COLORS[record.levelname]}m{level}\x1b[0m"
         logger = _short_name(record.name)
         extra = "".join(f" {name}={_format_value(value)}" for name, value in _extra(record).items())
-        line = (
-            f"{timestamp:%H:%M:%S}.{timestamp.microsecond // 1000:03} {level} {self._node}{logger:<10} "
-            f"{printable(record.getMessage())}{extra}"
-        )
+        time = f"{timestamp:%H:%M:%S}.{timestamp.microsecond // 1000:03}"
+        line = f"{time} {level} {self._node}{logger:<10} {printable(record.getMessage())}{extra}"
         traceback = _traceback(self, record)
         if traceback:
             line += "".join(f"\n    {printable(row)}" for row in traceback.split("\n"))

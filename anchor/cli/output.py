@@ -55,3 +55,9 @@ def write(output: bytes) -> None:
 def write_json(value: object) -> None:
     """Write a value to standard output as indented JSON."""
     write(json.dumps(value, indent=2).encode() + b"\n")
+
+
+def print_ok() -> int:
+    """Print ``OK`` and return the exit code for success."""
+    write(b"OK\n")
+    return OK

@@ -21,7 +21,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from anchor.cli.parse import RunCluster
+    from anchor.cli.parse.actions import RunCluster
+    from anchor.security.credentials import Credentials
+    from anchor.settings import Settings
 
 BACKLOG = 2048
 # How long to wait for a just-killed process to release the data directory, and then its ports.
@@ -96,9 +98,7 @@ def check_port_free(host: str, port: int, flag: str, retry_seconds: float = 0.0)
 
 def _listen_error(address: str, flag: str, error: OSError) -> str:
     if error.errno == errno.EADDRINUSE:
-        return (
-            f"{address}: the port is in use. Stop the process using it, or choose another {flag}."
-        )
+        return f"{address}: the port is in use. Stop the process using it, or change {flag}."
     if error.errno == errno.EACCES:
         return f"{address}: permission denied. Choose a {flag} of 1024 or above."
     if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
@@ -143,18 +143,28 @@ def check_writable(directory: Path) -> None:
 
 
 def _write_error(error: OSError) -> str:
-    path_note = f" ({printable(str(error.filename))})" if error.filename else ""
+    path = f" ({printable(str(error.filename))})" if error.filename else ""
     if error.errno in {errno.EACCES, errno.EPERM}:
-        return f"cannot write: permission denied{path_note}. Change its owner, or choose another --dir."
+        return f"cannot write: permission denied{path}. Change its owner, or choose another --dir."
     if error.errno == errno.EROFS:
-        return f"cannot write: the file system is read-only{path_note}. Choose another --dir."
+        return f"cannot write: the file system is read-only{path}. Choose another --dir."
     if error.errno in DISK_FULL_ERRORS:
-        return (
-            f"cannot write: the disk is full{path_note}. Free some space, or choose another --dir."
-        )
+        return f"cannot write: the disk is full{path}. Free some space, or choose another --dir."
     if error.errno == errno.ENOTDIR:
-        return f"cannot create: part of the path is a file{path_note}. Choose another --dir."
-    return f"cannot write: {error.strerror or error}{path_note}. Check the disk."
+        return f"cannot create: part of the path is a file{path}. Choose another --dir."
+    return f"cannot write: {error.strerror or error}{path}. Check the disk."
+
+
+def load_credentials(settings: Settings) -> Credentials | None:
+    """Load and check the node's TLS credentials, if TLS is enabled."""
+    if settings.credentials is None:
+        return None
+    from anchor.security.credentials import BadCredentials, Credentials  # noqa: PLC0415 - ssl
+
+    try:
+        return Credentials(settings.credentials, settings.node_id)
+    except BadCredentials as error:
+        raise StartError(str(error)) from None
 
 
 def check_workers(count: int | None, platform: str = sys.platform) -> None:

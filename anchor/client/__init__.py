@@ -53,21 +53,9 @@ guarantees. It also documents the effects of cancellation.
 Implementation
 ==============
 
-The logic is written once, as coroutines in ``core/``. Each client supplies the I/O.
-
-===================  ======================================================================
-``client.py``        the blocking client, with ``watch.py`` and ``lock.py``
-``sync_io.py``       its I/O, over ``sockets.py``; ``download.py`` streams large responses
-``aio/``             the asyncio client and its I/O
-``core/``            API calls, retries, deduplication, watch resumption, the lock protocol
-``connections.py``   requests, responses and the connection pool
-``endpoints.py``     endpoint order and member discovery
-``sessions.py``      the session pool
-``entries.py``       result types; ``transactions.py`` builds transactions
-``errors.py``        the exceptions
-``clock.py``         a clock that also advances while the machine is suspended
-``compat.py``        the module paths and names of earlier releases
-===================  ======================================================================
+The logic is written once, as coroutines in ``core/``. The blocking client (``client.py``) runs them
+over ``sync_io.py``, and the asyncio client over the I/O in ``aio/``. ``compat.py`` keeps the module
+paths and names of earlier releases importable.
 """
 
 from anchor.client import compat

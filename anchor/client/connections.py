@@ -264,13 +264,12 @@ def _is_stale(connection: Connection) -> bool:
 
 def _exchange_error(endpoint: str, error: Exception) -> ExchangeError:
     hint = f"is that its peer port (--port)? The HTTP port is usually {HTTP_PORT_OFFSET} higher"
-    if _is_certificate_rejected(
-        error
-    ):  # TLS 1.3 reports it after the handshake, but before processing
+    if _is_certificate_rejected(error):  # with TLS 1.3, after the handshake but before processing
         if "REQUIRED" in str(error):
             return NotSent(f"{endpoint} requires a node certificate; {hint}")
         return NotSent(f"{endpoint} rejected this client's certificate")
-    if _is_garbage(error):
+    is_closed = isinstance(error, http.client.RemoteDisconnected)  # a kind of BadStatusLine
+    if isinstance(error, http.client.BadStatusLine) and not is_closed:
         return NotHTTP(f"{endpoint} is not an HTTP server; {hint}")
     return ConnectionBroken(f"{endpoint} dropped the connection: {describe_error(error)}")
 
@@ -278,13 +277,6 @@ def _exchange_error(endpoint: str, error: Exception) -> ExchangeError:
 def _is_certificate_rejected(error: Exception) -> bool:
     """Return whether the server rejected the client certificate, or its absence."""
     return isinstance(error, ssl.SSLError) and bool(_CERTIFICATE_ALERT.search(error.reason or ""))
-
-
-def _is_garbage(error: Exception) -> bool:
-    """Return whether the response does not start with an HTTP status line."""
-    return isinstance(error, http.client.BadStatusLine) and not isinstance(
-        error, http.client.RemoteDisconnected
-    )
 
 
 def describe_error(error: Exception) -> str:

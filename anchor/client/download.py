@@ -21,11 +21,8 @@ RETRY_SECONDS = 0.25
 
 def open_download(client: Client, request: Request) -> Download:
     """Try the client's endpoints in order until one starts to respond. Raises ClientError."""
-    started_at = time.monotonic()
-    deadline, give_up_at = (
-        started_at + client.timeout,
-        started_at + min(client.timeout, client.patience),
-    )
+    deadline = time.monotonic() + client.timeout
+    give_up_at = time.monotonic() + min(client.timeout, client.patience)
     last_error: ClientError | None = None
     while True:
         for endpoint in client.endpoints:
@@ -44,20 +41,17 @@ def open_download(client: Client, request: Request) -> Download:
 
 def _start_download(client: Client, endpoint: str, request: Request, remaining: float) -> Download:
     """Request from one endpoint, leaving time for the others if there are any."""
-    is_only_endpoint = len(client.endpoints) == 1
-    connection = client.connect(
-        endpoint, remaining if is_only_endpoint else min(remaining, CONNECT_SECONDS)
-    )
-    deadline = time.monotonic() + (remaining if is_only_endpoint else ATTEMPT_FRACTION * remaining)
+    is_only = len(client.endpoints) == 1
+    connection = client.connect(endpoint, remaining if is_only else min(remaining, CONNECT_SECONDS))
+    deadline = time.monotonic() + (remaining if is_only else ATTEMPT_FRACTION * remaining)
     try:
         connection.send_request(request, deadline)
-        if not is_only_endpoint and not connection.timed.wait_readable(SILENCE_SECONDS):
+        if not is_only and not connection.timed.wait_readable(SILENCE_SECONDS):
             client.see_that_it_works(endpoint)
         response = connection.getresponse()
         if response.status != 200:  # raises the response's error
-            check_response(
-                request, Response(response.status, response.headers, response.read(1 << 16))
-            )
+            body = response.read(1 << 16)
+            check_response(request, Response(response.status, response.headers, body))
         return Download(connection, response, client.timeout)
     except ConnectionBroken as error:
         connection.close()

@@ -127,10 +127,8 @@ class Endpoints:
         if leader:
             yield leader
         # Rotate from the last successful endpoint, so that clients fail over to different nodes.
-        configured = self.configured
-        start = (
-            configured.index(self._last_successful) if self._last_successful in configured else 0
-        )
+        configured, last = self.configured, self._last_successful
+        start = configured.index(last) if last in configured else 0
         yield from configured[start:] + configured[:start]
         yield from self._discovered()
 

@@ -13,7 +13,6 @@ from anchor.client.watch import Leaders
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from types import TracebackType
 
     from anchor.client.core.elections import Leader
     from anchor.client.core.lock_protocol import LockProtocol
@@ -44,9 +43,7 @@ class Lock(Held):
         run_sync(self._protocol.acquire(self._wait))
         try:
             self._released = released = threading.Event()
-            threading.Thread(
-                target=self._keep_alive, args=(released,), daemon=True, name="lock"
-            ).start()
+            threading.Thread(target=self._renew, args=(released,), daemon=True, name="lock").start()
         except BaseException:  # too many threads, or a signal: the caller will not release it
             self.release()
             raise
@@ -60,15 +57,10 @@ class Lock(Held):
         self.acquire()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.release()
 
-    def _keep_alive(self, released: threading.Event) -> None:
+    def _renew(self, released: threading.Event) -> None:
         async def is_released(seconds: float) -> bool:
             return released.wait(seconds)
 
@@ -104,9 +96,8 @@ class Election:
         Check ``lost`` on the result while leading, and call its ``release``, or ``resign``, to step
         down. The other arguments are those of ``Client.lock``.
         """
-        leadership = Leadership(
-            self._operations.holding(self._name, value, self._ttl), wait, on_lost
-        )
+        protocol = self._operations.holding(self._name, value, self._ttl)
+        leadership = Leadership(protocol, wait, on_lost)
         leadership.acquire()
         self._leadership = leadership
         return leadership

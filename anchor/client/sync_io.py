@@ -19,7 +19,6 @@ from anchor.client.sockets import open_socket
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable, Coroutine, Mapping
-    from types import TracebackType
 
     from anchor.client.connections import Request
     from anchor.client.core.credentials import Credentials
@@ -129,12 +128,7 @@ class Download:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:

@@ -11,8 +11,6 @@ from anchor.client.entries import Change
 from anchor.client.sync_io import run_sync
 
 if TYPE_CHECKING:
-    from types import TracebackType
-
     from anchor.client.core.watch_resume import EventSource, ResumingWatch
 
 T = TypeVar("T")
@@ -43,12 +41,7 @@ class _Iterator(Generic[T]):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:

@@ -74,9 +74,8 @@ class Budget:
                 remaining = deadline - time.monotonic()
                 if remaining <= 0:
                     return False
-                wakeup.wait(
-                    min(remaining, _POLL_SECONDS if is_head else _CANCELLATION_POLL_SECONDS)
-                )
+                interval = _POLL_SECONDS if is_head else _CANCELLATION_POLL_SECONDS
+                wakeup.wait(min(remaining, interval))
                 wakeup.clear()
         finally:
             self.waiting -= 1

@@ -7,11 +7,9 @@ import socket
 
 def listen(host: str, port: int, backlog: int) -> socket.socket:
     """Return a listening socket; an empty host means all interfaces. Raises OSError."""
-    addresses = socket.getaddrinfo(
-        host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-    )
+    found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     # Prefer IPv4, which is what "localhost" means to most clients.
-    family, kind, protocol, _, address = min(addresses, key=lambda each: each[0] != socket.AF_INET)
+    family, kind, protocol, _, address = min(found, key=lambda each: each[0] != socket.AF_INET)
     listener = socket.socket(family, kind, protocol)
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Self
 import pytest
 
 from anchor.cli.local_cluster import node_arguments, not_ready_reason
-from anchor.cli.parse import RunCluster, RunNode, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunCluster, RunNode
 from tests.cli.processes import ROOT, environment
 from tests.ports import consecutive_ports
 
@@ -355,7 +356,7 @@ def test_all_preflight_errors_are_reported_before_any_node_starts(
     assert result.stderr.splitlines() == [
         (
             f"anchor: 127.0.0.1:{taken + 1}: the port is in use. "
-            "Stop the process using it, or choose another --port."
+            "Stop the process using it, or change --port."
         ),
         (
             f"anchor: --cluster 2: {tmp_path} also holds the data of node3. "

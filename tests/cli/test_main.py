@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 HEAVY = {"gevent", "hpack", "rocksdict", "falcon", "gunicorn", "asciimatics", "google.protobuf"}
 
 
-def loaded_by(*arguments: str) -> set[str]:
+def loaded_by(*arguments: str, **environ: str) -> set[str]:
     """Return the modules that are loaded after running the program with these arguments."""
     program = (
         "import json, os, sys\n"
@@ -29,16 +29,14 @@ def loaded_by(*arguments: str) -> set[str]:
         "from anchor.__main__ import main\n"
         "stdout, sys.stdout = sys.stdout, open(os.devnull, 'w')\n"
         "main()\n"
-        "from anchor.system.later import _Later\n"
-        "loaded = [n for n, module in sys.modules.items() if not isinstance(module, _Later)]\n"
-        "print(json.dumps(loaded), file=stdout)"
+        "print(json.dumps(list(sys.modules)), file=stdout)"
     )
     result = subprocess.run(
         [sys.executable, "-c", program],
         capture_output=True,
         check=True,
         cwd=ROOT,
-        env=environment(),
+        env=environment(**environ),
     )
     return set(json.loads(result.stdout))
 
@@ -48,7 +46,10 @@ def loaded_by(*arguments: str) -> set[str]:
     [("--version",), ("--help",), ("--port", "x"), ("get", "k", "--timeout=10ms"), ("status",)],
 )
 def test_only_a_node_imports_the_heavy_libraries(arguments: tuple[str, ...]) -> None:
-    assert not loaded_by(*arguments) & HEAVY
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        endpoint = f"127.0.0.1:{closed.getsockname()[1]}"
+        assert not loaded_by(*arguments, ANCHOR_ENDPOINTS=endpoint) & HEAVY
 
 
 def test_version_imports_no_networking_modules() -> None:
@@ -96,7 +97,7 @@ def test_port_in_use_prints_one_line_and_exits_with_1(tmp_path: Path, which: str
     assert result.returncode == 1
     assert result.stderr.decode() == (
         f"anchor: 127.0.0.1:{port}: the port is in use. "
-        f"Stop the process using it, or choose another {which}.\n"
+        f"Stop the process using it, or change {which}.\n"
     )
 
 

@@ -10,7 +10,8 @@ import subprocess
 import pytest
 
 from anchor.cli import manual
-from anchor.cli.parse import Plan, Show, UsageErrors, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import Plan, Show, UsageErrors
 from tests.cli.processes import COMMAND, environment, run
 
 PAGE = """\

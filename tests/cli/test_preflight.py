@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli import preflight, run
+from anchor.cli import preflight, run_node
 from anchor.cli.preflight import StartError
 from anchor.settings import LOCK_FILE, Settings
 from anchor.storage import DiskSpace
@@ -37,10 +37,7 @@ def test_port_in_use_error_names_the_flag() -> None:
         with pytest.raises(StartError) as failure:
             preflight.check_port_free("127.0.0.1", port, "--port")
     assert failure.value.lines == (
-        (
-            f"127.0.0.1:{port}: the port is in use. "
-            "Stop the process using it, or choose another --port."
-        ),
+        (f"127.0.0.1:{port}: the port is in use. Stop the process using it, or change --port."),
     )
 
 
@@ -242,6 +239,6 @@ def test_restart_after_disk_full_waits_even_if_space_appears_free(
     monkeypatch.setattr(os, "execv", start)
     monkeypatch.setattr(DiskSpace, "free_bytes", lambda _room: next(free))
     with pytest.raises(_Restarted):
-        run._restart_when_space_is_free(Settings("n", 7001, tmp_path), ServiceManager({}))
+        run_node._restart_when_space_is_free(Settings("n", 7001, tmp_path), ServiceManager({}))
     assert len(slept) == len(looks)
     assert min(slept) >= 1

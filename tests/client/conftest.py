@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -55,7 +56,7 @@ class SuspendableMachine:
 def machine(monkeypatch: pytest.MonkeyPatch) -> SuspendableMachine:
     """Patch the clock so that the test can simulate a suspend."""
     if not hasattr(time, "CLOCK_BOOTTIME"):
-        pytest.skip("requires CLOCK_BOOTTIME")
+        pytest.skip(f"{UNSUPPORTED}CLOCK_BOOTTIME")
     machine = SuspendableMachine()
     monkeypatch.setattr(time, "clock_gettime", machine.clock_gettime)
     return machine

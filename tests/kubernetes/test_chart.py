@@ -13,7 +13,8 @@ import pytest
 import yaml
 
 from anchor.cli import manual
-from anchor.cli.parse import RunNode, RunSecure, RunSnapshot, RunSubcommand, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunNode, RunSecure, RunSnapshot, RunSubcommand
 from anchor.settings import VERSION
 from tests.kubernetes import plain
 from tests.kubernetes.rendering import CHART, ROOT, Release, releases

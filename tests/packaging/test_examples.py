@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.parse import RunNode, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunNode
 from tests.packaging.conftest import ROOT
 from tests.ports import consecutive_ports
 

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.parse import RunNode, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunNode
 from tests import debian
 from tests.cluster.processes import eventually
 from tests.packaging.containers import OFFLINE, RunningContainer

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Self
 
 from anchor.cli.config.value_types import printable
 from anchor.cli.local_cluster import self_command
-from anchor.cli.parse import RunCluster, RunNode
+from anchor.cli.output import OK
+from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.cli.preflight import StartError
 from anchor.cli.process.children import Child, describe_exit
 from anchor.client import Client, ClientError
@@ -26,11 +27,9 @@ from anchor.tui.terminal import Terminal, unsupported_reason
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
-    from types import TracebackType
 
-    from anchor.cli.parse import RunDashboard
+    from anchor.cli.parse.actions import RunDashboard
 
-OK, ERROR = 0, 1
 
 START_SECONDS = 15.0
 """How long to wait for the node's first response before showing the dashboard anyway."""
@@ -114,7 +113,7 @@ class BackgroundProcess:
         except OSError as error:
             raise StartError(f"{self._log}: cannot write the log: {error.strerror}.") from None
         self._exited = threading.Event()
-        self._exit_callback: Callable[[], None] = _do_nothing
+        self._exit_callback: Callable[[], None] = lambda: None
         self._child = Child(name, [*self_command(), *arguments], environ)
 
     def __enter__(self) -> Self:
@@ -122,12 +121,7 @@ class BackgroundProcess:
         self._child.watch(self._write_log_line, self._handle_exit)
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         """Stop the child and wait for it to exit. Ctrl-C during the wait kills it."""
         try:
             if not self._exited.is_set():
@@ -179,7 +173,3 @@ class BackgroundProcess:
 def _print(line: str) -> None:
     with contextlib.suppress(OSError):  # keep going if the terminal is gone
         print(f"anchor: {line}", flush=True)
-
-
-def _do_nothing() -> None:
-    """The default exit callback."""

@@ -16,13 +16,13 @@ from anchor.client import BadCredentials, Client, CommitUnknown, NoLeader, Refus
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
 
 # Each subcommand's function in anchor.cli.commands. Only the module in use is imported.
 HANDLERS = {
     "get": "keys.get", "put": "keys.put", "del": "keys.delete", "ls": "keys.list_keys",
-    "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.lock", "elect": "lock.elect",
-    "import": "import_export.import_file", "export": "import_export.export_file",
+    "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.run", "elect": "lock.run",
+    "import": "import_export.transfer", "export": "import_export.transfer",
     "status": "status.status", "ready": "status.ready",
     "members": "members.members", "member add": "members.add", "member remove": "members.remove",
     "member promote": "members.promote",
@@ -30,8 +30,9 @@ HANDLERS = {
     "token new": "users.new_token", "token list": "users.tokens",
     "token revoke": "users.revoke_token",
     "user list": "users.users", "user show": "users.show", "user remove": "users.remove",
-    "user grant": "users.grant", "user revoke": "users.revoke",
+    "user grant": "users.change_permissions", "user revoke": "users.change_permissions",
 }  # fmt: skip
+_WRITTEN_BY = {"put": "the key", "del": "the key", "txn": "the keys", "import": "those keys"}
 
 
 def load_handler(subcommand: str) -> Callable[[Client, RunSubcommand], int]:
@@ -42,17 +43,18 @@ def load_handler(subcommand: str) -> Callable[[Client, RunSubcommand], int]:
     return handler
 
 
+def connect(plan: RunSubcommand) -> Client:
+    """Return a client for the plan's endpoints. Only the long-running subcommands use sessions."""
+    timeout, patience = plan.timeout_ms / 1000, plan.connect_timeout_ms / 1000
+    sessions = plan.subcommand in {"lock", "elect"}
+    return Client(plan.endpoints, timeout=timeout, patience=patience, sessions=sessions)
+
+
 def run(plan: RunSubcommand) -> int:
     """Run the subcommand and return the exit code."""
     subject = " ".join((plan.subcommand, *plan.operands[:1]))
-    affected = {"put": "the key", "del": "the key", "txn": "the keys", "import": "those keys"}.get(
-        plan.subcommand, "the members"
-    )
-    timeout, connect_timeout = plan.timeout_ms / 1000, plan.connect_timeout_ms / 1000
-    uses_sessions, handler = plan.subcommand in {"lock", "elect"}, load_handler(plan.subcommand)
-    with Client(
-        plan.endpoints, timeout=timeout, patience=connect_timeout, sessions=uses_sessions
-    ) as client:
+    handler = load_handler(plan.subcommand)
+    with connect(plan) as client:
         try:
             return handler(client, plan)
         except NoLeader as error:
@@ -64,9 +66,8 @@ def run(plan: RunSubcommand) -> int:
             reason = f"unreachable: {error}{endpoints_hint(plan.endpoints, error)}"
             return fail(subject, reason, UNREACHABLE)
         except CommitUnknown as error:
-            return fail(
-                subject, f"outcome unknown: {error}; check {affected} before retrying", ERROR
-            )
+            hint = f"check {_WRITTEN_BY.get(plan.subcommand, 'the members')} before retrying"
+            return fail(subject, f"outcome unknown: {error}; {hint}", ERROR)
         except (Refused, BadCredentials) as error:
             is_missing = isinstance(error, Refused) and error.status == 404
             return fail(subject, describe_error(error), NOT_FOUND if is_missing else ERROR)
@@ -76,8 +77,6 @@ def _is_leaderless(client: Client) -> bool:
     """Return whether some nodes respond but none of them knows a leader."""
     from anchor.cli.commands import status  # noqa: PLC0415 - rarely needed
 
-    results = status.fetch_statuses(
-        client, min(client.timeout, status.PROBE_TIMEOUT_SECONDS)
-    ).values()
-    responses = [result for result in results if isinstance(result, dict)]
+    results = status.fetch_statuses(client, min(client.timeout, status.PROBE_TIMEOUT_SECONDS))
+    responses = [result for result in results.values() if isinstance(result, dict)]
     return bool(responses) and not any(map(status.knows_leader, responses))

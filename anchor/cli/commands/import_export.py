@@ -25,10 +25,10 @@ from anchor.client.connections import Request
 from anchor.client.download import open_download
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Iterable, Iterator
 
     from anchor.cli.importers import ImportSource
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
 BLOCK_BYTES = 1 << 20
@@ -36,21 +36,10 @@ MAX_LINE_BYTES = 32 << 20
 """Exceeds the size of the largest value in any encoding."""
 
 
-def import_file(client: Client, plan: RunSubcommand) -> int:
-    """Import the keys in a file."""
-    return _run_transfer(import_lines, client, plan)
-
-
-def export_file(client: Client, plan: RunSubcommand) -> int:
-    """Export all keys and values."""
-    return _run_transfer(export_lines, client, plan)
-
-
-def _run_transfer(
-    transfer: Callable[[Client, RunSubcommand], None], client: Client, plan: RunSubcommand
-) -> int:
+def transfer(client: Client, plan: RunSubcommand) -> int:
+    """Run ``import`` or ``export``, and report file errors."""
     try:
-        transfer(client, plan)
+        (import_lines if plan.subcommand == "import" else export_lines)(client, plan)
     except BrokenPipeError:
         raise
     except OSError as error:
@@ -131,10 +120,8 @@ def _report_progress(name: str, content: ImportSource, applied: int, in_flight: 
     if in_flight:
         message += f", and possibly some of the next {in_flight}"
     if applied or in_flight:
-        advice = (
-            f"skip the first {applied}" if content.is_verbatim else "import the whole file again"
-        )
-        message += f"; to resume, {advice}"
+        advice = f"skip the first {applied}" if content.is_verbatim else None
+        message += f"; to resume, {advice or 'import the whole file again'}"
     fail(f"import {name}", message, 1)
 
 

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
-from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, write
+from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
 
@@ -38,8 +38,7 @@ def put(client: Client, plan: RunSubcommand) -> int:
             return fail("put", "the value exceeds the maximum size of 3 MiB", ERROR)
     ttl = None if plan.ttl_ms is None else plan.ttl_ms / 1000
     client.put(os.fsencode(plan.operands[0]), value, ttl=ttl)
-    write(b"OK\n")
-    return OK
+    return print_ok()
 
 
 def delete(client: Client, plan: RunSubcommand) -> int:
@@ -47,10 +46,9 @@ def delete(client: Client, plan: RunSubcommand) -> int:
     key = os.fsencode(plan.operands[0])
     if plan.as_prefix:
         write(b"%d keys are deleted\n" % client.delete_prefix(key))
-    else:
-        client.delete(key)
-        write(b"OK\n")
-    return OK
+        return OK
+    client.delete(key)
+    return print_ok()
 
 
 def list_keys(client: Client, plan: RunSubcommand) -> int:

@@ -9,7 +9,7 @@ from anchor.cli.output import OK, table, write, write_json
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
 

@@ -15,9 +15,7 @@ import contextlib
 import os
 import shutil
 import signal
-import subprocess
 import sys
-import threading
 import time
 from typing import TYPE_CHECKING
 
@@ -25,22 +23,22 @@ from anchor.cli.config.options import LOCK_TOKEN_VARIABLE
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, LOCKED
+from anchor.cli.process.children import signal_group
 from anchor.cli.process.event_queue import EventQueue
-from anchor.cli.process.reaper import Reaper
+from anchor.cli.process.reaper import EXITED, Reaper
 from anchor.client import ClientError, Locked
 from anchor.client.core.lock_protocol import TTL_SECONDS
 from anchor.client.core.responses import is_transient
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from types import FrameType
+    import subprocess
 
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Lock
 
-LOST, EXITED = "lost", "ended"
+LOST = "lost"
 
-_TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+
 _RETRY_SECONDS = 1.0  # between campaigns while the cluster is unavailable
 _LEFTOVER_GRACE_SECONDS = 5.0  # grace period for processes that the command left behind
 _POLL_SECONDS = 0.02  # between checks whether they have exited
@@ -53,18 +51,8 @@ class Stopped(BaseException):
         self.exit_code = 128 + number
 
 
-def lock(client: Client, plan: RunSubcommand) -> int:
-    """Run the command once while holding the lock, and return its exit code."""
-    return _with_runner(client, plan, _LockRunner.run_once)
-
-
-def elect(client: Client, plan: RunSubcommand) -> int:
-    """Run the command whenever this process is elected, until the command exits on its own."""
-    return _with_runner(client, plan, _LockRunner.run_while_leader)
-
-
-def _with_runner(client: Client, plan: RunSubcommand, run: Callable[[_LockRunner], int]) -> int:
-    """Set up a ``_LockRunner``, call ``run`` with it, and return the exit code."""
+def run(client: Client, plan: RunSubcommand) -> int:
+    """Run ``lock`` or ``elect``, and return the command's exit code."""
     subject = f"{plan.subcommand} {printable(plan.operands[0], 80)}"
     if shutil.which(plan.command[0]) is None:  # fail now rather than after waiting for the lock
         name = printable(plan.command[0], 80)
@@ -72,7 +60,7 @@ def _with_runner(client: Client, plan: RunSubcommand, run: Callable[[_LockRunner
     with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
         runner = _LockRunner(client, plan, events, reaper, subject)
         try:
-            return run(runner)
+            return runner.run_once() if plan.subcommand == "lock" else runner.run_while_leader()
         except Locked as locked:
             return fail(subject, str(locked), LOCKED)
         except Stopped as stopped:
@@ -97,10 +85,7 @@ class _LockRunner:
         self._reaper = reaper
         self._is_running = False
         self._run_count = 0
-        events.wake_on_signals()
-        for number in _TERMINATION_SIGNALS:
-            if signal.getsignal(number) != signal.SIG_IGN:
-                signal.signal(number, self._on_signal)
+        events.on_termination_signal(self._on_signal)
         signal.signal(signal.SIGTSTP, lambda _number, _frame: None)  # pausing would lose the lock
 
     def run_once(self) -> int:
@@ -166,33 +151,16 @@ class _LockRunner:
         return lock_handle
 
     def _start(self, held: Lock) -> subprocess.Popen[bytes] | None:
-        environment = {
-            **os.environb,
-            b"ANCHOR_ENDPOINTS": ",".join(self._plan.endpoints).encode(),
-            LOCK_TOKEN_VARIABLE.encode(): str(held.token).encode(),
-        }
-        name = printable(self._plan.command[0], 80)
+        variables = {LOCK_TOKEN_VARIABLE: str(held.token).encode()}
+        stdin = sys.stdin is not None and not sys.stdin.isatty()
         self._is_running = True  # from now on, signals are forwarded to the command
         try:
-            process = subprocess.Popen(  # noqa: S603 - the user's command
-                self._plan.command,
-                env=environment,
-                stdin=subprocess.DEVNULL if sys.stdin is None or sys.stdin.isatty() else None,
-                process_group=0,
-                # Safe with threads, because it takes no lock.
-                preexec_fn=self._reaper.register_own_group,  # noqa: PLW1509
-            )
+            return self._reaper.start(self._plan, variables, self._events, stdin=stdin)
         except OSError as error:
-            self._reaper.unregister()
+            name = printable(self._plan.command[0], 80)
             print_error(f"{self._subject}: cannot start {name}: {error.strerror or error}")
             self._is_running = False
             return None
-        threading.Thread(target=self._report_exit, args=(process,), daemon=True).start()
-        return process
-
-    def _report_exit(self, process: subprocess.Popen[bytes]) -> None:
-        process.wait()
-        self._events.put(EXITED)
 
     def _supervise(self, process: subprocess.Popen[bytes], held: Lock) -> int:
         """Wait for the command to exit, terminating it in time if the lock is lost."""
@@ -200,15 +168,15 @@ class _LockRunner:
         while (event := self._events.get(seconds)) != EXITED:
             if isinstance(event, signal.Signals):
                 self._was_signaled = True
-                _signal_group(process, event)
+                signal_group(process.pid, event)
             if self._was_lost:
                 if event is None:
-                    _signal_group(process, signal.SIGKILL)
+                    signal_group(process.pid, signal.SIGKILL)
                     seconds = None
             elif event == (LOST, self._run_count) or held.lost:
                 self._was_lost = True
                 print_error(f"{self._subject}: lock lost; terminating the command")
-                _signal_group(process, signal.SIGTERM)
+                signal_group(process.pid, signal.SIGTERM)
             if seconds is not None:
                 seconds = held.grace_seconds if self._was_lost else held.seconds_left
         _terminate_leftovers(process, min(_LEFTOVER_GRACE_SECONDS, held.grace_seconds))
@@ -216,29 +184,20 @@ class _LockRunner:
         self._is_running = False
         return process.wait()
 
-    def _on_signal(self, number: int, _frame: FrameType | None) -> None:
+    def _on_signal(self, number: signal.Signals) -> None:
         if self._is_running:
-            self._events.put(signal.Signals(number))
+            self._events.put(number)
         elif not self.is_finished:
             raise Stopped(number)
-
-
-def _signal_group(process: subprocess.Popen[bytes], number: int) -> bool:
-    """Signal the command's process group; return False if the group no longer exists."""
-    try:
-        os.killpg(process.pid, number)
-    except (ProcessLookupError, PermissionError):
-        return False
-    return True
 
 
 def _terminate_leftovers(process: subprocess.Popen[bytes], seconds: float) -> None:
     """Terminate the processes that the command left behind, and kill them after ``seconds``."""
     deadline = time.monotonic() + seconds
-    _signal_group(process, signal.SIGTERM)
-    while _signal_group(process, 0):
+    signal_group(process.pid, signal.SIGTERM)
+    while signal_group(process.pid, 0):
         if time.monotonic() >= deadline:
-            _signal_group(process, signal.SIGKILL)
+            signal_group(process.pid, signal.SIGKILL)
             return
         time.sleep(_POLL_SECONDS)
         with contextlib.suppress(ChildProcessError):  # as PID 1, we must reap them

@@ -6,14 +6,13 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.cli.commands.status import PROBE_TIMEOUT_SECONDS, fetch_statuses
 from anchor.cli.errors import fail
-from anchor.cli.output import NO_LEADER, OK, table, write, write_json
+from anchor.cli.output import NO_LEADER, OK, print_ok, table, write, write_json
 from anchor.client import Client, ClientError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
-    from anchor.cli.output import Row
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
 
 
 def members(client: Client, plan: RunSubcommand) -> int:
@@ -37,17 +36,14 @@ def members(client: Client, plan: RunSubcommand) -> int:
         for member in member_list
     ]
     headings = ("ID", "ROLE", "CONNECTED", "MATCH", "LAG", "ADDRESS", "HTTP", "VERSION")
-    write(table(*_drop_empty_columns(headings, rows)).encode())
+    known = [i for i in range(len(headings)) if any(row[i] is not None for row in rows)]
+    write(table([headings[i] for i in known], [[row[i] for i in known] for row in rows]).encode())
     return _exit_code(member_list)
 
 
 def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> None:
     """Add the version of each member that is reachable from here."""
-    by_endpoint = {
-        str(member["http_address"]): member for member in members if member.get("http_address")
-    }
-    if not by_endpoint:
-        return
+    by_endpoint = {str(each["http_address"]): each for each in members if each.get("http_address")}
     for endpoint, status in fetch_statuses(client, PROBE_TIMEOUT_SECONDS, by_endpoint).items():
         if isinstance(status, dict) and status.get("node_id") == by_endpoint[endpoint].get("id"):
             by_endpoint[endpoint]["version"] = status.get("version")
@@ -63,8 +59,7 @@ def _exit_code(members: Sequence[Mapping[str, Any]]) -> int:
 def add(client: Client, plan: RunSubcommand) -> int:
     """Add a node to the cluster."""
     client.join(plan.operands[0], plan.operands[1], voter=not plan.as_learner)
-    write(b"OK\n")
-    return OK
+    return print_ok()
 
 
 def remove(client: Client, plan: RunSubcommand) -> int:
@@ -73,11 +68,8 @@ def remove(client: Client, plan: RunSubcommand) -> int:
     client.remove(member_id)
     write(b"OK\n")
     if known and member_id not in known:  # still exits with 0, so that scripts can retry
-        return fail(
-            f"member remove {member_id}",
-            f"no such member; the members are {_join_sorted(known)}",
-            OK,
-        )
+        reason = f"no such member; the members are {', '.join(sorted(known))}"
+        return fail(f"member remove {member_id}", reason, OK)
     return OK
 
 
@@ -89,24 +81,7 @@ def _known_ids(client: Client) -> set[str]:
         return set()
 
 
-def _join_sorted(ids: Iterable[str]) -> str:
-    return ", ".join(sorted(ids))
-
-
 def promote(client: Client, plan: RunSubcommand) -> int:
     """Promote a learner to voter."""
     client.promote(plan.operands[0])
-    write(b"OK\n")
-    return OK
-
-
-def _drop_empty_columns(
-    headings: Sequence[str], rows: Sequence[Row]
-) -> tuple[list[str], list[Row]]:
-    """Drop the columns that are None in every row."""
-    known = [
-        column for column in range(len(headings)) if any(row[column] is not None for row in rows)
-    ]
-    return [headings[column] for column in known], [
-        [row[column] for column in known] for row in rows
-    ]
+    return print_ok()

@@ -1,6 +1,6 @@
 """The ``recover`` subcommand: shows a stopped node's state and forces a new membership.
 
-:mod:`anchor.storage.backup.recovery` explains the changes to the data directory and why they are safe.
+:mod:`anchor.storage.backup.recovery` explains what it changes on disk and why that is safe.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from anchor.storage.backup.recovery import examine, recover, validate_members
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from anchor.cli.parse import RunRecover
+    from anchor.cli.parse.actions import RunRecover
     from anchor.storage.backup.recovery import Survivor
 
 
@@ -112,9 +112,9 @@ def _warning(state: Survivor, plan: RunRecover) -> str:
     """Describe the recovery and the writes that it may lose."""
     index, term, committed = state.last_index, state.last_term, state.applied_index
     removed = sorted(state.configuration.members.keys() - plan.members.keys())
-    removal = f"{_join(removed)} will be removed"
+    removal = f"{', '.join(removed)} will be removed"
     lines = [
-        "The new members will be " + _join(f"{i} at {a}" for i, a in plan.members.items()) + "."
+        "The new members will be " + ", ".join(f"{i} at {a}" for i, a in plan.members.items()) + "."
         if len(plan.members) > 1
         else f"{state.identity.node_id} will be the only member of a new cluster.",
         (
@@ -145,15 +145,11 @@ def _next_steps(recovered: Survivor) -> str:
     own = members[recovered.identity.node_id]
     return textwrap.fill(
         f"Recovered cluster {recovered.identity.cluster_id} at entry {recovered.last_index} "
-        f"of term {recovered.last_term}, with the members {_join(sorted(members))}. "
+        f"of term {recovered.last_term}, with the members {', '.join(sorted(members))}. "
         f"Start {own.id} with the peer address {own.address}.",
         WIDTH,
         break_long_words=False,
     )
-
-
-def _join(words: Iterable[str]) -> str:
-    return ", ".join(words)
 
 
 def _fail(code: int, lines: Iterable[str]) -> int:

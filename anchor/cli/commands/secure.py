@@ -12,16 +12,11 @@ from anchor.cli.errors import fail
 from anchor.cli.output import ERROR, OK
 from anchor.security import pki_directory
 from anchor.security.default_directory import linked_directory, set_default_directory
-from anchor.security.names import (
-    ADMIN_HASH_FILE,
-    ADMIN_TOKEN_FILE,
-    CA_FILE,
-    CA_KEY_FILE,
-)
+from anchor.security.names import ADMIN_HASH_FILE, ADMIN_TOKEN_FILE, CA_FILE, CA_KEY_FILE
 from anchor.security.users import hash_token, token_id
 
 if TYPE_CHECKING:
-    from anchor.cli.parse import RunSecure
+    from anchor.cli.parse.actions import RunSecure
 
 
 def run(plan: RunSecure) -> int:
@@ -48,12 +43,7 @@ def run(plan: RunSecure) -> int:
     if plan.action == "admin":
         print(_admin_token_message(directory), flush=True)
     else:
-        print(
-            f"{action} {', '.join(map(_display_path, paths))}.",
-            _next_steps(plan),
-            sep="\n",
-            flush=True,
-        )
+        print(f"{action} {', '.join(map(_display_path, paths))}.\n{_next_steps(plan)}", flush=True)
     if warning:
         print(warning, file=sys.stderr, flush=True)
     return OK
@@ -62,9 +52,7 @@ def run(plan: RunSecure) -> int:
 def _admin_token_message(directory: Path) -> str:
     token = directory / ADMIN_TOKEN_FILE
     shown_id = token_id(hash_token(token.read_bytes().strip()))
-    lines = [
-        f"The new administrator token is in {_display_path(token)} (ID {shown_id} in 'token list')."
-    ]
+    lines = [f"New administrator token: {_display_path(token)} (ID {shown_id} in 'token list')."]
     if (directory / CA_FILE).exists():
         lines.append(
             f"To activate it, copy the new {ADMIN_HASH_FILE} to a running node's directory."

@@ -1,7 +1,6 @@
 """The ``snapshot save``, ``info`` and ``restore`` subcommands.
 
-:mod:`anchor.storage.backup.file_format` defines the file, :mod:`anchor.storage.backup.reader` verifies
-it, and :mod:`anchor.storage.backup.restore` creates a data directory from it.
+:mod:`anchor.storage.backup` defines the file format, verifies a backup and restores it.
 """
 
 from __future__ import annotations
@@ -12,12 +11,13 @@ import sys
 import uuid
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.dispatch import connect
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import endpoints_hint, fail
 from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, describe_error, table
 from anchor.cli.progress import Progress, format_size
 from anchor.cli.streams import file_size, is_standard_output, open_input, open_output
-from anchor.client import Client, ClientError, NoLeader, Unreachable
+from anchor.client import ClientError, NoLeader, Unreachable
 from anchor.client.connections import Request
 from anchor.client.download import open_download
 from anchor.storage import StorageError
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import BinaryIO
 
-    from anchor.cli.parse import RunSnapshot, RunSubcommand
+    from anchor.cli.parse.actions import RunSnapshot, RunSubcommand
     from anchor.client.sync_io import Download
     from anchor.settings import Settings
 
@@ -61,17 +61,11 @@ def run(plan: RunSnapshot) -> int:
     return OK
 
 
-# --------------------------------------------------------------------- save
-
-
 def _save(file: Path, connection: RunSubcommand) -> None:
     """Download a backup. The file appears only if the backup is complete and valid."""
     request = Request("GET", "/snapshot", headers={"X-Consistency": connection.consistency})
-    timeout, connect_timeout = connection.timeout_ms / 1000, connection.connect_timeout_ms / 1000
     with (
-        Client(
-            connection.endpoints, timeout=timeout, patience=connect_timeout, sessions=False
-        ) as client,
+        connect(connection) as client,
         open_output(str(file)) as output,
         open_download(client, request) as download,
     ):
@@ -102,12 +96,9 @@ def _receive(download: Download, output: BinaryIO) -> BackupReader:
     return backup
 
 
-# --------------------------------------------------------------------- info
-
-
 def _describe(file: Path, *, as_json: bool) -> None:
     key_count = 0
-    with open_input(str(file)) as stream, _progress("checking", stream) as progress:
+    with open_input(str(file)) as stream, Progress("checking", file_size(stream)) as progress:
         backup = BackupReader(_counting_reader(stream, progress), file)
         for batch in backup.batches():
             key_count += sum(key[:1] == b"k" for key, _ in batch)
@@ -139,14 +130,11 @@ def _describe(file: Path, *, as_json: bool) -> None:
     print(table(("MEMBERS", listed), rows), end="", flush=True)
 
 
-# --------------------------------------------------------------------- restore
-
-
 def _restore(file: Path, settings: Settings) -> None:
     member = InitialMember(
         settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex
     )
-    with open_input(str(file)) as stream, _progress("restoring", stream) as progress:
+    with open_input(str(file)) as stream, Progress("restoring", file_size(stream)) as progress:
         backup = BackupReader(_counting_reader(stream, progress), file)
         restore(backup, settings.directory, member)
     users = (
@@ -161,10 +149,6 @@ def _restore(file: Path, settings: Settings) -> None:
         f"{member.address}.{users}",
         flush=True,
     )
-
-
-def _progress(label: str, stream: BinaryIO) -> Progress:
-    return Progress(label, file_size(stream))
 
 
 def _counting_reader(stream: BinaryIO, progress: Progress) -> Callable[[int], bytes]:

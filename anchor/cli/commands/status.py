@@ -7,14 +7,14 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.errors import endpoints_hint, fail
-from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, table, write, write_json
+from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, print_ok, table, write, write_json
 from anchor.client import Client, ClientError, Unreachable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from anchor.cli.output import Row
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
 
 PROBE_TIMEOUT_SECONDS = 1.0
 """The timeout for auxiliary requests, such as checking for a leader after a request timed out."""
@@ -39,9 +39,7 @@ def status(client: Client, plan: RunSubcommand) -> int:
             fail("status", f"{endpoint}: {reason}", ERROR)
     errors = [result for result in results.values() if isinstance(result, ClientError)]
     if unreachable := [error for error in errors if isinstance(error, Unreachable)]:
-        if hint := endpoints_hint(
-            plan.endpoints, unreachable[0]
-        ):  # the table already shows the error
+        if hint := endpoints_hint(plan.endpoints, unreachable[0]):  # the table shows the rest
             fail("status", f"unreachable: {unreachable[0]}{hint}", UNREACHABLE)
         return UNREACHABLE
     if errors:
@@ -77,8 +75,7 @@ def ready(client: Client, plan: RunSubcommand) -> int:
                 hint = endpoints_hint(plan.endpoints, reason) if code == UNREACHABLE else ""
                 return fail("ready", f"{endpoint}: {reason}{hint}", code)
             time.sleep(_READY_POLL_SECONDS)
-    write(b"OK\n")
-    return OK
+    return print_ok()
 
 
 def _readiness_failure(client: Client, endpoint: str) -> tuple[str, int] | None:

@@ -10,7 +10,7 @@ from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, write_json
 from anchor.cli.streams import STDIO, open_input
 
 if TYPE_CHECKING:
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
 MAX_TRANSACTION_BYTES = 8 << 20

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from anchor.cli.errors import fail
-from anchor.cli.output import OK, USAGE, table, write
+from anchor.cli.output import OK, USAGE, print_ok, table, write
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
 
@@ -38,8 +38,7 @@ def tokens(client: Client, plan: RunSubcommand) -> int:  # noqa: ARG001 - common
 def revoke_token(client: Client, plan: RunSubcommand) -> int:
     """Revoke a token."""
     client.administer("DELETE", f"/tokens/{quote(plan.operands[0], safe='')}")
-    write(b"OK\n")
-    return OK
+    return print_ok()
 
 
 def users(client: Client, plan: RunSubcommand) -> int:  # noqa: ARG001 - common handler signature
@@ -66,27 +65,17 @@ def show(client: Client, plan: RunSubcommand) -> int:
 def remove(client: Client, plan: RunSubcommand) -> int:
     """Delete a user and its tokens."""
     client.administer("DELETE", _user_path(plan.operands[0]))
-    write(b"OK\n")
-    return OK
+    return print_ok()
 
 
-def grant(client: Client, plan: RunSubcommand) -> int:
-    """Grant permissions to a user."""
-    return _change_permissions(client, plan, "grant")
-
-
-def revoke(client: Client, plan: RunSubcommand) -> int:
-    """Revoke permissions from a user."""
-    return _change_permissions(client, plan, "revoke")
-
-
-def _change_permissions(client: Client, plan: RunSubcommand, operation: str) -> int:
+def change_permissions(client: Client, plan: RunSubcommand) -> int:
+    """Grant or revoke a user's permissions."""
+    operation = plan.subcommand.removeprefix("user ")
     if not plan.grants:
         reason = "specify the permissions, such as --read app/"
         return fail(f"user {operation} {plan.operands[0]}", reason, USAGE)
     client.administer("POST", _user_path(plan.operands[0]), {operation: plan.grants})
-    write(b"OK\n")
-    return OK
+    return print_ok()
 
 
 def _permissions(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

@@ -16,7 +16,7 @@ from anchor.client import Compacted
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Change, Client, ClientError, Watch
 
 _MAX_VALUE_CHARACTERS = 200
@@ -31,18 +31,15 @@ def watch(client: Client, plan: RunSubcommand) -> int:
         return watch_exec.run_on_changes(lambda: _open_watch(client, plan, None), plan)
     is_terminal = sys.stdout.isatty()
     format_change = _format_text if is_terminal else _format_json
+    on_quiet = None if is_terminal else _print_progress
     try:
-        with _open_watch(
-            client, plan, plan.since, None if is_terminal else _print_progress
-        ) as changes:
+        with _open_watch(client, plan, plan.since, on_quiet) as changes:
             for change in changes:
                 write(format_change(change).encode() + b"\n")
     except Compacted as compacted:
         oldest = compacted.oldest_revision
-        reason = (
-            f"changes up to revision {oldest} were compacted; read the current state and resume"
-        )
-        return fail(f"watch {plan.operands[0]}", f"{reason} with --since {oldest}", ERROR)
+        reason = f"changes up to revision {oldest} were compacted; read the current state and"
+        return fail(f"watch {plan.operands[0]}", f"{reason} resume with --since {oldest}", ERROR)
     return OK
 
 

@@ -15,7 +15,6 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import subprocess
 import sys
 import threading
 from typing import TYPE_CHECKING
@@ -24,23 +23,23 @@ from anchor.cli.config.options import WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import print_error
 from anchor.cli.output import ERROR
-from anchor.cli.process.children import describe_exit
+from anchor.cli.process.children import describe_exit, signal_group
 from anchor.cli.process.event_queue import EventQueue
 from anchor.cli.process.reaper import Reaper
 from anchor.client import ClientError, Compacted
 
 if TYPE_CHECKING:
+    import subprocess
     from collections.abc import Callable
 
-    from anchor.cli.parse import RunSubcommand
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Watch
 
 MAX_CHANGED_KEYS_BYTES = 64 << 10
 """The size limit of ANCHOR_WATCH_CHANGED; operating systems limit a variable's size."""
 
-_TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 
-CHANGED, EXITED = "changed", "ended"
+CHANGED = "changed"
 
 
 def run_on_changes(open_watch: Callable[[], Watch], plan: RunSubcommand) -> int:
@@ -48,10 +47,7 @@ def run_on_changes(open_watch: Callable[[], Watch], plan: RunSubcommand) -> int:
     # Fork the reaper first, so that it inherits no connection.
     with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
         changes = PendingChanges(open_watch(), events)
-        events.wake_on_signals()
-        for number in _TERMINATION_SIGNALS:
-            if signal.getsignal(number) != signal.SIG_IGN:
-                signal.signal(number, lambda received, _frame: events.put(signal.Signals(received)))
+        events.on_termination_signal(events.put)
         threading.Thread(target=changes.collect, daemon=True, name="changes").start()
         stop_signal = CommandRunner(plan, changes, events, reaper).run()
     if stop_signal is None:
@@ -92,8 +88,7 @@ class PendingChanges:
                     self._events.put(CHANGED)
         except Compacted:
             return True
-        else:
-            return False
+        return False
 
     def _add(self, key: bytes, revision: int) -> None:
         with self._lock:
@@ -139,7 +134,8 @@ class CommandRunner:
             event = self._events.get(None)
             if isinstance(event, signal.Signals | ClientError):
                 stop_cause = event
-                self._forward_signal(event)
+                if self._process is not None and isinstance(event, signal.Signals):
+                    signal_group(self._process.pid, event)
             elif event == CHANGED:
                 is_due = True
             else:
@@ -153,32 +149,14 @@ class CommandRunner:
 
     def _start(self) -> bool:
         revision, names = self._changes.take()
-        environment = {
-            **os.environb,
-            b"ANCHOR_ENDPOINTS": ",".join(self._plan.endpoints).encode(),
-            WATCH_KEY.encode(): os.fsencode(self._plan.operands[0]),
-            WATCH_REVISION.encode(): str(revision).encode(),
-            WATCH_CHANGED.encode(): names,
-        }
+        key = os.fsencode(self._plan.operands[0])
+        variables = {WATCH_KEY: key, WATCH_REVISION: str(revision).encode(), WATCH_CHANGED: names}
         try:
-            process = subprocess.Popen(  # noqa: S603 - the user's command
-                self._plan.command,
-                env=environment,
-                stdin=subprocess.DEVNULL,
-                process_group=0,
-                preexec_fn=self._reaper.register_own_group,  # noqa: PLW1509 - it takes no lock
-            )
+            self._process = self._reaper.start(self._plan, variables, self._events, stdin=False)
         except OSError as error:
-            self._reaper.unregister()
             self._print_error(f"cannot be started: {error.strerror or error}")
             return False
-        self._process = process
-        threading.Thread(target=self._report_exit, args=(process,), daemon=True).start()
         return True
-
-    def _report_exit(self, process: subprocess.Popen[bytes]) -> None:
-        process.wait()
-        self._events.put(EXITED)
 
     def _on_exit(self, *, report_failure: bool) -> None:
         assert self._process is not None  # noqa: S101 - it was started
@@ -186,12 +164,6 @@ class CommandRunner:
         self._reaper.unregister()
         if code and report_failure:
             self._print_error(f"{describe_exit(code)}; it will run again after the next change")
-
-    def _forward_signal(self, event: signal.Signals | ClientError) -> None:
-        """Forward a termination signal to the running command."""
-        if self._process is not None and isinstance(event, signal.Signals):
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._process.pid, event)
 
     def _print_error(self, message: str) -> None:
         name = printable(self._plan.operands[0], 80)

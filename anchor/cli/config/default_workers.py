@@ -24,10 +24,8 @@ def default_worker_count(nodes: int, platform: str = sys.platform) -> int:
     """Return the default front-end processes per node when ``nodes`` nodes share this machine."""
     if platform != "linux":
         return 0
-    return min(
-        workers_for_cores(core_count() // nodes),
-        memory_bytes() // nodes // _MEMORY_PER_WORKER_BYTES,
-    )
+    by_memory = memory_bytes() // nodes // _MEMORY_PER_WORKER_BYTES
+    return min(workers_for_cores(core_count() // nodes), by_memory)
 
 
 def workers_for_cores(cores: int) -> int:

@@ -17,12 +17,9 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
-    LOCK_TOKEN_VARIABLE,
+    INTERNAL_VARIABLES,
     NODE_OPTIONS,
     SUBCOMMAND_OPTIONS,
-    SUPERVISED_VARIABLE,
-    TOKEN_VARIABLE,
-    WATCH_VARIABLES,
 )
 from anchor.cli.config.value_types import printable
 from anchor.system import failpoints
@@ -73,7 +70,7 @@ def read_flags(
     problems += [
         f"{name}: {misplaced[name]}"
         if name in misplaced
-        else f"{printable(name, 60)}: unknown flag{_did_you_mean(name, classified.known)}"
+        else f"{printable(name, 60)}: unknown flag{did_you_mean(name, classified.known)}"
         for name in classified.unknown
     ]
     values: dict[str, OptionValue] = {}
@@ -143,14 +140,9 @@ def read_environment(
     values: dict[str, OptionValue] = {}
     for option in options:
         text = environ.get(option.variable, "")
-        if (
-            option.name in decided
-            or not _strip_quotes(option, text)
-            or _is_service_link(option.variable, text)
-        ):
-            continue
-        label = f"{option.variable}={printable(text, 80)}"
-        _parse_into(values, option, text, label, problems)
+        is_set = _strip_quotes(option, text) and not _is_service_link(option.variable, text)
+        if is_set and option.name not in decided:
+            _parse_into(values, option, text, f"{option.variable}={printable(text, 80)}", problems)
     return values
 
 
@@ -171,20 +163,11 @@ def unknown_variables(environ: Mapping[str, str]) -> list[str]:
     """Return warnings about unknown, possibly misspelled ``ANCHOR_*`` variables."""
     options = (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *DASHBOARD_OPTIONS)
     known = [option.variable for option in options]
-    recognized = {
-        *known,
-        SUPERVISED_VARIABLE,
-        *WATCH_VARIABLES,
-        LOCK_TOKEN_VARIABLE,
-        TOKEN_VARIABLE,
-        failpoints.VARIABLE,
-    }
+    recognized = {*known, *INTERNAL_VARIABLES, failpoints.VARIABLE}
     warnings = [
-        f"{printable(name, 60)}: unknown variable, ignored{_did_you_mean(name, known)}"
+        f"{printable(name, 60)}: unknown variable, ignored{did_you_mean(name, known)}"
         for name, text in sorted(environ.items())
-        if name.startswith("ANCHOR_")
-        and name not in recognized
-        and not _is_service_link(name, text)
+        if name.startswith("ANCHOR_") and not (name in recognized or _is_service_link(name, text))
     ]
     if (warning := failpoints.ignored_warning(environ)) is not None:
         warnings.append(warning)
@@ -241,7 +224,7 @@ def read_file(
 def _unknown_setting_error(name: str, value: object, known: Mapping[str, Option]) -> str:
     if isinstance(value, dict):
         return "unknown setting; put settings at the top level, not in a [section]"
-    return f"unknown setting{_did_you_mean(name, list(known))}"
+    return f"unknown setting{did_you_mean(name, list(known))}"
 
 
 _TOML_TYPES = {
@@ -294,7 +277,8 @@ def _quoted(text: str) -> str:
     return f"'{shown}'" if not shown or " " in shown else shown
 
 
-def _did_you_mean(word: str, known: Sequence[str]) -> str:
+def did_you_mean(word: str, known: Sequence[str]) -> str:
+    """Return a suggestion to append to an error about a misspelled word, if any."""
     import difflib  # noqa: PLC0415 - only needed on errors
 
     matches = difflib.get_close_matches(word, known, n=1, cutoff=0.6)

@@ -9,7 +9,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.cli.config import value_types
-from anchor.settings import MAX_VALUE_BYTES_LIMIT, NEWEST_PROTOCOL, OLDEST_PROTOCOL
+from anchor.cli.config.value_types import missing_unit_warning
+from anchor.settings import (
+    MAX_VALUE_BYTES_LIMIT,
+    NEWEST_PROTOCOL,
+    OLDEST_PROTOCOL,
+    parse_host,
+    parse_port,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -54,9 +61,9 @@ _CLIENT = "Client options"
 
 NODE_OPTIONS: tuple[Option, ...] = (
     Option("id", "NAME", value_types.node_id, _NODE, "this node's ID, unique in its cluster"),
-    Option("port", "PORT", value_types.port, _NODE,
+    Option("port", "PORT", parse_port, _NODE,
            "port for peer traffic (default 7001)", "number"),
-    Option("http-port", "PORT", value_types.port, _NODE,
+    Option("http-port", "PORT", parse_port, _NODE,
            "port for clients: HTTP and the etcd API (default: --port plus 1000)", "number"),
     Option("dir", "PATH", value_types.directory, _NODE,
            "data directory (default ./data/NAME)", warning_for=value_types.quoted_path_warning),
@@ -76,7 +83,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "run a local test cluster of N nodes (2 to 9)", "number"),
     Option("tui", "", value_types.boolean, _NODE,
            "show the dashboard, and write the log to a file", "switch"),
-    Option("host", "HOST", value_types.host, _NETWORK,
+    Option("host", "HOST", parse_host, _NETWORK,
            "address to listen on (default 127.0.0.1)"),
     Option("advertise", "HOST[:PORT]", value_types.advertised, _NETWORK,
            "address that peers connect to (default: --host and --port; required if --host is "
@@ -98,16 +105,16 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "browsers may also address the node by these host names", "list"),
     Option("election-timeout", "TIME", value_types.milliseconds(50, 600_000), _TIMING,
            "time without a heartbeat before a follower starts an election (default 1s); use the "
-           "same value on all nodes", "number", value_types.missing_unit_warning(range(100), "ms", "s")),
+           "same value on all nodes", "number", missing_unit_warning(range(100), "ms", "s")),
     Option("heartbeat", "TIME", value_types.milliseconds(10, 60_000), _TIMING,
            "interval between the leader's heartbeats (default 200ms)", "number",
-           value_types.missing_unit_warning(range(50), "ms", "s")),
+           missing_unit_warning(range(50), "ms", "s")),
     Option("request-timeout", "TIME", value_types.milliseconds(10, 600_000), _TIMING,
            "timeout for a client request, including the wait for a leader (default 5s)", "number",
-           value_types.missing_unit_warning(range(400), "ms", "s")),
+           missing_unit_warning(range(400), "ms", "s")),
     Option("max-value-bytes", "SIZE", value_types.byte_count(1, MAX_VALUE_BYTES_LIMIT), _TIMING,
            "maximum value size (default 1.5MiB, at most 3MiB)", "number",
-           value_types.missing_unit_warning(range(1, 4), "B", "MiB")),
+           missing_unit_warning(range(1, 4), "B", "MiB")),
     Option("max-sessions", "N", value_types.integer(1, 100_000), _TIMING,
            "maximum number of client sessions; beyond it, the least recently used one is evicted "
            "(default 10000)", "number"),
@@ -119,25 +126,25 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "rate limit for sending snapshots to peers, per second (default 0: no limit)", "number"),
     Option("quota-bytes", "SIZE", value_types.byte_count(0, 1 << 60), _TIMING,
            "storage quota; deletes still succeed when it is exceeded (default 0: no limit)",
-           "number", value_types.missing_unit_warning(range(1, 10_000), "B", "GiB")),
+           "number", missing_unit_warning(range(1, 10_000), "B", "GiB")),
     Option("workers", "N", value_types.integer(0, 64), _TIMING,
            "front-end processes that serve clients in addition to the main process (default: 0 "
            "to 4, depending on cores and memory)", "number"),
     Option("history", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "how long old revisions stay available to reads and watches; at least 10000 changes "
-           "are kept (default 10m)", "number", value_types.missing_unit_warning(range(100_000), "ms", "s")),
+           "are kept (default 10m)", "number", missing_unit_warning(range(100_000), "ms", "s")),
     Option("history-bytes", "SIZE", value_types.byte_count(1 << 20, 1 << 40), _TIMING,
            "maximum size of that MVCC history (default 1GiB)", "number"),
     Option("remove-dead-after", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "remove members that have been unreachable this long, such as 24h (default: never)",
-           "number", value_types.missing_unit_warning(range(100_000), "ms", "h")),
+           "number", missing_unit_warning(range(100_000), "ms", "h")),
     Option("stay-at-protocol", "N", value_types.integer(OLDEST_PROTOCOL, NEWEST_PROTOCOL),
            _TIMING, "pin the protocol version at N, so that a downgrade stays possible", "number"),
     Option("backup-to", "DIR", value_types.directory, _BACKUPS,
            "write scheduled backups to this directory; each is taken by one node of the cluster"),
     Option("backup-every", "TIME", value_types.milliseconds(1000, 31_622_400_000), _BACKUPS,
            "interval between backups (default 6h)", "number",
-           value_types.missing_unit_warning(range(100_000), "ms", "h")),
+           missing_unit_warning(range(100_000), "ms", "h")),
     Option("backup-keep", "N", value_types.integer(1, 100_000), _BACKUPS,
            "number of backups to keep (default 28)", "number"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
@@ -166,9 +173,9 @@ CLIENT_OPTIONS: tuple[Option, ...] = (
 
 SUBCOMMAND_OPTIONS: tuple[Option, ...] = (
     *CLIENT_OPTIONS,
-    Option("timeout", "TIME", value_types.milliseconds(10, 3_600_000, default_unit_ms=1000), _CLIENT,
-           "timeout including retries, such as 500ms or 3s; a number without a unit is seconds "
-           "(default 10s; 35s for membership changes)"),
+    Option("timeout", "TIME", value_types.milliseconds(10, 3_600_000, default_unit_ms=1000),
+           _CLIENT, "timeout including retries, such as 500ms or 3s; a number without a unit is "
+           "seconds (default 10s; 35s for membership changes)"),
     Option("consistency", "LEVEL", value_types.one_of("linearizable", "lease", "stale"), _CLIENT,
            "read consistency: linearizable, lease or stale (default linearizable)"),
 )  # fmt: skip
@@ -256,13 +263,17 @@ SECURE_OPTIONS: tuple[Option, ...] = (
 # Internal: ``--cluster`` sets it for its child processes (see anchor.cli.local_cluster).
 SUPERVISED_VARIABLE = "ANCHOR_SUPERVISED"
 
-# Set by ``watch`` for its command, which may run anchor itself and must not warn about them.
-WATCH_VARIABLES = (
-    WATCH_KEY, WATCH_REVISION, WATCH_CHANGED,
-) = "ANCHOR_WATCH_KEY", "ANCHOR_WATCH_REVISION", "ANCHOR_WATCH_CHANGED"  # fmt: skip
+# Set by ``watch`` for its command.
+WATCH_KEY = "ANCHOR_WATCH_KEY"
+WATCH_REVISION = "ANCHOR_WATCH_REVISION"
+WATCH_CHANGED = "ANCHOR_WATCH_CHANGED"
 
 # Set by ``lock`` and ``elect`` for their command.
 LOCK_TOKEN_VARIABLE = "ANCHOR_LOCK_TOKEN"  # noqa: S105 - a variable name
 
 # The client library reads it directly, so that the token never appears in a plan or a message.
 TOKEN_VARIABLE = "ANCHOR_TOKEN"  # noqa: S105 - a variable name
+
+# Not options, but no reason for a warning: the command of ``watch`` or ``lock`` may run anchor.
+INTERNAL_VARIABLES = {SUPERVISED_VARIABLE, WATCH_KEY, WATCH_REVISION, WATCH_CHANGED}
+INTERNAL_VARIABLES |= {LOCK_TOKEN_VARIABLE, TOKEN_VARIABLE}

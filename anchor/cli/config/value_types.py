@@ -43,10 +43,8 @@ def missing_unit_warning(numbers: range, unit: str, likely_unit: str) -> Callabl
         if not match or int(match[1]) not in numbers:
             return ""
         number = match[1]
-        return (
-            f"has no unit and is read as {number}{unit}; write {number}{likely_unit} if you meant that, "
-            f"otherwise {number}{unit}"
-        )
+        actual, likely = number + unit, number + likely_unit
+        return f"has no unit and is read as {actual}; write {likely} if you meant that, or {actual}"
 
     return warning_for
 
@@ -80,16 +78,6 @@ def node_id(text: str) -> str:
     if not re.fullmatch(r"[A-Za-z0-9._-]{1,64}", text):
         raise ValueError("an ID must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-'")
     return text
-
-
-def port(text: str) -> int:
-    """Parse a TCP port."""
-    return parse_port(text)
-
-
-def host(text: str) -> str:
-    """Parse a host to listen on."""
-    return parse_host(text)
 
 
 def address(text: str) -> str:
@@ -261,7 +249,8 @@ def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str
         unit = _MILLISECOND_UNITS[match[2]] if match[2] else default_unit_ms
         exact = Decimal(match[1]) * unit
         if not low <= exact <= high or exact != int(exact):
-            message = f"must be whole milliseconds from {_format_duration(low)} to {_format_duration(high)}"
+            limits = f"from {_format_duration(low)} to {_format_duration(high)}"
+            message = f"must be whole milliseconds {limits}"
             other = "s" if default_unit_ms == 1 else "ms"
             if not match[2] and low <= Decimal(match[1]) * _MILLISECOND_UNITS[other] <= high:
                 message += f"; did you mean {match[1]}{other}?"

@@ -85,9 +85,8 @@ class Database:
     def bucket(self, name: bytes) -> Iterator[list[Element]]:
         """Return the elements of a top-level bucket in key order, one list per page."""
         seen = bytearray(self._meta.pages)
-        for key, value, offset, is_bucket in chain.from_iterable(
-            self._leaves(self._meta.root, seen)
-        ):
+        top_level = chain.from_iterable(self._leaves(self._meta.root, seen))
+        for key, value, offset, is_bucket in top_level:
             if key == name and is_bucket:
                 if len(value) < _BUCKET.size:
                     raise corruption_error(offset, "a bucket is too short")
@@ -183,9 +182,8 @@ def _elements(page: bytes, offset: int) -> list[Element]:
         end = value_start + value_size
         if key_start < previous_end or end > len(page):
             raise corruption_error(offset + position, "invalid element offset")
-        elements.append(
-            (page[key_start:value_start], page[value_start:end], offset + value_start, flags)
-        )
+        key, value = page[key_start:value_start], page[value_start:end]
+        elements.append((key, value, offset + value_start, flags))
         position += _LEAF_ELEMENT.size
         previous_end = end
     return elements

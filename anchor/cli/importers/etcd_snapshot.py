@@ -83,11 +83,8 @@ def _find_latest(database: Database) -> list[int]:
         for elements in database.bucket(b"key"):
             for revision, content, offset, is_bucket in elements:
                 is_tombstone = revision[_REVISION_BYTES:] == b"t"
-                if (
-                    is_bucket
-                    or len(revision) != _REVISION_BYTES + is_tombstone
-                    or revision <= previous_revision
-                ):
+                has_valid_size = len(revision) == _REVISION_BYTES + is_tombstone
+                if is_bucket or not has_valid_size or revision <= previous_revision:
                     raise corruption_error(offset, "invalid revision")
                 previous_revision = revision
                 key = _parse_record(content, offset).key

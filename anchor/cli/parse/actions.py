@@ -50,8 +50,6 @@ Variables: TypeAlias = tuple[tuple[str, str], ...]
 """Environment variables to set so that clients find the CA and their credentials."""
 
 DEFAULT_ENDPOINTS = ("localhost:8001",)
-DEFAULT_CONNECT_TIMEOUT_MS = 1_500
-"""How long to retry while no endpoint accepts a connection, unless ``--timeout`` is given."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +60,7 @@ class RunSubcommand:
     operands: tuple[str, ...]
     endpoints: tuple[str, ...] = DEFAULT_ENDPOINTS
     timeout_ms: int = 10_000
-    connect_timeout_ms: int = DEFAULT_CONNECT_TIMEOUT_MS
+    connect_timeout_ms: int = 1_500  # applies while no endpoint accepts a connection
     consistency: str = "linearizable"
     wait_ms: int | None = None
     as_json: bool = False

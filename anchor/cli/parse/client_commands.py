@@ -2,33 +2,26 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from anchor.cli.config import value_types
-from anchor.cli.config.loader import read_environment, read_flags, unknown_variables
+from anchor.cli.config.loader import Flags, read_flags, unknown_variables
 from anchor.cli.config.options import NODE_CONFIG_OPTION, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.config.subcommands import SUBCOMMANDS, WITH_CONSISTENCY, WITH_JSON
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import subcommand_help
-from anchor.cli.parse.actions import (
-    DEFAULT_CONNECT_TIMEOUT_MS,
-    Plan,
-    RunSubcommand,
-    Show,
-    UsageErrors,
-)
-from anchor.cli.parse.sources import (
-    GLOBAL_SWITCHES,
-    Sources,
-    apply_node_config,
-    credential_variables,
-)
+from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
+from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, credential_variables
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
 
 _REQUIRE_COMMAND = frozenset({"lock", "elect"})
 _ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
+
+_FIELDS = {name: name for name in ("endpoints", "consistency", "revision", "since", "value")}
+_FIELDS |= {f"{name}_ms": name for name in ("timeout", "wait", "ttl")}
+_FIELDS["connect_timeout_ms"] = "timeout"
 
 MEMBERSHIP_TIMEOUT_MS = 35_000
 """Exceeds the node's 30 s timeout for a membership change, so that its response arrives."""
@@ -52,9 +45,7 @@ def parse(
     # An invalid variable is an error only for the subcommands that use it.
     is_read = subcommand in WITH_CONSISTENCY
     used = [option for option in SUBCOMMAND_OPTIONS if option.name != "consistency" or is_read]
-    from_environment = read_environment(environ, used, problems, flags.options)
-    sources = Sources({**from_environment, **flags.options}, problems)
-    apply_node_config(sources, flags, problems)
+    sources = client_sources(flags, environ, used, problems)
     operands = flags.positionals[len(subcommand.split()) :]
     low, high = SUBCOMMANDS[subcommand].operands
     # An unknown flag may have consumed an operand as its value; avoid a second error.
@@ -67,35 +58,30 @@ def parse(
     as_prefix = "--prefix" in flags.switches
     problems += _operand_errors(subcommand, operands[:high], as_prefix=as_prefix)
     if problems:
-        dash = "  Put '--' before a key or value that starts with '-'."
-        dash = dash if high and flags.unknown and subcommand not in _ACCEPT_COMMAND else ""
-        return UsageErrors(
-            tuple(dict.fromkeys(problems)), f"Try: {program} {subcommand} --help{dash}"
-        )
-    fields = {
-        setting: sources.get(option)
-        for option, setting in (
-            ("endpoints", "endpoints"), ("timeout", "timeout_ms"), ("consistency", "consistency"),
-            ("wait", "wait_ms"), ("revision", "revision"), ("since", "since"),
-            ("ttl", "ttl_ms"), ("value", "value"),
-        )
-        if option in sources.given
-    }  # fmt: skip
+        hint = f"Try: {program} {subcommand} --help"
+        if high and flags.unknown and subcommand not in _ACCEPT_COMMAND:
+            hint += "  Put '--' before a key or value that starts with '-'."
+        return UsageErrors(tuple(dict.fromkeys(problems)), hint)
+    fields = option_fields(sources, flags)
     if subcommand.startswith("member "):
         fields.setdefault("timeout_ms", MEMBERSHIP_TIMEOUT_MS)
     return RunSubcommand(
         subcommand,
         operands,
-        connect_timeout_ms=sources.get("timeout", DEFAULT_CONNECT_TIMEOUT_MS),
         as_json="--json" in flags.switches,
         as_learner="--learner" in flags.switches,
         as_prefix=as_prefix,
         command=command,
         grants=_grants(sources, flags.switches),
-        variables=credential_variables(sources, flags),
         warnings=tuple(unknown_variables(environ)),
         **fields,
     )
+
+
+def option_fields(sources: Sources, flags: Flags) -> dict[str, Any]:
+    """Return the fields of a ``RunSubcommand`` that come from the values of its options."""
+    fields = {field: sources.get(name) for field, name in _FIELDS.items() if name in sources.given}
+    return {**fields, "variables": credential_variables(sources, flags)}
 
 
 def _grants(sources: Sources, switches: Container[str]) -> dict[str, object] | None:
@@ -135,9 +121,7 @@ def _operand_errors(subcommand: str, operands: Sequence[str], *, as_prefix: bool
         return []
     if subcommand in _REQUIRE_COMMAND:
         return [f"{subcommand}: the name is empty"] if operands[:1] == ("",) else []
-    if subcommand in {"ls", "import", "export", "txn"} or subcommand.startswith(
-        ("token ", "user ")
-    ):
+    if not subcommand.startswith(("member ", "leader ")):
         return []
     errors = []
     for text, check in zip(operands, (value_types.node_id, value_types.address), strict=False):

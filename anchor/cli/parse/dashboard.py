@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.loader import read_environment, read_flags, unknown_variables
+from anchor.cli.config.loader import read_flags, unknown_variables
 from anchor.cli.config.options import (
     CLIENT_OPTIONS,
     DASHBOARD_OPTIONS,
@@ -23,12 +23,7 @@ from anchor.cli.parse.actions import (
     Show,
     UsageErrors,
 )
-from anchor.cli.parse.sources import (
-    GLOBAL_SWITCHES,
-    Sources,
-    apply_node_config,
-    credential_variables,
-)
+from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, credential_variables
 from anchor.settings import is_wildcard, join_address
 
 if TYPE_CHECKING:
@@ -49,10 +44,7 @@ def parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) ->
         f"{printable(argument, 60)}: unexpected argument; use --endpoints HOST:PORT"
         for argument in flags.positionals[1:]
     ]
-    in_environment = (*CLIENT_OPTIONS, *DASHBOARD_OPTIONS)
-    from_environment = read_environment(environ, in_environment, problems, flags.options)
-    sources = Sources({**from_environment, **flags.options})
-    apply_node_config(sources, flags, problems)
+    sources = client_sources(flags, environ, (*CLIENT_OPTIONS, *DASHBOARD_OPTIONS), problems)
     if problems:
         return UsageErrors(tuple(problems), f"Try: {program} dashboard --help")
     endpoints = sources.get("endpoints", DEFAULT_ENDPOINTS)

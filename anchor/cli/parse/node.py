@@ -140,9 +140,7 @@ def _credentials(sources: Sources) -> CredentialFiles | None:
     if certificate and key and ca:
         return CredentialFiles(certificate, key, ca)
     if any(files) and sources.all_read:
-        sources.add_problem(
-            "--tls-cert, --tls-key and --tls-ca: must be used together; set all three"
-        )
+        sources.add_problem("--tls-cert, --tls-key and --tls-ca: must all be set together")
     elif sources.get("secure-mode") and sources.all_read:
         sources.add_problem(f"{sources.label('secure-mode')}: requires --secure DIR")
     return None

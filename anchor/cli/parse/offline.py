@@ -20,23 +20,10 @@ from anchor.cli.config.options import (
 )
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import offline_help
-from anchor.cli.parse.actions import (
-    DEFAULT_CONNECT_TIMEOUT_MS,
-    Plan,
-    RunRecover,
-    RunSnapshot,
-    RunSubcommand,
-    Show,
-    UsageErrors,
-)
+from anchor.cli.parse.actions import Plan, RunRecover, RunSnapshot, RunSubcommand, Show, UsageErrors
+from anchor.cli.parse.client_commands import option_fields
 from anchor.cli.parse.node import plan_node
-from anchor.cli.parse.sources import (
-    GLOBAL_SWITCHES,
-    Sources,
-    apply_node_config,
-    credential_variables,
-    merge_sources,
-)
+from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, merge_sources
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -55,11 +42,7 @@ def parse(
 ) -> Plan:
     """Return the plan for ``recover`` or ``snapshot``."""
     problems: list[str] = []
-    plan: Plan | None
-    if subcommand == "recover":
-        plan = _recover(arguments, environ, problems)
-    else:
-        plan = _snapshot(arguments, environ, problems)
+    plan = (_recover if subcommand == "recover" else _snapshot)(arguments, environ, problems)
     if isinstance(plan, Show):
         return Show(offline_help(subcommand, program))
     if problems or plan is None:
@@ -133,25 +116,13 @@ def _snapshot(
 def _save(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read_flags(
-        arguments, (*SUBCOMMAND_OPTIONS, NODE_CONFIG_OPTION), (), problems, "snapshot save"
-    )
-    from_environment = read_environment(environ, SUBCOMMAND_OPTIONS, problems, flags.options)
-    sources = Sources({**from_environment, **flags.options})
-    apply_node_config(sources, flags, problems)
-    names = {"endpoints": "endpoints", "timeout": "timeout_ms", "consistency": "consistency"}
-    fields = {names[name]: sources.get(name) for name in sources.given if name in names}
+    options = (*SUBCOMMAND_OPTIONS, NODE_CONFIG_OPTION)
+    flags = _read_flags(arguments, options, (), problems, "snapshot save")
+    sources = client_sources(flags, environ, SUBCOMMAND_OPTIONS, problems)
     if problems:
         return None
-    warnings = tuple(unknown_variables(environ))
-    source = RunSubcommand(
-        "snapshot",
-        (),
-        connect_timeout_ms=sources.get("timeout", DEFAULT_CONNECT_TIMEOUT_MS),
-        variables=credential_variables(sources, flags),
-        **fields,
-    )
-    return RunSnapshot("save", file, source=source, warnings=warnings)
+    source = RunSubcommand("snapshot", (), **option_fields(sources, flags))
+    return RunSnapshot("save", file, source=source, warnings=tuple(unknown_variables(environ)))
 
 
 def _info(

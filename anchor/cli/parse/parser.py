@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.config.loader import read_flags, unknown_variables
+from anchor.cli.config.loader import did_you_mean, read_flags, unknown_variables
 from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
     NODE_OPTIONS,
@@ -18,6 +18,7 @@ from anchor.cli.config.options import (
 from anchor.cli.config.subcommands import OFFLINE_SUBCOMMANDS, SUBCOMMANDS
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import overview, usage_hint
+from anchor.cli.parse import client_commands, dashboard, offline, secure, service
 from anchor.cli.parse.actions import Show, UsageErrors
 from anchor.cli.parse.node import CLUSTER_CONFLICTS, plan_cluster, plan_node
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, merge_sources
@@ -58,13 +59,9 @@ def _parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) -
     warnings = (*unknown_variables(environ), *sources.warnings())
     plan = (plan_cluster if "cluster" in sources.given else plan_node)(sources, warnings)
     if problems:
-        has_no_options = not (arguments or sources.given)
-        return UsageErrors(
-            tuple(problems), usage_hint(program, first_time=has_no_options), warnings
-        )
+        hint = usage_hint(program, first_time=not (arguments or sources.given))
+        return UsageErrors(tuple(problems), hint, warnings)
     if sources.get("tui"):
-        from anchor.cli.parse import dashboard  # noqa: PLC0415 - imported on demand
-
         return dashboard.with_dashboard(plan, sources, arguments)
     return plan
 
@@ -73,24 +70,14 @@ def _parse_subcommand(
     subcommand: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
 ) -> Plan:
     if subcommand == "secure":
-        from anchor.cli.parse import secure  # noqa: PLC0415 - imported on demand
-
         return secure.parse(arguments, environ, program)
     if subcommand in {"install", "uninstall"}:
-        from anchor.cli.parse import service  # noqa: PLC0415 - imported on demand
-
         return service.parse(subcommand, arguments, environ, program)
     if subcommand in OFFLINE_SUBCOMMANDS:
-        from anchor.cli.parse import offline  # noqa: PLC0415 - imported on demand
-
         return offline.parse(subcommand, arguments, environ, program)
     if subcommand == "dashboard":
-        from anchor.cli.parse import dashboard  # noqa: PLC0415 - imported on demand
-
         return dashboard.parse(arguments, environ, program)
-    from anchor.cli.parse import client_commands as subcommands  # noqa: PLC0415 - imported on demand
-
-    return subcommands.parse(subcommand, arguments, environ, program)
+    return client_commands.parse(subcommand, arguments, environ, program)
 
 
 def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
@@ -117,10 +104,9 @@ def _find_subcommand(arguments: Sequence[str]) -> str | None:
         *SECURE_OPTIONS,
         *(option for subcommand in SUBCOMMANDS.values() for option in subcommand.options),
     )  # fmt: skip
-    switches = (switch for subcommand in SUBCOMMANDS.values() for switch in subcommand.switches)
-    words = read_flags(
-        arguments, options, (*GLOBAL_SWITCHES, "--json", *RECOVER_SWITCHES, *switches), []
-    )
+    switches = [*GLOBAL_SWITCHES, "--json", *RECOVER_SWITCHES]
+    switches += [switch for subcommand in SUBCOMMANDS.values() for switch in subcommand.switches]
+    words = read_flags(arguments, options, switches, [])
     for count in (2, 1):
         subcommand = " ".join(words.positionals[:count])
         if subcommand in {*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS}:
@@ -138,12 +124,10 @@ _SUBCOMMAND_FLAGS = {
 
 
 def _suggestion(word: str) -> str:
-    import difflib  # noqa: PLC0415 - only needed on errors
 
     if re.search(r":[0-9]+$", word):
         return "; separate addresses with commas"
     subcommands = [*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS]
     if group := [subcommand for subcommand in subcommands if subcommand.startswith(f"{word} ")]:
         return f"; use {', '.join(group[:-1])} or {group[-1]}" if group[1:] else ""
-    matches = difflib.get_close_matches(word, subcommands, n=1)
-    return f"; did you mean {matches[0]}?" if matches else ""
+    return did_you_mean(word, subcommands)

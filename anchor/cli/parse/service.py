@@ -71,23 +71,21 @@ def parse(
     if "log-format" not in sources.given:
         changes["log-format"] = "text"  # people read it with journalctl
     changes.pop("replace", None)  # applies to one start only
-    secure_directory = sources.get("secure")
-    if secure_directory is not None:
+    secure = sources.get("secure")
+    if secure is not None:
         changes["secure"] = str(CERTIFICATE_DIRECTORY)
-    return RunInstall(
-        node.settings, sources.get("config"), changes, secure_directory, node.warnings
-    )
+    return RunInstall(node.settings, sources.get("config"), changes, secure, node.warnings)
 
 
 def _explicit_settings(
     arguments: Sequence[str], environ: Mapping[str, str], sources: Sources
 ) -> dict[str, Setting]:
     """Return the flags and variables as TOML values, keeping the user's spelling (``1.5s``)."""
-    unparsed_options = [
+    unparsed = [
         replace(option, parse=str, warning_for=value_types.no_warning) for option in _OPTIONS
     ]
-    explicit = read_environment(environ, unparsed_options, [])
-    explicit |= read_flags(arguments, unparsed_options, GLOBAL_SWITCHES, []).options
+    explicit = read_environment(environ, unparsed, [])
+    explicit |= read_flags(arguments, unparsed, GLOBAL_SWITCHES, []).options
     return {
         option.name: _toml_value(option, str(explicit[option.name].value), sources.get(option.name))
         for option in _OPTIONS

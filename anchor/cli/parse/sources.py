@@ -72,15 +72,23 @@ def merge_sources(
     config = flags.options.get("config") or from_environment.get("config")
     from_file: dict[str, OptionValue] | None = {}
     if config is not None:
-        path, overridden = config.value, decided | from_environment.keys()
-        from_file = (
-            read_file(path, options, problems, overridden) if isinstance(path, Path) else None
-        )
+        path, skipped = config.value, decided | from_environment.keys()
+        from_file = read_file(path, options, problems, skipped) if isinstance(path, Path) else None
     all_read = from_file is not None and not flags.unknown
     return Sources({**(from_file or {}), **from_environment, **flags.options}, problems, all_read)
 
 
-def apply_node_config(sources: Sources, flags: Flags, problems: list[str]) -> None:
+def client_sources(
+    flags: Flags, environ: Mapping[str, str], options: Sequence[Option], problems: list[str]
+) -> Sources:
+    """Merge a subcommand's flags with the variables of ``options``, and apply ``--config``."""
+    from_environment = read_environment(environ, options, problems, flags.options)
+    sources = Sources({**from_environment, **flags.options}, problems)
+    _apply_node_config(sources, flags, problems)
+    return sources
+
+
+def _apply_node_config(sources: Sources, flags: Flags, problems: list[str]) -> None:
     """For a subcommand with ``--config``, take the endpoint and CA from that node's file."""
     file = sources.get("config")
     if file is None or "endpoints" in flags.options:

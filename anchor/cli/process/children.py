@@ -68,7 +68,7 @@ class Child:
         def wait() -> None:
             self._process.wait()
             # Terminate its orphaned descendants; kill() removes any that remain.
-            self._signal_group(signal.SIGTERM)
+            signal_group(self.pid, signal.SIGTERM)
             on_exit(self)
 
         self._reader = threading.Thread(target=read, daemon=True, name=f"{self.name} output")
@@ -87,11 +87,16 @@ class Child:
 
     def kill(self) -> None:
         """Send SIGKILL to the child and its descendants."""
-        self._signal_group(signal.SIGKILL)
+        signal_group(self.pid, signal.SIGKILL)
 
-    def _signal_group(self, number: int) -> None:
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(self.pid, number)
+
+def signal_group(group: int, number: int) -> bool:
+    """Signal a process group; return False if it no longer exists."""
+    try:
+        os.killpg(group, number)
+    except (ProcessLookupError, PermissionError):
+        return False
+    return True
 
 
 def describe_exit(code: int) -> str:

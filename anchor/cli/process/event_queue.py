@@ -8,6 +8,12 @@ import select
 import signal
 import socket
 import time
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 
 
 class EventQueue:
@@ -27,6 +33,13 @@ class EventQueue:
     def wake_on_signals(self) -> None:
         """Wake the consumer on signals, so that their handlers can run and ``put`` events."""
         signal.set_wakeup_fd(self._wake_writer.fileno(), warn_on_full_buffer=False)
+
+    def on_termination_signal(self, handler: Callable[[signal.Signals], None]) -> None:
+        """Call ``handler`` for the termination signals that this process does not ignore."""
+        self.wake_on_signals()
+        for number in TERMINATION_SIGNALS:
+            if signal.getsignal(number) != signal.SIG_IGN:
+                signal.signal(number, lambda received, _: handler(signal.Signals(received)))
 
     def put(self, event: object) -> None:
         """Add an event. Safe to call from any thread or signal handler."""

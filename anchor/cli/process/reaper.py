@@ -1,6 +1,7 @@
-"""A helper process that kills a command's process group if this process is killed.
+"""Runs a user's command so that its process group never outlives this process.
 
-The kernel's parent-death signal would reach only the command, not its descendants.
+A helper process, the reaper, kills the group if this process is killed. The kernel's parent-death
+signal would reach only the command, not its descendants.
 """
 
 from __future__ import annotations
@@ -8,9 +9,19 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-from typing import NoReturn
+import subprocess
+import threading
+from typing import TYPE_CHECKING, NoReturn
 
-_IGNORED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGTSTP)
+from anchor.cli.process.event_queue import TERMINATION_SIGNALS
+
+if TYPE_CHECKING:
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.cli.process.event_queue import EventQueue
+
+EXITED = "exited"
+
+_IGNORED_SIGNALS = (*TERMINATION_SIGNALS, signal.SIGTSTP)
 
 
 class Reaper:
@@ -27,13 +38,34 @@ class Reaper:
             _run_reaper(read_end)
         os.close(read_end)
 
-    def register_own_group(self) -> None:
-        """Register the calling process's group. Use it as a command's ``preexec_fn``.
+    def start(
+        self, plan: RunSubcommand, variables: dict[str, bytes], events: EventQueue, *, stdin: bool
+    ) -> subprocess.Popen[bytes]:
+        """Start the plan's command in a new process group; put EXITED in ``events`` when it exits.
 
-        The reaper acts when the pipe's last write end closes. The command's process holds one until
-        it calls exec, so the command cannot start unregistered.
+        The command inherits standard input only if ``stdin`` is true. Raises OSError.
         """
-        self._register(os.getpid())
+        variables = {"ANCHOR_ENDPOINTS": ",".join(plan.endpoints).encode(), **variables}
+        try:
+            process = subprocess.Popen(  # noqa: S603 - the user's command
+                plan.command,
+                env={**os.environb, **{name.encode(): value for name, value in variables.items()}},
+                stdin=None if stdin else subprocess.DEVNULL,
+                process_group=0,
+                # The reaper acts when the pipe's last write end closes. The child holds one until
+                # it calls exec, so the command cannot start unregistered.
+                preexec_fn=lambda: self._register(os.getpid()),  # noqa: PLW1509 - takes no lock
+            )
+        except OSError:
+            self.unregister()
+            raise
+
+        def report_exit() -> None:
+            process.wait()
+            events.put(EXITED)
+
+        threading.Thread(target=report_exit, daemon=True).start()
+        return process
 
     def unregister(self) -> None:
         """Unregister the process group."""

@@ -22,7 +22,7 @@ def check(subcommand: str) -> None:
     """Raise StartError unless this process is root on a machine booted with systemd."""
     if not _BOOTED.is_dir():
         raise StartError(
-            f"{subcommand}: requires systemd, which is not running on this machine; use another process "
+            f"{subcommand}: requires systemd, which is not running here; use another process "
             "manager to start the node with the same flags (see: anchor.pyz help containers)"
         )
     if os.geteuid() != 0:

@@ -25,7 +25,7 @@ from anchor.system.fsync import atomic_write
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
-    from anchor.cli.parse import RunInstall
+    from anchor.cli.parse.actions import RunInstall
     from anchor.settings import Settings
 
 _REPLACE_VARIABLE = "ANCHOR_REPLACE"
@@ -113,7 +113,7 @@ def _check(settings: Settings, *, is_stopped: bool) -> None:
         # no --secure directory, so the files are not copied
         if settings.credentials.admin_hash is None:
             paths["--tls-key"] = settings.credentials.key
-        _check_credentials(settings)
+        preflight.load_credentials(settings)
     for flag, path in paths.items():
         if path is not None and is_hidden(path.resolve()):
             raise StartError(
@@ -131,24 +131,13 @@ def _check_directory(directory: Path) -> None:
     if any(_names_in(directory)):
         raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
     with suppress(OSError, ValueError):
-        before = Path(
-            str(settings_file.parse_settings(SETTINGS_FILE.read_text()).get("dir", DATA_DIRECTORY))
-        )
+        installed = settings_file.parse_settings(SETTINGS_FILE.read_text())
+        before = Path(str(installed.get("dir", DATA_DIRECTORY)))
         if (before / LOCK_FILE).exists():
             raise StartError(
                 f"--dir {directory}: is empty, but the service has data in {before}; stop the "
                 f"service (systemctl stop {NAME}), then move or delete that data"
             )
-
-
-def _check_credentials(settings: Settings) -> None:
-    from anchor.security.credentials import BadCredentials, Credentials  # noqa: PLC0415 - ssl
-
-    assert settings.credentials is not None  # noqa: S101 - narrows the type
-    try:
-        Credentials(settings.credentials, settings.node_id)
-    except BadCredentials as error:
-        raise StartError(str(error)) from None
 
 
 def _names_in(directory: Path) -> Iterator[str]:

@@ -31,12 +31,10 @@ def apply_changes(text: str, changes: Mapping[str, Setting]) -> str:
         is_correct = parse_settings(text) == expected
     except ValueError:
         is_correct = False
+    if is_correct:
+        return text
     # The edit failed on unusual syntax, such as a triple-quoted string, so rewrite the file.
-    return (
-        text
-        if is_correct
-        else HEADER + "".join(f"{k} = {_format_value(v)}\n" for k, v in expected.items())
-    )
+    return HEADER + "".join(f"{k} = {_format_value(v)}\n" for k, v in expected.items())
 
 
 def parse_settings(text: str) -> dict[str, Setting]:

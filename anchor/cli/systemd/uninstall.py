@@ -5,13 +5,17 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
 from anchor.cli.systemd import host, settings_file
 from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT
 
+if TYPE_CHECKING:
+    from anchor.cli.parse.actions import RunUninstall
 
-def run() -> int:
+
+def run(_plan: RunUninstall) -> int:
     """Remove the service and print what remains."""
     host.check("uninstall")
     if not (UNIT.exists() or SETTINGS_FILE.exists() or PROGRAM.exists()):
@@ -38,9 +42,7 @@ def run() -> int:
     print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
     existing = [str(path) for path in data_directories if path.exists()]
     if existing:
-        print(
-            f"The data remains in {' and '.join(existing)}; delete it when it is no longer needed"
-        )
+        print(f"The data remains in {' and '.join(existing)}; delete it if you do not need it")
     if settings.get("peers"):
         node_id = settings.get("id", "ID")
         print(

@@ -86,9 +86,7 @@ def unit(command: str, writes_to: Sequence[Path] = (), ports: Sequence[int] = ()
     return _UNIT.format(command=command, more="".join(more), capabilities=capabilities)
 
 
-def quoted(argument: str) -> str:
-    """Quote an argument for systemd, which expands '%' specifiers and '$' variables."""
-    escaped = (
-        argument.replace("\\", r"\\").replace('"', r"\"").replace("%", "%%").replace("$", "$$")
-    )
-    return f'"{escaped}"' if escaped != argument or " " in argument else argument
+def quoted(word: str) -> str:
+    """Quote a word for systemd, which expands '%' specifiers and '$' variables."""
+    escaped = word.replace("\\", r"\\").replace('"', r"\"").replace("%", "%%").replace("$", "$$")
+    return f'"{escaped}"' if escaped != word or " " in word else word

@@ -19,7 +19,6 @@ from anchor.client.errors import Unreachable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
-    from types import TracebackType
 
     from anchor.client.connections import Request, Response
     from anchor.client.core.credentials import StrPath
@@ -49,15 +48,14 @@ class Client(Operations[Watch]):
     ) -> None:
         options = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
         resolved, credentials = find_credentials(parse_endpoints(endpoints), options)
+        pool = ConnectionPool(partial(connect, credentials=credentials), MAX_CONCURRENT_CALLS)
         super().__init__(
             resolved,
             timeout=timeout,
             patience=patience,
             sessions=sessions,
             sleep=sleep,
-            connections=ConnectionPool(
-                partial(connect, credentials=credentials), MAX_CONCURRENT_CALLS
-            ),
+            connections=pool,
             credentials=credentials,
             make_watch=Watch,
         )
@@ -67,12 +65,7 @@ class Client(Operations[Watch]):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     def lock(
@@ -99,9 +92,8 @@ def limit_concurrency(send: Send) -> Send:
 
     async def send_limited(request: Request, budget: TimeBudget) -> Response:
         nonlocal bound_loop, slots
-        if bound_loop is not (
-            loop := asyncio.get_running_loop()
-        ):  # a semaphore is bound to one loop
+        loop = asyncio.get_running_loop()
+        if bound_loop is not loop:  # a semaphore is bound to one loop
             bound_loop, slots = loop, asyncio.Semaphore(MAX_CONCURRENT_CALLS)
         semaphore = slots
         try:

@@ -33,9 +33,8 @@ class Connection:
 
     async def write_request(self, request: Request, deadline: float) -> None:
         self.timed.deadline = deadline
-        await self.timed.send(
-            serialize_request(self.endpoint, request.with_headers(**self._auth_headers))
-        )
+        request = request.with_headers(**self._auth_headers)
+        await self.timed.send(serialize_request(self.endpoint, request))
 
     async def wait_readable(self, seconds: float) -> bool:
         return await self.timed.wait_readable(seconds)

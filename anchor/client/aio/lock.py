@@ -11,7 +11,6 @@ from anchor.client.core.lock_protocol import Held
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from types import TracebackType
 
     from anchor.client.core.elections import Leader
     from anchor.client.core.lock_protocol import LockProtocol
@@ -46,12 +45,7 @@ class Lock(Held):
         await self.acquire()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.release()
 
     async def _keep_alive(self) -> None:
@@ -88,9 +82,8 @@ class Election:
         on_lost: Callable[[], None] | None = None,
     ) -> Leadership:
         """Wait until elected. ``value`` identifies this candidate to the others."""
-        leadership = Leadership(
-            self._operations.holding(self._name, value, self._ttl), wait, on_lost
-        )
+        protocol = self._operations.holding(self._name, value, self._ttl)
+        leadership = Leadership(protocol, wait, on_lost)
         await leadership.acquire()
         self._leadership = leadership
         return leadership

@@ -11,7 +11,7 @@ import contextlib
 import socket
 import ssl
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.client.core.resolver import connect_to_first, resolve_host
 
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from anchor.client.core.resolver import Resolution
 
 _RECEIVE_BYTES = 1 << 18
+_Subscribe: TypeAlias = "Callable[..., object]"
 
 
 class TimedSocket:
@@ -88,7 +89,7 @@ class TimedSocket:
         until = min(self.deadline, time.monotonic() + seconds)
         return await _is_ready(self._sock, until, loop.add_reader, loop.remove_reader)
 
-    async def _wait(self, register: Callable[..., None], unregister: Callable[[int], Any]) -> None:
+    async def _wait(self, register: _Subscribe, unregister: _Subscribe) -> None:
         if not await _is_ready(self._sock, self.deadline, register, unregister):
             raise TimeoutError
 
@@ -109,8 +110,8 @@ class TimedSocket:
 async def _is_ready(
     sock: socket.socket,
     until: float,
-    register: Callable[..., None],
-    unregister: Callable[[int], Any],
+    register: _Subscribe,
+    unregister: _Subscribe,
 ) -> bool:
     """Wait for the readiness that ``register`` subscribes to; return False on timeout."""
     loop = asyncio.get_running_loop()

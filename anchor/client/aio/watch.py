@@ -9,8 +9,6 @@ from anchor.client.core.elections import Leader
 from anchor.client.entries import Change
 
 if TYPE_CHECKING:
-    from types import TracebackType
-
     from anchor.client.core.watch_resume import EventSource, ResumingWatch
 
 T = TypeVar("T")
@@ -32,12 +30,7 @@ class _Iterator(Generic[T]):
             await self._start()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     async def close(self) -> None:

@@ -156,12 +156,8 @@ def find_credentials(
     if settings.keys() >= _TOKEN_SETTINGS:
         raise ValueError("pass either token or token_file, not both")
     for name, variable in VARIABLES.items():
-        value = os.environ.get(variable)
-        if (
-            value
-            and name not in settings
-            and not (name in _TOKEN_SETTINGS and _TOKEN_SETTINGS & settings.keys())
-        ):
+        is_set = name in settings or (name in _TOKEN_SETTINGS and _TOKEN_SETTINGS & settings.keys())
+        if not is_set and (value := os.environ.get(variable)):
             settings[name] = value
     directory = default_directory.find_default_directory(os.environ)
     if not (settings or directory or any(each.startswith("https://") for each in endpoints)):

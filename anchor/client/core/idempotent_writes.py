@@ -69,12 +69,12 @@ class IdempotentWriter:
                 await backoff.pause()
 
     async def _take_session(
-        self, sessions: SessionPool, budget: TimeBudget, backoff: Backoff
+        self, pool: SessionPool, budget: TimeBudget, backoff: Backoff
     ) -> Session:
         """Take a session. Raises _DeduplicationUnsupported if the cluster has no sessions."""
         while True:
             try:
-                session = await sessions.take(budget)
+                session = await pool.take(budget)
             except Refused as error:
                 upgrading = error.code == UPGRADING
                 if not upgrading and error.status not in _UNSUPPORTED_STATUSES:
@@ -114,9 +114,8 @@ class IdempotentWriter:
             self._can_deduplicate = await self._probe_deduplication(budget)
         if not self._can_deduplicate:
             raise _DeduplicationUnsupported
-        return await self._caller.call(
-            request.with_headers(Idempotency_Key=secrets.token_hex(16)), budget
-        )
+        request = request.with_headers(Idempotency_Key=secrets.token_hex(16))
+        return await self._caller.call(request, budget)
 
     async def _probe_deduplication(self, budget: TimeBudget) -> bool:
         """Return whether the cluster supports idempotency keys."""

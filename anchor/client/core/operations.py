@@ -10,7 +10,7 @@ import os
 import random
 import socket
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
-from urllib.parse import quote_from_bytes, urlencode
+from urllib.parse import quote, urlencode
 
 from anchor.client.clock import clock
 from anchor.client.connections import ConnectionBroken, NotSent, Request
@@ -42,6 +42,8 @@ if TYPE_CHECKING:
 LEADER_STATUS_SECONDS = 1.0
 TIMEOUT_SECONDS = 10.0
 """Exceeds the 5 s that a node waits for a leader, so that its error response arrives."""
+
+_READY = Request("GET", "/readyz")
 
 W = TypeVar("W")
 Send: TypeAlias = "Callable[[Request, TimeBudget], Awaitable[Response]]"
@@ -144,10 +146,8 @@ class Operations(Generic[W]):
         if revision is not None:
             parameters["revision"] = str(revision)
         query = urlencode({name: value for name, value in parameters.items() if value})
-        headers = {} if consistency is None else {"X_Consistency": consistency}
-        return page_of(
-            await self._call(Request("GET", f"/kv?{query}").with_headers(**headers), timeout)
-        )
+        headers = {} if consistency is None else {"X-Consistency": consistency}
+        return page_of(await self._call(Request("GET", f"/kv?{query}", None, headers), timeout))
 
     async def put(
         self,
@@ -189,9 +189,8 @@ class Operations(Generic[W]):
         self, key: str | bytes, mod_index: int, *, timeout: float | None = None
     ) -> None:
         """Delete a key only if it has this ``mod_index``. Raises PreconditionFailed."""
-        await self._write(
-            Request("DELETE", _path(key)).with_headers(If_Match=_etag(mod_index)), timeout
-        )
+        headers = {"If-Match": _etag(mod_index)}
+        await self._write(Request("DELETE", _path(key), None, headers), timeout)
 
     async def delete_prefix(self, prefix: str | bytes, *, timeout: float | None = None) -> int:
         """Delete all keys with a prefix and return their count.
@@ -273,10 +272,8 @@ class Operations(Generic[W]):
     def succession(self, name: str | bytes) -> LeaderObserver:
         """Return an observer of a lock's successive holders."""
         queue = self.lines_of(name)
-        watch_state = ResumingWatch(
-            self._caller, {"prefix": queue.prefix}, queue.timeouts, None, None
-        )
-        return LeaderObserver(self._caller, queue, watch_state)
+        changes = ResumingWatch(self._caller, {"prefix": queue.prefix}, queue.timeouts, None, None)
+        return LeaderObserver(self._caller, queue, changes)
 
     async def load(self, lines: bytes, *, timeout: float | None = None) -> None:
         """Write many keys, given as JSON lines in the format of ``POST /kv``.
@@ -297,7 +294,7 @@ class Operations(Generic[W]):
         """Return the status of the node at ``endpoint``, or of any node."""
         if endpoint is None:
             return json_object(await self._call(STATUS, timeout))
-        return await self._call_endpoint(endpoint, STATUS, self._seconds(timeout))
+        return await self._call_once(endpoint, STATUS, self._seconds(timeout))
 
     async def see_that_it_works(self, endpoint: str) -> None:
         """Raise ConnectionBroken unless the endpoint responds to a status request promptly."""
@@ -307,9 +304,7 @@ class Operations(Generic[W]):
         """Return why a node is not ready to serve, or None if it is ready."""
         try:
             endpoint = self._endpoints.endpoint_for(endpoint)
-            await self._caller.call_once(
-                endpoint, Request("GET", "/readyz"), self._seconds(timeout)
-            )
+            await self._caller.call_once(endpoint, _READY, self._seconds(timeout))
         except (NotSent, ConnectionBroken) as error:
             raise Unreachable(str(error)) from None
         except TryAgain as retry:
@@ -324,7 +319,7 @@ class Operations(Generic[W]):
         With ``wait``, this long-polls for up to that many seconds until there is an event.
         """
         request = Request("GET", f"/events?since={since}&wait={wait:g}")
-        return await self._call_endpoint(endpoint, request, wait + self.timeout)
+        return await self._call_once(endpoint, request, wait + self.timeout)
 
     async def members(self, *, timeout: float | None = None) -> list[dict[str, Any]]:
         """List the members, as seen by the leader if it is reachable.
@@ -333,7 +328,7 @@ class Operations(Generic[W]):
         ``match_index`` and ``lag`` (in entries). Raises Refused (``wrong_cluster``) if every
         responding node appears to be in the wrong cluster.
         """
-        budget = TimeBudget.start(self._seconds(timeout), self.patience)
+        budget = self._budget(timeout)
         try:
             status = json_object(await self._send(STATUS, budget))
         except Refused as rejection:
@@ -369,9 +364,7 @@ class Operations(Generic[W]):
 
     async def promote(self, member_id: str, *, timeout: float | None = None) -> None:
         """Promote a learner to voter. Safe to retry."""
-        await self._post(
-            f"/members/{quote_from_bytes(member_id.encode(), safe='')}/promote", {}, timeout
-        )
+        await self._post(f"/members/{quote(member_id, safe='')}/promote", {}, timeout)
 
     async def replace_members(
         self,
@@ -410,11 +403,9 @@ class Operations(Generic[W]):
         return {} if response.body == b"OK" else json_object(response)
 
     async def _call(self, request: Request, timeout: float | None) -> Response:
-        return await self._send(request, TimeBudget.start(self._seconds(timeout), self.patience))
+        return await self._send(request, self._budget(timeout))
 
-    async def _call_endpoint(
-        self, endpoint: str, request: Request, seconds: float
-    ) -> dict[str, Any]:
+    async def _call_once(self, endpoint: str, request: Request, seconds: float) -> dict[str, Any]:
         """Send a request to one endpoint, without retries."""
         try:
             endpoint = self._endpoints.endpoint_for(endpoint)
@@ -428,9 +419,7 @@ class Operations(Generic[W]):
         return await self._call(Request("POST", path, json.dumps(body).encode()), timeout)
 
     async def _write(self, request: Request, timeout: float | None) -> Response:
-        response = await self._send_write(
-            request, TimeBudget.start(self._seconds(timeout), self.patience)
-        )
+        response = await self._send_write(request, self._budget(timeout))
         if response.status == 412:
             raise PreconditionFailed(mod_index_of(response))
         return response
@@ -460,6 +449,9 @@ class Operations(Generic[W]):
         response = await self._call(Request("GET", path).with_headers(**headers), timeout)
         return None if response.status == 404 else response
 
+    def _budget(self, timeout: float | None) -> TimeBudget:
+        return TimeBudget.start(self._seconds(timeout), self.patience)
+
     def _seconds(self, timeout: float | None) -> float:
         return self.timeout if timeout is None else timeout
 
@@ -475,17 +467,14 @@ class Operations(Generic[W]):
         for endpoint in dict.fromkeys((*advertised, *self.endpoints)):
             if clock() >= budget.deadline:
                 break
+            seconds = min(budget.remaining, LEADER_STATUS_SECONDS)
             try:
-                status = await self.status(
-                    endpoint, timeout=min(budget.remaining, LEADER_STATUS_SECONDS)
-                )
+                status = await self.status(endpoint, timeout=seconds)
             except (ClientError, ValueError):
                 continue
             # Another cluster may have a member with the same ID.
-            if (status.get("node_id"), status.get("cluster_id")) == (
-                leader,
-                known_status.get("cluster_id"),
-            ):
+            is_same_cluster = status.get("cluster_id") == known_status.get("cluster_id")
+            if status.get("node_id") == leader and is_same_cluster:
                 return status
         return None
 

@@ -144,10 +144,7 @@ def check_response(request: Request, response: Response) -> Response:
         raise TryAgain(error, skip_endpoint=True)
     if request.retry_safety is not RetrySafety.SAFE:
         if _is_outcome_unknown(response, code):
-            raise TryAgain(
-                CommitUnknown(_unknown_outcome_message(response, code, detail)),
-                outcome_unknown=True,
-            )
+            raise TryAgain(_commit_unknown(response, code, detail), outcome_unknown=True)
     elif code == "commit_unknown":  # such as opening a session: no data was changed
         raise TryAgain(NoLeader(detail))
     elif problem.get("retryable", response.status in {502, 503, 504}):
@@ -181,17 +178,17 @@ def _is_outcome_unknown(response: Response, code: str) -> bool:
     return code in {"commit_unknown", "internal"} or (response.status >= 500 and not code)
 
 
-def _unknown_outcome_message(response: Response, code: str, detail: str) -> str:
+def _commit_unknown(response: Response, code: str, detail: str) -> CommitUnknown:
     if code == "commit_unknown":
-        return detail or "the write may have happened"
-    return f"the node responded {response.status} {code}".rstrip() + "; the write may have happened"
+        return CommitUnknown(detail or "the write may have happened")
+    status = f"{response.status} {code}".rstrip()
+    return CommitUnknown(f"the node responded {status}; the write may have happened")
 
 
 def _problem(response: Response) -> dict[str, Any]:
     """Return the RFC 9457 problem details of a response, or an empty dict."""
-    if len(response.body) > _MAX_JSON_BYTES or "json" not in response.headers.get(
-        "Content-Type", ""
-    ):
+    is_json = "json" in response.headers.get("Content-Type", "")
+    if not is_json or len(response.body) > _MAX_JSON_BYTES:
         return {}
     try:
         problem = json.loads(response.body)

@@ -60,7 +60,7 @@ KEY_RETRY_SECONDS = 300.0
 # Member discovery: its timeout, and its minimum interval normally and while requests are failing.
 DISCOVERY_TIMEOUT_SECONDS = 0.5
 DISCOVERY_INTERVAL_SECONDS = 60.0
-FAILURE_DISCOVERY_INTERVAL_SECONDS = 5.0
+REDISCOVERY_SECONDS = 5.0
 
 STATUS = Request("GET", "/status")
 
@@ -168,9 +168,8 @@ class RetryingCaller:
                 except (TryAgain, Refused, SessionLost) as failure:
                     attempts.record_failure(failure, endpoint, started_at)
                 else:
-                    if request.path == STATUS.path and (
-                        deficiency := _deficiency(json_object(response))
-                    ):
+                    is_status = request.path == STATUS.path
+                    if is_status and (deficiency := _deficiency(json_object(response))):
                         fallbacks.setdefault(deficiency, (endpoint, response))
                         continue
                     await self._on_success(endpoint, response, request, budget)
@@ -181,9 +180,7 @@ class RetryingCaller:
                 return response
             attempts.end_round()
             if attempts.responded:
-                await self._discover(
-                    attempts.responded[-1], FAILURE_DISCOVERY_INTERVAL_SECONDS, budget
-                )
+                await self._discover(attempts.responded[-1], REDISCOVERY_SECONDS, budget)
             await backoff.pause()
             attempts.check_time()
             attempts.responded.clear()
@@ -217,11 +214,9 @@ class RetryingCaller:
             return  # an error response still shows that it is alive
 
     async def _attempt(self, endpoint: str, request: Request, attempts: _Attempts) -> Response:
+        share = ATTEMPT_FRACTION * attempts.budget.remaining
         try:
-            await self._verify_identity(
-                endpoint,
-                min(ATTEMPT_FRACTION * attempts.budget.remaining, DISCOVERY_TIMEOUT_SECONDS),
-            )
+            await self._verify_identity(endpoint, min(share, DISCOVERY_TIMEOUT_SECONDS))
             limit = attempts.budget.remaining
             connect_limit = max(CONNECT_SECONDS, attempts.budget.connect_deadline - clock())
             on_silence = None
@@ -238,11 +233,9 @@ class RetryingCaller:
         except ConnectionBroken as error:
             # A port that does not serve HTTP counts as unreachable: waiting would not help.
             connected = not isinstance(error, NotHTTP)
-            outcome_unknown = request.retry_safety is not RetrySafety.SAFE
+            is_write = request.retry_safety is not RetrySafety.SAFE
             unreachable = Unreachable(str(error))
-            raise TryAgain(
-                unreachable, connected=connected, outcome_unknown=outcome_unknown
-            ) from None
+            raise TryAgain(unreachable, connected=connected, outcome_unknown=is_write) from None
         attempts.responded.append(endpoint)
         if request.path.startswith("/kv/"):
             self._endpoints.record_leader(response)
@@ -280,12 +273,10 @@ class RetryingCaller:
         """Refresh the member list from an endpoint, at most once a minute."""
         await self._discover(endpoint, DISCOVERY_INTERVAL_SECONDS, budget)
 
-    async def _discover(
-        self, endpoint: str, min_interval_seconds: float, budget: TimeBudget
-    ) -> None:
+    async def _discover(self, endpoint: str, min_interval: float, budget: TimeBudget) -> None:
         """Refresh the member list from an endpoint, unless that was done recently."""
         now = clock()
-        if now < self._endpoints.discovered_at + min_interval_seconds:
+        if now < self._endpoints.discovered_at + min_interval:
             return
         self._endpoints.discovered_at = now
         try:
@@ -354,9 +345,8 @@ class _Attempts:
         elif self._request.retry_safety is not RetrySafety.SAFE and retry.connected:
             duration = clock() - started_at
             timeout = self.budget.deadline - self.budget.started_at
-            self._needed_seconds = max(
-                self._needed_seconds, RETRY_MARGIN * duration, RESERVE_FRACTION * timeout
-            )
+            needed = max(RETRY_MARGIN * duration, RESERVE_FRACTION * timeout)
+            self._needed_seconds = max(self._needed_seconds, needed)
         if retry.skip_endpoint and not self._is_outcome_unknown:
             self.excluded.add(endpoint)
 

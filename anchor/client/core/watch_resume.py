@@ -79,7 +79,7 @@ class ResumingWatch:
     ) -> None:
         self.revision = 0
         self._caller = caller
-        self._parameters = parameters
+        self._parameters = dict(parameters)
         self._timeouts = timeouts  # the client's ``timeout`` and ``patience``
         self._on_lost = on_lost
         self._on_quiet = on_quiet
@@ -89,9 +89,7 @@ class ResumingWatch:
         self._silence_seconds = MAX_SILENCE_SECONDS
         self._stream: Stream | None = None
         self._received_at = 0.0
-        self._used_endpoints: list[
-            str
-        ] = []  # endpoints used since the last line; the latest is last
+        self._used_endpoints: list[str] = []  # since the last line; the latest is last
         self._has_received_line = False  # on the current connection
         self._is_loss_reported = False
         self._partial_line: list[bytes] = []  # the start of an incomplete line
@@ -124,9 +122,7 @@ class ResumingWatch:
         """Restart at the current revision, waiting indefinitely for the cluster."""
         self._failed = True  # until the new start revision is known
         self.disconnect()
-        self._parameters = {
-            name: each for name, each in self._parameters.items() if name != "since"
-        }
+        self._parameters.pop("since", None)
         self._received_revision = None
         self._ready.clear()
         await self._reconnect()
@@ -227,9 +223,8 @@ class ResumingWatch:
         if self._received_revision is not None:
             parameters["since"] = str(self._received_revision)
         request = Request("GET", f"/watch?{urlencode(parameters)}", is_streaming=True)
-        response = await self._caller.call(
-            request, TimeBudget.start(*self._timeouts), self._used_endpoints
-        )
+        budget = TimeBudget.start(*self._timeouts)
+        response = await self._caller.call(request, budget, self._used_endpoints)
         if response.stream is None:
             raise not_anchor(response)
         if not response.headers.get("X-Revision", "").isdecimal():
@@ -237,10 +232,8 @@ class ResumingWatch:
             raise not_anchor(response)
         self._stream = response.stream
         endpoint = response.stream.endpoint
-        self._used_endpoints = [
-            *(each for each in self._used_endpoints if each != endpoint),
-            endpoint,
-        ]
+        others = [each for each in self._used_endpoints if each != endpoint]
+        self._used_endpoints = [*others, endpoint]
         self._received_at = clock()
         self._has_received_line = False
         return response
@@ -248,9 +241,8 @@ class ResumingWatch:
     async def _refresh_members(self) -> None:
         """Refresh the member list while the watch is idle, since it may run for months."""
         if self._stream is not None:
-            await self._caller.refresh_members(
-                self._stream.endpoint, TimeBudget.start(*self._timeouts)
-            )
+            budget = TimeBudget.start(*self._timeouts)
+            await self._caller.refresh_members(self._stream.endpoint, budget)
 
     async def _reconnect(self) -> None:
         """Reconnect, retrying transient errors indefinitely."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from gevent.event import AsyncResult
 
 from anchor.etcd.grpc.write_throttle import WriteThrottle
-from anchor.system.time_slice import TimeSlice
+from anchor.system.yielding import TimeSlice
 
 if TYPE_CHECKING:
     from anchor.etcd.grpc.call import Call

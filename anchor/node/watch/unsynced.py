@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
 from gevent.lock import BoundedSemaphore
 
-from anchor.system.time_slice import TimeSlice
-from anchor.system.yielding import Yielder, yield_to_loop
+from anchor.system.yielding import TimeSlice, Yielder, yield_to_loop
 
 if TYPE_CHECKING:
     from types import TracebackType

@@ -14,7 +14,7 @@ import pytest
 from anchor.cli import errors
 from anchor.cli.commands import dispatch, snapshot
 from anchor.cli.output import table
-from anchor.cli.parse import RunSnapshot, RunSubcommand
+from anchor.cli.parse.actions import RunSnapshot, RunSubcommand
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import (
     Act,

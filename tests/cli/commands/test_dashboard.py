@@ -8,15 +8,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli.commands.dashboard import supports_unicode
-from anchor.cli.parse import (
-    Plan,
-    RunCluster,
-    RunDashboard,
-    RunNode,
-    Show,
-    UsageErrors,
-    parse_command_line,
-)
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import Plan, RunCluster, RunDashboard, RunNode, Show, UsageErrors
 from anchor.tui.widgets.themes import THEMES
 from tests.ports import free_ports
 from tests.tui.pty_terminal import Terminal

@@ -12,7 +12,7 @@ import pytest
 
 from anchor.cli.commands import import_export
 from anchor.cli.importers import ImportFormatError
-from anchor.cli.parse import RunSubcommand
+from anchor.cli.parse.actions import RunSubcommand
 from anchor.client import Client, CommitUnknown, Refused, Unreachable
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.parse import RunSubcommand, UsageErrors, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.client import Client
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.clients.test_python_client import paused

@@ -9,14 +9,15 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
 import pytest
 
 from anchor.cli.commands.watch_exec import CHANGED, CommandRunner, PendingChanges
-from anchor.cli.parse import RunSubcommand, UsageErrors, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.cli.process.event_queue import EventQueue
+from anchor.cli.process.reaper import Reaper
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.cli.process.reaper import Reaper
     from anchor.client import Watch
 
 
@@ -140,6 +140,16 @@ class FakeWatch:
         self.revision, self._keys = 9, ()
 
 
+class NullReaper(Reaper):
+    """Starts commands without forking a reaper process from the test process."""
+
+    def __init__(self) -> None:
+        pass
+
+    def _register(self, group: int) -> None:
+        pass
+
+
 class RunnerHarness:
     """Runs a command that logs each run to a file and blocks until ``finish_run``."""
 
@@ -150,11 +160,8 @@ class RunnerHarness:
         command = ("sh", "-c", f"cd {directory}; {log_run}; read line < go; exit 3")
         self.events = EventQueue()
         self.changes = PendingChanges(cast("Watch", watch), self.events)
-        fake_reaper = cast(
-            "Reaper", SimpleNamespace(register_own_group=None, unregister=lambda: None)
-        )
         self._runner = CommandRunner(
-            RunSubcommand("watch", ("k",), command=command), self.changes, self.events, fake_reaper
+            RunSubcommand("watch", ("k",), command=command), self.changes, self.events, NullReaper()
         )
 
     def lines(self, count: int) -> list[str]:

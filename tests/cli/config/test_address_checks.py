@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli.config import address_checks
-from anchor.cli.parse import RunCluster, RunNode, RunSnapshot, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunCluster, RunNode, RunSnapshot
 from anchor.settings import CredentialFiles, Settings
 from tests.cli.processes import COMMAND, environment
 from tests.ports import free_ports

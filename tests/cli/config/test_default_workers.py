@@ -8,7 +8,8 @@ import pytest
 
 from anchor.cli.config import default_workers
 from anchor.cli.local_cluster import node_arguments
-from anchor.cli.parse import RunCluster, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunCluster
 
 GIB = 1 << 30
 

@@ -8,14 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.parse import (
-    Plan,
-    RunNode,
-    RunSnapshot,
-    RunSubcommand,
-    UsageErrors,
-    parse_command_line,
-)
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import Plan, RunNode, RunSnapshot, RunSubcommand, UsageErrors
 from tests.cli.processes import ROOT
 
 if TYPE_CHECKING:

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
     from tests.etcd.servers import Stubs
 
+pytestmark = pytest.mark.system
+
 PAGE = 4096
 DIGEST = 32
 META = struct.Struct("<16xIIIIQQQQQQ")

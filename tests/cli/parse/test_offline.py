@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from anchor.cli.config.value_types import members
-from anchor.cli.parse import Plan, RunRecover, RunSnapshot, Show, UsageErrors, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import Plan, RunRecover, RunSnapshot, Show, UsageErrors
 
 
 def plan(*arguments: str, **environ: str) -> Plan:

@@ -12,15 +12,8 @@ from hypothesis import strategies as st
 
 from anchor.cli.config.options import NODE_OPTIONS
 from anchor.cli.local_cluster import node_arguments
-from anchor.cli.parse import (
-    Plan,
-    RunCluster,
-    RunNode,
-    RunSubcommand,
-    Show,
-    UsageErrors,
-    parse_command_line,
-)
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import Plan, RunCluster, RunNode, RunSubcommand, Show, UsageErrors
 from anchor.settings import VERSION, Settings
 
 
@@ -267,10 +260,8 @@ def test_implausible_number_without_a_unit_is_accepted_with_a_warning(
 ) -> None:
     """A value with a unit causes no warning, and neither do the flags for child nodes."""
     number, actual, intended = MISSING_UNITS[name]
-    message = (
-        f"{number}: has no unit and is read as {actual}; write {intended} if you meant that, "
-        f"otherwise {actual}"
-    )
+    message = f"{number}: has no unit and is read as {actual}; "
+    message += f"write {intended} if you meant that, or {actual}"
     variable = f"ANCHOR_{name.upper().replace('-', '_')}"
     path = tmp_path / "a.toml"
     others = "--id a --heartbeat=10ms" if name == "election-timeout" else "--id a"
@@ -313,7 +304,7 @@ def test_warnings_are_shown_together_with_errors(line: str) -> None:
     assert "must be at least 3 times the heartbeat" in error
     variable, unit_warning = parsed.warnings
     assert variable == "ANCHOR_PROT: unknown variable, ignored; did you mean ANCHOR_PORT?"
-    assert unit_warning.endswith("write 60s if you meant that, otherwise 60ms")
+    assert unit_warning.endswith("write 60s if you meant that, or 60ms")
 
 
 @pytest.mark.parametrize(

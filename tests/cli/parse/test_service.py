@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.parse import RunInstall, RunUninstall, Show, UsageErrors, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunInstall, RunUninstall, Show, UsageErrors
 from anchor.cli.parse.service import DATA_DIRECTORY
 from anchor.cli.parse.service import parse as plan_service
 

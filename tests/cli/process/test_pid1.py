@@ -21,6 +21,7 @@ import pytest
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.processes import children_of, eventually
 from tests.ports import free_ports
+from tests.tiers import UNSUPPORTED
 from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:
@@ -35,17 +36,10 @@ NAMESPACE = (
 CONTAINER = (*NAMESPACE, "sh", "-c", '(sleep 0.2 &); sleep 0.3 & exec "$@"', "sh", *COMMAND)
 
 
-def can_create_namespaces() -> bool:
-    """Return whether PID namespaces can be created; some containers forbid it."""
-    try:
-        return (
-            subprocess.run([*NAMESPACE, "true"], capture_output=True, check=False).returncode == 0
-        )
-    except OSError:
-        return False
-
-
-needs_namespaces = pytest.mark.skipif(not can_create_namespaces(), reason="needs PID namespaces")
+@pytest.fixture
+def _namespaces() -> None:
+    if subprocess.run([*NAMESPACE, "true"], capture_output=True, check=False).returncode:
+        pytest.skip(f"{UNSUPPORTED}PID namespaces")
 
 
 def flags(directory: Path) -> Sequence[str]:
@@ -54,7 +48,8 @@ def flags(directory: Path) -> Sequence[str]:
     return f"--port={port}", f"--http-port={port + 3}", f"--dir={directory}"
 
 
-@needs_namespaces
+@pytest.mark.system
+@pytest.mark.usefixtures("_namespaces")
 @pytest.mark.parametrize(
     ("arguments", "ready"),
     [(("--id=a",), "became leader"), (("--cluster=2",), "2 nodes are ready")],
@@ -81,7 +76,8 @@ def test_pid_1_reaps_orphans_and_stops_cleanly_on_sigterm(
         namespace.wait()
 
 
-@needs_namespaces
+@pytest.mark.system
+@pytest.mark.usefixtures("_namespaces")
 def test_dashboard_works_as_pid_1(tmp_path: Path) -> None:
     arguments = ("--id=n1", *flags(tmp_path / "n1"), "--tui")
     with Terminal(*arguments, command=CONTAINER) as terminal:

@@ -25,6 +25,7 @@ from anchor.client.aio.framing import (
 from anchor.client.connections import Request
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
 from tests.stopwatch import Stopwatch
+from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from asyncio import StreamReader, StreamWriter
@@ -136,7 +137,7 @@ def test_ipv6_endpoint_is_bracketed_in_the_host_header() -> None:
         try:
             probe.bind(("::1", 0))
         except OSError:
-            pytest.skip("this machine has no IPv6")
+            pytest.skip(f"{UNSUPPORTED}IPv6")
     asyncio.run(call())
 
 

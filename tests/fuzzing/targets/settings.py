@@ -20,7 +20,8 @@ from anchor.cli.config.options import (
 )
 from anchor.cli.config.subcommands import SUBCOMMANDS
 from anchor.cli.config.value_types import printable
-from anchor.cli.parse import RunInstall, UsageErrors, parse_command_line
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunInstall, UsageErrors
 from anchor.cli.systemd import settings_file
 from anchor.settings import split_address
 from tests.fuzzing.target import Target, kind_of, require

@@ -1,0 +1,193 @@
+"""The composition root of a node: checks the environment, wires the components and serves.
+
+The imports inside functions must wait. Gunicorn's libraries read variables at import, which
+``sanitize.clean_environment`` removes first, and the node's own modules belong in the forked and
+monkey-patched worker: RocksDB's threads would not survive the fork.
+"""
+
+# ruff: noqa: PLC0415 - see above
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import signal
+import sys
+import time
+from typing import TYPE_CHECKING, NoReturn
+
+from anchor.cli import logs, preflight
+from anchor.cli.config import address_checks
+from anchor.cli.config.default_workers import worker_count
+from anchor.cli.preflight import StartError
+from anchor.cli.process import sanitize
+from anchor.settings import DISK_FULL_EXIT_CODE, VERSION, split_address
+from anchor.system import gc_tuning
+from anchor.system.sd_notify import ServiceManager
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.api.http.origin_policy import OriginPolicy
+    from anchor.api.net.tls_accept import TlsAcceptor
+    from anchor.api.store import Store
+    from anchor.cli.parse.actions import RunNode
+    from anchor.node import Node
+    from anchor.node.node import Fatal
+    from anchor.security.credentials import Credentials
+    from anchor.settings import Settings
+
+_log = logging.getLogger("anchor.cli")
+_DISK_POLL_SECONDS = 2.0  # interval between checks for free disk space
+
+
+def run(plan: RunNode) -> int:
+    """Run one node until it is stopped, and return the exit code."""
+    gc_tuning.disable()
+    settings = plan.settings
+    manager = ServiceManager(os.environ)
+    logs.configure(settings.node_id, settings.log_level, settings.log_format)
+    credentials = preflight.load_credentials(settings)
+    preflight.check_clock()
+    preflight.check_workers(settings.workers)
+    preflight.check_directory(settings.directory)
+    retry_seconds = preflight.wait_for_directory_lock(settings.directory)
+    preflight.check_port_free(settings.host, settings.port, "--port", retry_seconds)
+    listener = preflight.listen(settings.host, settings.http_port, "--http-port", retry_seconds)
+    if listen_warning := address_checks.listen_warning(listener.getsockname()[0], settings):
+        _log.warning("%s", listen_warning)
+    if access_warning := address_checks.open_access_warning(listener.getsockname()[0], settings):
+        _log.warning("%s", access_warning)
+    _log.info(
+        "starting anchor %s: client URL %s://%s, peer address %s, data directory %s",
+        VERSION,
+        "http" if credentials is None else "https",
+        settings.http_address,
+        settings.address,
+        settings.directory,
+    )
+    sanitize.clean_environment()
+
+    from anchor.api.frontend.arbiter import arbiter_for
+    from anchor.api.limits import Limits
+    from anchor.api.server import application
+
+    with contextlib.closing(listener):
+        starter = _node_starter(settings, application.fatal, credentials, manager)
+        directory = str(settings.directory)
+        security = application.ClientSecurity(
+            _tls_acceptor(settings, credentials), _origin_policy(settings, credentials)
+        )
+        limits, arbiter = Limits.from_settings(settings), arbiter_for(worker_count(settings))
+        status = application.serve(limits, starter, listener, directory, security, arbiter)
+    if status == DISK_FULL_EXIT_CODE:
+        _restart_when_space_is_free(settings, manager)
+    return status
+
+
+def _tls_acceptor(settings: Settings, credentials: Credentials | None) -> TlsAcceptor | None:
+    if credentials is None:
+        return None
+    from anchor.api.net.tls_accept import TlsAcceptor
+
+    return TlsAcceptor(credentials, settings.http_address, is_permissive=settings.is_permissive)
+
+
+def _origin_policy(settings: Settings, credentials: Credentials | None) -> OriginPolicy:
+    from anchor.api.http.origin_policy import OriginPolicy
+
+    addresses = (settings.address, settings.http_address)
+    names = {settings.host, *(split_address(address)[0] for address in addresses)}
+    if credentials is None:
+        return OriginPolicy(names, settings.allow_origins)
+    return OriginPolicy(names, settings.allow_origins, lambda: credentials.current.hosts)
+
+
+def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> NoReturn:
+    """Wait for free disk space, then re-execute the program so that RocksDB is reopened.
+
+    It waits only for the space needed to start; with little space a node still serves reads and
+    deletes.
+    """
+    from anchor.storage.disk_space import START_BYTES, DiskSpace
+
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, signal.SIG_DFL)  # Gunicorn's handlers no longer apply
+    disk = DiskSpace(settings.directory)
+    disk.release_ballast()
+    needed = max(START_BYTES, disk.flush_reserve_bytes)
+    message = f"disk full: waiting for {needed >> 20} MiB of free space before restarting"
+    _log.warning("%s", message)
+    # Always wait once. With an exceeded user quota the disk appears to have space, and the node
+    # would restart in a tight loop.
+    time.sleep(_DISK_POLL_SECONDS)
+    while disk.free_bytes() < needed:
+        manager.notify("READY=1", "WATCHDOG=1", f"STATUS={message}")  # unblock dependent units
+        time.sleep(_DISK_POLL_SECONDS)
+    _log.info("disk space is available; restarting")
+    manager.restore_environment(os.environ)
+    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own command line
+
+
+def _node_starter(
+    settings: Settings, fatal: Fatal, credentials: Credentials | None, manager: ServiceManager
+) -> Callable[[], Store]:
+    """Return the function that starts the node in the forked and monkey-patched worker."""
+    _read_admin_hash(settings)  # report an invalid file before forking
+
+    def start_node() -> Store:
+        from anchor.node import open_node
+        from anchor.storage import DiskFullError
+
+        try:
+            node = open_node(settings, fatal, VERSION, credentials)
+        except DiskFullError as error:
+            fatal(str(error), DISK_FULL_EXIT_CODE)
+            raise
+        if manager.is_enabled:
+            _report_to_systemd(node, manager)
+        return node if credentials is None else _with_authorization(node, settings, credentials)
+
+    return start_node
+
+
+def _report_to_systemd(node: Node, manager: ServiceManager) -> None:
+    """Report the node's status to systemd in the background."""
+    import gevent
+
+    from anchor.node.monitoring import sd_notify
+
+    gevent.spawn(sd_notify.notify_until_stopped, node, manager)
+
+
+def _with_authorization(node: Node, settings: Settings, credentials: Credentials) -> Store:
+    """Wrap the node in an authorizing store, and start the background tasks that it needs."""
+    import gevent
+
+    from anchor.api.auth.authorized_store import with_authorization
+    from anchor.api.auth.certificate_monitor import CertificateMonitor
+    from anchor.api.auth.user_admin import AccessReconciler
+    from anchor.security.access_policy import Policy
+
+    policy = Policy(settings.is_permissive)
+    monitor = CertificateMonitor(credentials, node.events)
+    store = with_authorization(node, policy, settings.request_timeout_ms / 1000, monitor)
+    reconciler = AccessReconciler(node, store.user_admin, lambda: _read_admin_hash(settings))
+    store.authorizer.on_unknown_token = reconciler.register_if_admin
+    gevent.spawn(monitor.run)
+    gevent.spawn(reconciler.run)
+    return store
+
+
+def _read_admin_hash(settings: Settings) -> bytes:
+    """Return the hash of the administrator token from the ``--secure`` directory, or b""."""
+    if settings.credentials is None:
+        return b""
+    from anchor.security.admin_hash import read_admin_hash
+
+    try:
+        return read_admin_hash(settings.credentials.admin_hash)
+    except ValueError as error:
+        raise StartError(str(error)) from None
