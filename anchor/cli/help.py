@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _SWITCH_HELP = {
-    "--learner": "add it as a permanent non-voting member",
+    "--learner": "add it as a non-voting member",
     "--prefix": "treat KEY as a prefix",
     "--state": "permission to read status, events and metrics",
     "--admin": "all permissions",
@@ -236,13 +236,13 @@ def offline_help(name: str, program: str) -> str:
     if name == "snapshot":
         options = _format_options(SUBCOMMAND_OPTIONS)
         return _SNAPSHOT_HELP.format(program=program, options=options, exit_codes=_EXIT_CODES)
-    directory = [option for option in NODE_OPTIONS if option.name == "dir"]
+    directory = _format_columns([("--dir PATH", "data directory of the stopped node")])
     switches = [
         ("--show", "show the node's state without changing anything"),
         ("--json", "with --show: print JSON"),
         ("--yes", "do not ask for confirmation"),
     ]
-    options = f"{_format_options([*directory, *RECOVER_OPTIONS])}\n{_format_columns(switches)}"
+    options = f"{directory}\n{_format_options(RECOVER_OPTIONS)}\n{_format_columns(switches)}"
     return _RECOVER_HELP.format(program=program, options=options, exit_codes=_EXIT_CODES)
 
 

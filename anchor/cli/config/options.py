@@ -73,7 +73,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
     Option("bootstrap-expect", "N", value_types.integer(1, 9), _NODE,
            "bootstrap a new cluster once the N nodes listed in --peers are running", "number"),
     Option("learner", "", value_types.boolean, _NODE,
-           "join as a permanent non-voting member", "switch"),
+           "join as a non-voting member, without automatic promotion", "switch"),
     Option("replace", "", value_types.boolean, _NODE,
            "replace the member with this --id, whose data was lost", "switch"),
     Option("replace-lost", "", value_types.boolean, _NODE,

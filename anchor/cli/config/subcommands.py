@@ -52,7 +52,7 @@ SUBCOMMANDS = {
         options=(REVISION_OPTION,),
     ),
     "watch": Subcommand(
-        "watch KEY [-- COMMAND...]", (1, 1), "print changes, or run a command on changes",
+        "watch KEY [-- COMMAND...]", (1, 1), "print changes, or run a command",
         "Prints one line per change: text on a terminal, otherwise JSON. While nothing changes, "
         'JSON output has a progress line {"revision": N} every few seconds, which means that all '
         "changes up to N were printed; --since N resumes from there. With COMMAND, watch prints "
@@ -72,7 +72,7 @@ SUBCOMMANDS = {
         options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
     ),
     "elect": Subcommand(
-        "elect NAME -- COMMAND...", (1, 1), "run a command while leading an election",
+        "elect NAME -- COMMAND...", (1, 1), "run a command while elected",
         "One of the candidates that campaign for NAME is elected and runs its command. If it loses "
         "leadership, the command is terminated as with lock, and restarted when it is elected "
         "again. Exits when the command exits on its own.",
@@ -175,19 +175,10 @@ DASHBOARD = Subcommand(
 
 # Subcommands that work on local files, with or without a running cluster.
 OFFLINE_SUBCOMMANDS = {
-    "snapshot": Subcommand(
-        "snapshot save|info|restore FILE", (2, 2), "back up and restore all data",
-    ),
-    "recover": Subcommand(
-        "recover --dir PATH --members ID=HOST:PORT", (0, 0),
-        "recover from one node's data after permanent loss of quorum",
-    ),
-    "secure": Subcommand(
-        "secure new DIR --node ID=HOST", (2, 2), "create a cluster's TLS certificates",
-    ),
-    "install": Subcommand(
-        "install --id NAME [node options]", (0, 0), "install a node as a systemd service",
-    ),
+    "snapshot": Subcommand("snapshot save|info|restore", (2, 2), "back up and restore all data"),
+    "recover": Subcommand("recover --dir PATH", (0, 0), "recover after permanent loss of quorum"),
+    "secure": Subcommand("secure new|add|renew|admin", (2, 2), "manage TLS certificates"),
+    "install": Subcommand("install --id NAME", (0, 0), "install a node as a systemd service"),
     "uninstall": Subcommand("uninstall", (0, 0), "remove the service and keep its data"),
 }  # fmt: skip
 

@@ -60,7 +60,7 @@ def parse(
     if problems:
         hint = f"Try: {program} {subcommand} --help"
         if high and flags.unknown and subcommand not in _ACCEPT_COMMAND:
-            hint += "  Put '--' before a key or value that starts with '-'."
+            hint += "\nPut '--' before a key or value that starts with '-'."
         return UsageErrors(tuple(dict.fromkeys(problems)), hint)
     fields = option_fields(sources, flags)
     if subcommand.startswith("member "):

@@ -49,9 +49,9 @@ def _parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) -
         return _parse_help(flags.positionals, environ, program)
     if "--version" in flags.switches:
         return Show(f"anchor {VERSION}")
-    problems += [
+    problems += [  # the words after the first are probably its operands
         f"{printable(word, 60)}: unknown subcommand{_suggestion(word)}"
-        for word in flags.positionals
+        for word in flags.positionals[:1]
     ]
     decided = {*flags.options, *(CLUSTER_CONFLICTS if "cluster" in flags.options else ())}
     sources = merge_sources(flags, environ, options, problems, decided)

@@ -203,6 +203,7 @@ def test_errors_from_all_sources_are_reported_together(tmp_path: Path) -> None:
         ("--id a --config /nowhere/x.toml", "--config /nowhere/x.toml: cannot read the file: No"),
         ("--id a stauts", "stauts: unknown subcommand; did you mean status?"),
         ("stauts", "stauts: unknown subcommand; did you mean status?"),
+        ("gett k", "gett: unknown subcommand; did you mean get?"),
         ("--di a", "--di: unknown flag"),
         ("--config /nowhere/x.toml", "--config /nowhere/x.toml: cannot read the file: No such"),
         ("--config", "--config: requires a value"),
