@@ -44,6 +44,11 @@ class RequestQueue:
         self._is_ended = True
         self._changed.set()
 
+    def close(self) -> None:
+        """Discard the unread requests, and drop the callback, which refers back to the call."""
+        self._messages.clear()
+        self._on_drained = lambda: None
+
     def __iter__(self) -> RequestQueue:
         return self
 

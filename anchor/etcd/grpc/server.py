@@ -298,8 +298,9 @@ class GrpcServer:
     def kill_stream(self, call: Call) -> bool:
         """End the greenlet of a streaming call. Return False if that was done before."""
         stream = self._streams.pop(call, None)
-        if stream is None:
+        if stream is None or call.requests is None:
             return False
+        call.requests.close()
         self._count_stream(call.handler.name, -1)
         if stream is not getcurrent():
             stream.kill(block=False)

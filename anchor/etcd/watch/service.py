@@ -130,6 +130,10 @@ class _WatchStream:
             reader.kill(block=False)
             if self._catch_up_greenlet is not None:
                 self._catch_up_greenlet.kill(block=False)
+            # Break the reference cycles, so that many finished streams cause no long collection.
+            del self._greenlet
+            for references in (self._watchers, self._unsent, self._unsynced, self._leaderless):
+                references.clear()
 
     def _send_next(self) -> None:
         response = self._unsent.popleft()
