@@ -32,7 +32,7 @@ def record_with_failure(plan: Plan) -> tuple[Trace, SimulationFailed | None]:
         journal = trace
 
     failure = None
-    with mock.patch.multiple(nodes, WatchedCore=Core, Replica=RecordedReplica):
+    with mock.patch.multiple(nodes, ObservedRaft=Core, Replica=RecordedReplica):
         try:
             Simulation(plan).run()
         except SimulationFailed as error:

@@ -52,11 +52,10 @@ WRITES = (
         "write-in-snapshot-retried",
         "a write that may be in a received snapshot is applied again",
         "replica/writes.py",
-        "            for waiter in batch.waiters:\n"
-        "                waiter.resolve(\n"
-        "                    CommitUnknown(\"this node installed a snapshot; the write's "
-        'outcome is unknown")\n'
-        "                )\n",
+        '        self.abandon(covered, "this node installed a snapshot")\n',
+        "        for batch in covered:\n"
+        "            del self._in_flight[batch.number]\n"
+        "            self._leave_round(batch)\n"
         "            self._requeue(batch)\n",
         Simulated(replace(plans.LAGGING_FOLLOWERS, seed=3), "not linearizable"),
     ),
