@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.mutants.mutant import Mutant, Simulated, Tested
-from tests.mutants.simulate import Tries, failure_of
+from tests.mutants.simulate import SearchResult, failure_of
 from tests.mutants.sources import Outdated, copy_sources
 
 if TYPE_CHECKING:
@@ -61,13 +61,13 @@ def _simulate(name: str, check: Simulated, directory: Path) -> Verdict:
     return Verdict(is_caught=True, detail=f"{check.claim} (run {result.runs})")
 
 
-def try_runs(name: str, runs: int, directory: Path, *, random: bool = False) -> Tries:
+def try_runs(name: str, runs: int, directory: Path, *, random: bool = False) -> SearchResult:
     """Run simulations in a mutated copy of the sources until one catches the mutant."""
     mode = ["random"] if random else []
     finished = _run(["tests.mutants.simulate", name, str(runs), *mode], directory)
     if finished.returncode:
         raise RuntimeError(finished.stderr)
-    return Tries(*json.loads(finished.stdout))
+    return SearchResult(*json.loads(finished.stdout))
 
 
 def _test(check: Tested, directory: Path) -> Verdict:
