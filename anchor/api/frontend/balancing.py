@@ -11,17 +11,15 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from anchor.api.net.shared_counters import SharedCounters
 
-FEW_CLIENTS, MANY_CLIENTS = 4, 8
-"""With fewer active clients than the first number, connections go to the main process; with more
-than the second, they are handed back.
-
-The count lags, so a frontend offers at most ``SAMPLE_KEYS`` connections between two counts.
-"""
+FEW_CLIENTS = 4
+"""With fewer active clients, connections go to the main process. The count lags, so a frontend
+offers at most this many between two counts."""
+MANY_CLIENTS = 8
+"""With more active clients, the main process hands connections back."""
 MAX_MAIN_TLS_CONNECTIONS = 4
 """The most TLS connections that the main process terminates. It cannot hand these back."""
 CHECK_EVERY_REQUESTS = 64
-"""After this many requests, a frontend checks whether to offer the connection to the main process.
-"""
+"""After this many requests, a frontend considers offering the connection to the main process."""
 HAND_BACK_AFTER_REQUESTS = 8
 """After this many consecutive single-key requests, more are likely, and a hand-back pays off."""
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from anchor.api.net.connections import Connections
     from anchor.api.net.shared_counters import SharedConnections
     from anchor.api.server.context import ServerContext
-    from anchor.api.server.dispatch import GunicornWorker
+    from anchor.api.server.fallback import GunicornWorker
     from anchor.etcd.grpc import GrpcServer
 
 

@@ -58,21 +58,14 @@ class FrontendProcess:
         self._worker = worker
         frontends = worker.app.frontends
         assert frontends is not None  # noqa: S101 - narrows the type
-        self._shared_counters, self._row = (
-            frontends.shared_counters,
-            frontends.shared_counters.frontends[slot],
-        )
-        channel, remote_channel = socket.socketpair()
-        handoff_socket, remote_handoff_socket = socket.socketpair(
-            socket.AF_UNIX, socket.SOCK_SEQPACKET
-        )
-        with remote_channel, remote_handoff_socket:
-            send_files(
-                frontends.frontend_socket,
-                ("front",),
-                [remote_channel.fileno(), remote_handoff_socket.fileno()],
-            )
-        self._channel, self._handoff_socket = Channel(channel), HandoffSocket(handoff_socket)
+        self._shared_counters = frontends.shared_counters
+        self._row = self._shared_counters.frontends[slot]
+        channel, main_channel = socket.socketpair()
+        handoff, main_handoff = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with main_channel, main_handoff:
+            files = [main_channel.fileno(), main_handoff.fileno()]
+            send_files(frontends.frontend_socket, ("frontend",), files)
+        self._channel, self._handoff_socket = Channel(channel), HandoffSocket(handoff)
         self._store = RemoteStore(self._channel)
 
     def run(self) -> None:

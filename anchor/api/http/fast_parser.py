@@ -26,7 +26,6 @@ from anchor.api.http.request_headers import (
 from anchor.security.tokens import parse_authorization
 
 MAX_LINE_BYTES = 16 << 10  # a fully escaped key of 4 KiB, and a margin
-MAX_FIELDS = 64
 MAX_HEAD_BYTES = 32 << 10
 _MAX_CACHED_BYTES = 512
 _MAX_CACHED = 1024

@@ -4,7 +4,7 @@
   single key and has arrived whole, the event loop submits it and sends the response while the
   connection's greenlet sleeps, which saves two greenlet switches. Otherwise that greenlet reads the
   rest and waits for the outcome. Both use the same decoder, ``submit`` and encoder.
-- Any other HTTP/1 request goes, unconsumed, to Gunicorn's parser and Falcon.
+- Any other HTTP/1 request goes, unconsumed, to Gunicorn's parser and Falcon (``fallback.py``).
 - A connection that starts with the HTTP/2 preface belongs to the gRPC server.
 """
 
@@ -15,12 +15,10 @@ import time
 from contextlib import closing
 from email.utils import formatdate
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 import gevent
-from gunicorn.http import errors as refused
-from gunicorn.http.parser import RequestParser
 
 from anchor.api.http.body import complete_body
 from anchor.api.http.fast_parser import (
@@ -39,9 +37,7 @@ from anchor.api.http.responses import (
     chunked_head,
     serialize_response,
 )
-from anchor.api.http.wsgi import CERT_USER, CONNECTION
 from anchor.api.ipc.errors import NeedsMainProcess
-from anchor.api.net.body_limits import LimitedBody, ParserSource, parse_error_to_problem
 from anchor.api.net.chunked import ChunkedBody
 from anchor.api.net.connections import (
     NEVER,
@@ -53,16 +49,14 @@ from anchor.api.net.connections import (
 )
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.request_counters import NO_ROUTE
-from anchor.api.net.response_budget import charge_body, try_reserve
-from anchor.api.net.streaming import StreamHandoff, streaming_head
+from anchor.api.net.response_budget import try_reserve
+from anchor.api.server.fallback import GunicornFallback, GunicornWorker
 from anchor.system.requester import current_requester
 from anchor.system.yielding import yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable, Iterable
-
-    from gunicorn.http.message import Request
+    from collections.abc import Callable
 
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.kv.single_key import Encoder
@@ -78,38 +72,6 @@ PACED_BODY_BYTES = 256 << 10
 YIELD_EVERY_REQUESTS = 64
 MAX_COALESCED_BYTES = 16 << 10  # responses up to this size are flushed together with others
 
-_HEADER_NAMES = {
-    name.lower(): name
-    for name in (
-        "Allow",
-        "Cache-Control",
-        "Content-Disposition",
-        "Content-Length",
-        "Content-Type",
-        "ETag",
-        "Retry-After",
-        "Vary",
-        "X-Applied-Index",
-        "X-Consistency",
-        "X-Raft-Leader",
-        "X-Raft-Term",
-        "X-Replayed",
-        "X-Revision",
-    )
-}
-
-
-class GunicornWorker(Protocol):
-    """The part of Gunicorn's worker that is used here. Without ``alive``, connections close."""
-
-    alive: bool
-    cfg: Any
-
-    def handle_request(
-        self, listener_name: object, request: Request, client: socket.socket, address: object
-    ) -> object:
-        """Call the application. Raises StopIteration if the connection must close."""
-
 
 class Dispatcher:
     """Serves all client connections of a worker process."""
@@ -122,6 +84,7 @@ class Dispatcher:
         grpc_server: GrpcServer,
     ) -> None:
         self._worker = worker
+        self.fallback = GunicornFallback(worker)
         self._store = context.store
         self._tls_acceptor = context.tls_acceptor
         self._key_values = context.key_values
@@ -171,7 +134,7 @@ class Dispatcher:
             raise
         if len(response.body) > SMALL_BYTES and method == b"GET":
             connection.large_response = response  # it needs a reservation, which may block
-            del response
+            del response  # the greenlet may have to drop it while it waits
             connection.retry_on_greenlet(data)
             return
         self._status_counts[response.status] += 1
@@ -182,12 +145,10 @@ class Dispatcher:
         connection.finish_request(payload, close=close)
 
     def refresh_date(self) -> None:
-        """Refresh the Date header of all responses once a second (RFC 9110 §6.6.1).
-
-        Never returns.
-        """
+        """Refresh the Date header of all responses once a second (RFC 9110 §6.6.1), forever."""
         while True:
             self._date_line = f"Date: {formatdate(usegmt=True)}\r\n".encode()
+            self.fallback.date_line = self._date_line
             gevent.sleep(1 - time.time() % 1)
 
     def serve(self, listener: socket.socket, client: socket.socket, address: object) -> None:
@@ -200,17 +161,16 @@ class Dispatcher:
         """Serve a connection. ``received`` is what another process has read from it, if any."""
         client_address.set(connection.host)
         current_requester.set(connection)
+        tls = self._tls_acceptor
         try:
             if received is None and len(self.connections) >= self._limits.max_connections:
                 problem = Problem(503, "overloaded", "too many connections", retryable=True)
-                if self._tls_acceptor is None:  # a TLS client could not read a plaintext response
+                if tls is None:  # a TLS client could not read a plaintext response
                     self._reject(connection, problem)
                 return
             self.connections.add(connection)
             if received is None:
-                received = (
-                    b"" if self._tls_acceptor is None else self._tls_acceptor.accept(connection)
-                )
+                received = b"" if tls is None else tls.accept(connection)
             if received is not None:
                 self._serve_requests(listener, connection, received)
         except OSError:
@@ -266,7 +226,7 @@ class Dispatcher:
             self._grpc_server.serve_connection(GrpcSocket(connection), buffer)
             connection.sending = True  # the server has just sent GOAWAY
             return None
-        return self._serve_with_gunicorn(listener, connection, buffer)
+        return self.fallback.serve(listener, connection, buffer)
 
     def _await_head(
         self, connection: Connection, buffer: bytes
@@ -299,17 +259,13 @@ class Dispatcher:
         is_gateway = target.startswith(GATEWAY_PREFIX)
         authorizer, rejection = self._authorizer, None
         if authorizer is not None:
-            who_asks = authorizer.get_caller
-            caller = who_asks()
+            caller = authorizer.get_caller()
             if (  # usually the caller of this connection's previous request
                 caller.token is not token
                 or caller.version != authorizer.records.access_version
                 or caller.permissions is None
             ):
-                description = f"{method.decode()} {unquote(target.decode())}"
-                rejection = self._authenticate(
-                    authorizer, connection, token, description, is_gateway=is_gateway
-                )
+                rejection = self._authenticate(authorizer, connection, method, target, token)
         response: Response | StreamedResponse
         if rejection is not None:
             response, connection.large_response = rejection, None
@@ -350,20 +306,18 @@ class Dispatcher:
         self,
         authorizer: Authorizer,
         connection: Connection,
+        method: bytes,
+        target: bytes,
         token: bytes | None,
-        description: str,
-        *,
-        is_gateway: bool,
     ) -> Response | None:
         """Authenticate the caller. Return the error response if that fails."""
+        action = f"{method.decode()} {unquote(target.decode())}"
         try:
-            authorizer.authorize(token, connection.user, action=description)
+            authorizer.authorize(token, connection.user, action=action)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
-            return (
-                self._gateway.auth_error_response(error, token)
-                if is_gateway
-                else self._key_values.refuse(error)
-            )
+            if target.startswith(GATEWAY_PREFIX):
+                return self._gateway.auth_error_response(error, token)
+            return self._key_values.refuse(error)
         return None
 
     def _send(self, connection: Connection, payload: bytes, *, is_gateway: bool) -> None:
@@ -432,88 +386,3 @@ class Dispatcher:
         connection.send(
             serialize_response(response, self._date_line, without_body=False, close=True)
         )
-
-    def _serve_with_gunicorn(
-        self, listener: socket.socket, connection: Connection, buffer: bytes
-    ) -> bytes | None:
-        parser = RequestParser(
-            self._worker.cfg, ParserSource(connection, buffer), connection.address
-        )
-        parser.unreader.unread(buffer)
-        connection.awaited = "the head of the request"
-        connection.set_timeout(self._limits.head_timeout)
-        try:
-            request = next(parser)
-        except (StopIteration, refused.NoMoreData):
-            return None
-        except refused.ParseException as error:
-            raise parse_error_to_problem(error, buffer) from None
-        # RFC 9110 §6.2: a later HTTP/1.x is treated as the latest supported version.
-        request.version = min(request.version, (1, 1))
-        if _wants_close(request):
-            request.force_close()
-        parser.unreader.sock.head_bytes_left = None
-        connection.deadline = NEVER
-        request.body = LimitedBody(request, connection)
-        request.proxy_protocol_info = {}
-        try:
-            self._worker.handle_request(
-                listener.getsockname(), request, connection.sock, connection.address
-            )
-        except StopIteration:
-            return None
-        finally:
-            connection.release_body()
-            connection.release_response()
-        connection.deadline = NEVER
-        if request.body.stream is not None:
-            self._serve_streaming(connection, request.body)
-            return None
-        rest: bytes = parser.unreader.take_buffered()
-        return rest
-
-    def _serve_streaming(self, connection: Connection, body: LimitedBody) -> None:
-        """Continue a streaming response, after Gunicorn and Falcon have released their state."""
-        stream, body.stream = body.stream, None
-        assert stream is not None  # noqa: S101 - narrows the type
-        try:
-            head = streaming_head(*body.head, self._date_line, chunked=stream.chunked)
-            connection.send(head)
-            stream.serve(connection)
-        finally:
-            stream.close()
-
-    def call_wsgi(
-        self,
-        application: Callable[..., Iterable[bytes]],
-        environ: dict[str, Any],
-        start_response: Callable[..., Any],
-    ) -> Iterable[bytes]:
-        """Call the WSGI application, drain the request body and capitalize header names."""
-        body: LimitedBody = environ["wsgi.input"]
-        environ[CERT_USER] = body.user
-        environ[CONNECTION] = body.connection
-        if body.is_encrypted:
-            environ["wsgi.url_scheme"] = "https"
-
-        def start(status: str, headers: list[tuple[str, str]], *rest: object) -> object:
-            body.prepare_response(close=not self._worker.alive)
-            named_headers = [(_HEADER_NAMES.get(name, name), value) for name, value in headers]
-            body.head = status, named_headers
-            return start_response(status, named_headers, *rest)
-
-        response = application(environ, start)
-        if isinstance(response, StreamHandoff):
-            body.stream = response.streamer
-            return response
-        return (
-            charge_body(response, body.connection)
-            if isinstance(response, list)
-            else body.with_deadlines(response)
-        )
-
-
-def _wants_close(request: Request) -> bool:
-    """Whether ``close`` is among the options of any Connection header (RFC 9112 §9.6)."""
-    options = ",".join(value for name, value in request.headers if name == "CONNECTION")
-    return "close" in (option.strip(" \t").lower() for option in options.split(","))

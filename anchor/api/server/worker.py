@@ -90,7 +90,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             self.app.etcd, context.store, admit, single_keys, counters.watch_limit
         )
         self.dispatcher = self._dispatcher_class()(self, context, connections, self.grpc_server)
-        self.wsgi = partial(self.dispatcher.call_wsgi, application)
+        self.wsgi = partial(self.dispatcher.fallback.call_wsgi, application)
 
     def _create_connections(self) -> Connections:
         """Create the registry of open connections."""

@@ -181,8 +181,9 @@ class RequestPipeline:
         try:
             self._loop.check_serving()
             outcomes, size_bytes = self._look_up(completions)
-        except (NodeError, StorageError, FsmError) as error:
-            failure = error if isinstance(error, NodeError) else self._loop.fail_read(error)
+        except Exception as error:  # noqa: BLE001 - every request must complete
+            is_fatal = isinstance(error, StorageError | FsmError)
+            failure = self._loop.fail_read(error) if is_fatal else error
             outcomes, size_bytes = [failure.with_traceback(None)] * len(completions), 0
         for completion, outcome in zip(completions, outcomes, strict=True):
             notify(completion[1], outcome)

@@ -1,7 +1,7 @@
 """The requests that a store accepts, and their results. Any request may fail with a NodeError.
 
 After ``CommitUnknown`` a write may or may not have been applied. Every other error guarantees that
-it was not, except for ``NotAllDone``, which says how far a batch got.
+it was not, except for ``PartialBatchError``, which says how far a batch got.
 """
 
 from __future__ import annotations
