@@ -46,7 +46,7 @@ def test_each_obstacle_is_logged_once_and_reported_until_the_join_succeeds(
     raft = SimpleNamespace(
         committed_configuration=None,
         is_removed=False,
-        is_in=lambda _configuration: peers.rejections < 0,
+        is_member_of=lambda _configuration: peers.rejections < 0,
     )
     deps = SimpleNamespace(
         raft=raft,

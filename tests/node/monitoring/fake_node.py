@@ -95,7 +95,7 @@ class FakeNode:
             "last_log_index": raft.last_log_index,
             "configuration": configuration,
             "progress": {},
-            "is_in": lambda configuration: "n1" in configuration.members,
+            "is_member_of": lambda configuration: "n1" in configuration.members,
             "is_removed": False,
             "is_learner": "n1" in configuration.learners,
         }

@@ -49,7 +49,7 @@ def test_learner_joining_or_removed_node_is_not_ready(node: FakeNode) -> None:
     node.become(members(n2="voter"))
     assert node.failed() == [("membership", "not_ready")]
     # the configuration has another incarnation
-    node.become(members(n1="voter", n2="voter"), is_in=lambda _: False)
+    node.become(members(n1="voter", n2="voter"), is_member_of=lambda _: False)
     assert node.failed() == [("membership", "not_ready")]
     node.membership.joiner.reason = "n2 waits for n3"
     assert node.health()[0].reason == "this node is not in a cluster yet: n2 waits for n3"
