@@ -4,11 +4,11 @@ When a member is dead
 =====================
 
 A member is dead once neither the leader nor any other member has received a message from it for
-that time. Members report their last contacts in ``Identification.heard``. A new leader cannot know
-what its predecessor received, so it starts counting from zero. It uses its monotonic clock and caps
-the time that one late poll can add, because a paused leader, or a paused cluster, was not
-listening. An older version does not report its contacts and may have had contact with every member,
-so no member is dead while such a version responds.
+that time. Members report their last contacts in ``Identification.last_contacts``. A new leader
+cannot know what its predecessor received, so it starts counting from zero. It uses its monotonic
+clock and caps the time that one late poll can add, because a paused leader, or a paused cluster,
+was not listening. An older version does not report its contacts and may have had contact with every
+member, so no member is dead while such a version responds.
 
 When it is removed
 ==================
