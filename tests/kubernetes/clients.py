@@ -62,8 +62,8 @@ class Client(threading.Thread):
             self._connection = HttpConnection(self._service, TIMEOUT_SECONDS)
         began = time.monotonic()
         token = {"Authorization": f"Bearer {self._service.token}"} if self._service.token else {}
-        reply = self._connection.run(request, token)
-        (operation,) = request.on_request()
+        reply = self._connection.send(request, token)
+        (operation,) = request.operations()
         operation = operation._replace(client=f"{self.name}.{self._incarnation}", began=began)
         if reply.certainty is not Certainty.DECIDED:
             self._note(f"{request.kind.value}: {reply.code or 'no response'}", began)
@@ -72,7 +72,7 @@ class Client(threading.Thread):
                 self.history.append(operation)
                 self._incarnation += 1
             return
-        operations = request.on_announcement(reply)
+        operations = request.completed_operations(reply)
         if operations is None:
             self.errors.append(f"{request}: {reply}")
             return

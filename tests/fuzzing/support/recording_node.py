@@ -33,7 +33,7 @@ def _patch_and_load(application: server.NodeApplication) -> object:
     """Patch the decoders in the worker. The transport must not be imported before the fork."""
     from anchor.transport import codec  # noqa: PLC0415
 
-    for name in codec.__all__:
+    for name in dir(codec):
         if name.startswith("decode_"):
             setattr(codec, name, _recording(name, getattr(codec, name)))
     return _load(application)

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-DECODERS = sorted(name for name in codec.__all__ if name.startswith("decode_"))
+DECODERS = sorted(name for name in dir(codec) if name.startswith("decode_"))
 
 
 @contextmanager

@@ -11,6 +11,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.service import EtcdService
 from tests.api.fakes import FakeStore
+from tests.etcd.nodes import materialize
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
@@ -52,11 +53,10 @@ class MemoryApi:
 
     def call(self, request: Message) -> EtcdResult:
         """Execute the request immediately."""
-        assert type(request) in CALLS
         try:
-            return EtcdResult(
-                Certainty.DECIDED, getattr(self._service, METHODS[type(request)])(request)
-            )
+            result = getattr(self._service, METHODS[type(request)])(request)
+            response = materialize(CALLS[type(request)].response_type, result)
+            return EtcdResult(Certainty.DECIDED, response)
         except EtcdError as error:
             return EtcdResult(certainty_of(error.code.name), None, error.code.name, error.text)
 
