@@ -103,7 +103,10 @@ def test_replace_lost_replaces_a_wiped_leader_without_new_flags(tmp_path: Path) 
         leader.start()
         cluster.wait_until_healthy()
         assert leader.request("GET", "/kv/k")[2] == b"v"
-        assert "bootstrapped cluster" not in leader.log_path.read_text().rpartition("no log yet")[2]
+        assert (
+            "bootstrapped cluster"
+            not in leader.log_path.read_text().rpartition("starting anchor")[2]
+        )
 
 
 def test_disks_are_replaced_in_sequence(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def fill(cluster: Cluster, prefix: str) -> dict[str, bytes]:
 
 def has_installed(node: NodeProcess) -> bool:
     """Return whether the node has logged a snapshot installation."""
-    return "has the state as of entry" in node.log_path.read_text()
+    return "installed a snapshot from" in node.log_path.read_text()
 
 
 def assert_holds(node: NodeProcess, values: dict[str, bytes]) -> None:
