@@ -103,7 +103,7 @@ class FakeNode:
         self.transport: Transport
         self.incarnation = incarnation_of(member_id)
         self.cluster_id = CLUSTER
-        self.last_contacts: list[Message] = []
+        self.received: list[Message] = []
         self.disconnected: list[str] = []
         self.forwarded: list[ForwardRequest] = []
         self.forward_responses: list[ForwardResponse] = []
@@ -125,9 +125,7 @@ class FakeNode:
         with self._changed:
             while not (result := condition()):
                 remaining = deadline - time.monotonic()
-                assert remaining > 0, (
-                    f"{self.member_id} timed out; received {self.last_contacts[-3:]}"
-                )
+                assert remaining > 0, f"{self.member_id} timed out; received {self.received[-3:]}"
                 self._changed.wait(min(remaining, 0.02))
         return result
 
@@ -138,14 +136,14 @@ class FakeNode:
 
     def of_type(self, kind: type[M]) -> list[M]:
         """Return the received messages of this type, in order."""
-        return [message for message in self.last_contacts if isinstance(message, kind)]
+        return [message for message in self.received if isinstance(message, kind)]
 
     def on_message(self, message: Message) -> None:
         """Record the message and respond as a cooperative follower."""
         self.before_message()
         if self.rejects_messages:
             raise InvalidMessage("the core finds this invalid")
-        self._record(self.last_contacts, message)
+        self._record(self.received, message)
         if isinstance(message, AppendEntries) and self.acknowledges_appends:
             self.transport.send([acknowledge(message)])
         if isinstance(message, RequestVote) and self.grants_votes:

@@ -62,13 +62,11 @@ class DnsCluster:
 
     @staticmethod
     def _exchange(node: FakeNode, sender: str, recipient: str) -> None:
-        count = len(node.last_contacts)
+        count = len(node.received)
 
         def is_acknowledged() -> bool:
             node.transport.send([append(sender, recipient, count)])
-            responses = [
-                m for m in node.last_contacts[count:] if isinstance(m, AppendEntriesResponse)
-            ]
+            responses = [m for m in node.received[count:] if isinstance(m, AppendEntriesResponse)]
             return any(m.sender == recipient and m.match_index == count + 1 for m in responses)
 
         node.wait_until(is_acknowledged)

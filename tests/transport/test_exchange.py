@@ -36,9 +36,9 @@ def test_append_and_its_response_arrive_unchanged() -> None:
         a, b = net.nodes["a"], net.nodes["b"]
         request = append("a", "b", 4, (b"one", b"\0two"), term=3, epoch=9, read_round=2)
         a.transport.send([request])
-        b.wait_until(lambda: b.last_contacts)
-        assert b.last_contacts == [request]
-        a.wait_until(lambda: a.last_contacts)
+        b.wait_until(lambda: b.received)
+        assert b.received == [request]
+        a.wait_until(lambda: a.received)
         (response,) = a.of_type(AppendEntriesResponse)
         assert (response.match_index, response.epoch, response.read_round) == (6, 9, 2)
         assert (response.sender, response.recipient) == ("b", "a")
@@ -49,9 +49,7 @@ def test_entries_arrive_in_order_exactly_once() -> None:
         a, b = net.nodes["a"], net.nodes["b"]
         for index in range(0, 400, 2):
             a.transport.send([append("a", "b", index, (b"%d" % index, b"%d" % (index + 1)))])
-        b.wait_until(
-            lambda: b.last_contacts and b.of_type(AppendEntries)[-1].entries[-1].index == 400
-        )
+        b.wait_until(lambda: b.received and b.of_type(AppendEntries)[-1].entries[-1].index == 400)
         entries = [entry for message in b.of_type(AppendEntries) for entry in message.entries]
         assert [entry.payload for entry in entries] == [b"%d" % n for n in range(400)]
         assert [entry.index for entry in entries] == list(range(1, 401))
@@ -63,19 +61,19 @@ def test_appends_of_different_epochs_are_not_merged() -> None:
         sent = [append("a", "b", 0, (), epoch=epoch) for epoch in range(1, 21)]
         for message in sent:
             a.transport.send([message])
-        b.wait_until(lambda: sent[-1] in b.last_contacts)
-        assert set(b.last_contacts) <= set(sent)
+        b.wait_until(lambda: sent[-1] in b.received)
+        assert all(message in sent for message in b.received)
 
 
 def test_each_message_reaches_only_its_recipient() -> None:
     with running_network("a", "b", "c") as net:
         a, b, c = (net.nodes[name] for name in "abc")
         a.transport.send([append("a", "b"), append("a", "c", 7)])
-        b.wait_until(lambda: b.last_contacts)
-        c.wait_until(lambda: c.last_contacts)
-        a.wait_until(lambda: len(a.last_contacts) == 2)
-        assert b.last_contacts == [append("a", "b")]
-        assert c.last_contacts == [append("a", "c", 7)]
+        b.wait_until(lambda: b.received)
+        c.wait_until(lambda: c.received)
+        a.wait_until(lambda: len(a.received) == 2)
+        assert b.received == [append("a", "b")]
+        assert c.received == [append("a", "c", 7)]
 
 
 def test_vote_request_and_its_response_arrive() -> None:
@@ -83,11 +81,9 @@ def test_vote_request_and_its_response_arrive() -> None:
         a, b = net.nodes["a"], net.nodes["b"]
         request = RequestVote(5, "a", "b", 3, 2, leadership_transfer=True, incarnation=A)
         a.transport.send([request])
-        a.wait_until(lambda: a.last_contacts)
-        assert b.last_contacts == [request]
-        assert a.last_contacts == [
-            RequestVoteResponse(5, "b", "a", vote_granted=True, incarnation=B)
-        ]
+        a.wait_until(lambda: a.received)
+        assert b.received == [request]
+        assert a.received == [RequestVoteResponse(5, "b", "a", vote_granted=True, incarnation=B)]
 
 
 def test_vote_and_pre_vote_responses_are_not_confused() -> None:
@@ -96,16 +92,16 @@ def test_vote_and_pre_vote_responses_are_not_confused() -> None:
         a, b = net.nodes["a"], net.nodes["b"]
         b.grants_votes = False
         a.transport.send([RequestVote(6, "a", "b", 3, 2, pre_vote=True)])
-        b.wait_until(lambda: len(b.last_contacts) == 1)
+        b.wait_until(lambda: len(b.received) == 1)
         a.transport.send([RequestVote(6, "a", "b", 3, 2)])
-        b.wait_until(lambda: len(b.last_contacts) == 2)
+        b.wait_until(lambda: len(b.received) == 2)
         b.transport.send([RequestVoteResponse(6, "b", "a", vote_granted=True)])
         b.transport.send([RequestVoteResponse(9, "b", "a", vote_granted=False, pre_vote=True)])
-        a.wait_until(lambda: len(a.last_contacts) == 2)
-        assert set(a.last_contacts) == {
+        a.wait_until(lambda: len(a.received) == 2)
+        assert sorted(a.received, key=lambda message: message.term) == [
             RequestVoteResponse(6, "b", "a", vote_granted=True, incarnation=B),
             RequestVoteResponse(9, "b", "a", vote_granted=False, pre_vote=True, incarnation=B),
-        }
+        ]
 
 
 def test_ignored_vote_request_times_out_and_later_ones_work() -> None:
@@ -114,27 +110,27 @@ def test_ignored_vote_request_times_out_and_later_ones_work() -> None:
         a, b = net.nodes["a"], net.nodes["b"]
         b.grants_votes = False
         a.transport.send([RequestVote(5, "a", "b", 3, 2)])
-        b.wait_until(lambda: b.last_contacts)
+        b.wait_until(lambda: b.received)
         b.grants_votes = True
         a.transport.send([RequestVote(6, "a", "b", 3, 2)])
-        a.wait_until(lambda: a.last_contacts)
-        assert a.last_contacts[-1].term == 6
+        a.wait_until(lambda: a.received)
+        assert a.received[-1].term == 6
 
 
 def test_timeout_now_arrives() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([TimeoutNow(5, "a", "b")])
-        b.wait_until(lambda: b.last_contacts)
-        assert b.last_contacts == [TimeoutNow(5, "a", "b")]
+        b.wait_until(lambda: b.received)
+        assert b.received == [TimeoutNow(5, "a", "b")]
 
 
 def test_messages_to_unknown_members_are_dropped() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "z"), RequestVote(5, "a", "z", 3, 2), append("a", "b")])
-        b.wait_until(lambda: b.last_contacts)
-        assert b.last_contacts == [append("a", "b")]
+        b.wait_until(lambda: b.received)
+        assert b.received == [append("a", "b")]
 
 
 def test_idle_members_connect_through_pings() -> None:
@@ -284,8 +280,8 @@ def test_follower_responds_to_a_leader_outside_its_configuration() -> None:
         a, b = net.nodes["a"], net.nodes["b"]
         b.transport.set_members([])
         a.transport.send([append("a", "b")])
-        a.wait_until(lambda: a.last_contacts)
-        assert b.last_contacts == [append("a", "b")]
+        a.wait_until(lambda: a.received)
+        assert b.received == [append("a", "b")]
         a.transport.send([RequestVote(5, "a", "b", 3, 2)])
         a.wait_until(lambda: a.of_type(RequestVoteResponse))
 
@@ -297,15 +293,15 @@ def test_joining_node_accepts_appends_once_it_has_the_cluster_id() -> None:
         b.transport.set_cluster_id("")
         a.transport.send([append("a", "b")])
         a.wait_until(lambda: a.disconnected)
-        assert b.last_contacts == []
+        assert b.received == []
         b.transport.set_cluster_id(CLUSTER)
 
         def try_again() -> bool:
             a.transport.send([append("a", "b")])
-            return bool(a.last_contacts)
+            return bool(a.received)
 
         a.wait_until(try_again)
-        assert b.last_contacts[0] == append("a", "b")
+        assert b.received[0] == append("a", "b")
 
 
 def test_remove_from_another_cluster_is_rejected() -> None:

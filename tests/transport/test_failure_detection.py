@@ -79,13 +79,13 @@ def leader_and_remote(
 
 def exchange(a: FakeNode) -> float:
     """Send an append every 20 ms until it is acknowledged, and return the time."""
-    count = len(a.last_contacts)
+    count = len(a.received)
 
     def is_acknowledged() -> bool:
         a.transport.send([append("a", "r", count)])
         return any(
             isinstance(m, AppendEntriesResponse) and m.match_index == count + 1
-            for m in a.last_contacts[count:]
+            for m in a.received[count:]
         )
 
     a.wait_until(is_acknowledged)
@@ -200,7 +200,7 @@ def test_member_with_slow_disk_is_not_lost() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
-        a.wait_until(lambda: a.last_contacts)
+        a.wait_until(lambda: a.received)
         b.acknowledges_appends = False
         deadline = time.monotonic() + 3 * SILENCE_SECONDS
         index = 1
@@ -210,7 +210,7 @@ def test_member_with_slow_disk_is_not_lost() -> None:
             time.sleep(0.02)  # real time is under test
         assert a.disconnected == []
         assert a.transport.connected("b")
-        assert b.last_contacts[-1].term == 1
+        assert b.received[-1].term == 1
 
 
 def test_backoff_limits_the_attempts_to_a_dead_member() -> None:
@@ -233,5 +233,5 @@ def test_queue_for_a_stalled_member_is_bounded_and_keeps_the_newest() -> None:
             a.transport.send([append("a", "b", 0, (b"x" * 20_000,), epoch=epoch)])
         assert len(a.transport._peers["b"]._outbox) <= 16
         reading.set()
-        b.wait_until(lambda: b.last_contacts and getattr(b.last_contacts[-1], "epoch", 0) == 2999)
-        assert len(b.last_contacts) < 2900
+        b.wait_until(lambda: b.received and getattr(b.received[-1], "epoch", 0) == 2999)
+        assert len(b.received) < 2900

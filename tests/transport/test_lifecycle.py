@@ -64,7 +64,7 @@ def test_stop_leaves_no_greenlets(caplog: pytest.LogCaptureFixture) -> None:
         a.transport.send([append("a", "b"), append("a", "c"), RequestVote(5, "a", "b", 1, 1)])
         a.transport.forward("b").read_index(1)
         b.transport.send([append("b", "a", term=2)])
-        a.wait_until(lambda: len(a.last_contacts) == 4 and a.forward_responses)
+        a.wait_until(lambda: len(a.received) == 4 and a.forward_responses)
         a.transport.set_members([])
     assert not [record for record in caplog.records if record.name.startswith("grpc")]
     for node in net.nodes.values():
@@ -112,13 +112,13 @@ def test_member_is_reached_at_its_new_address() -> None:
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
-        a.wait_until(lambda: a.last_contacts)
+        a.wait_until(lambda: a.received)
         b.transport.stop(0)
         moved = net.add("b")
         net.share_members()
         a.transport.send([append("a", "b", 5)])
-        moved.wait_until(lambda: moved.last_contacts)
-        assert moved.last_contacts == [append("a", "b", 5)]
+        moved.wait_until(lambda: moved.received)
+        assert moved.received == [append("a", "b", 5)]
 
 
 def test_wrong_id_or_incarnation_at_an_address_is_logged_and_not_connected(
@@ -142,7 +142,7 @@ def test_healthy_cluster_logs_one_line_per_member(caplog: pytest.LogCaptureFixtu
         a.wait_until(lambda: a.transport.connected("b") and b.transport.connected("a"))
         for index in range(20):
             a.transport.send([append("a", "b", index)])
-            a.wait_until(lambda n=index: len(a.last_contacts) > n)
+            a.wait_until(lambda n=index: len(a.received) > n)
         lines = [r.getMessage() for r in caplog.records if r.name.startswith("anchor")]
     assert sorted(lines) == sorted(
         f"connected to {name} at {net.members[name].address}" for name in "ab"
@@ -153,7 +153,7 @@ def test_set_members_never_yields() -> None:
     with running_network("a", "b", "c") as net:
         a = net.nodes["a"]
         a.transport.send([append("a", "b"), append("a", "c")])
-        a.wait_until(lambda: len(a.last_contacts) == 2)
+        a.wait_until(lambda: len(a.received) == 2)
         switches: list[str] = []
         greenlet.settrace(lambda event, _greenlets: switches.append(event))
         try:
@@ -179,8 +179,8 @@ def test_graceful_stop_is_logged_by_peers_as_info(caplog: pytest.LogCaptureFixtu
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
         b.transport.send([append("b", "a", term=2)])
-        a.wait_until(lambda: len(a.last_contacts) == 2)
-        b.wait_until(lambda: len(b.last_contacts) == 2)
+        a.wait_until(lambda: len(a.received) == 2)
+        b.wait_until(lambda: len(b.received) == 2)
         caplog.clear()
         b.transport.stop(0.2)
         a.wait_until(lambda: not a.transport.connected("b"))
@@ -193,7 +193,7 @@ def test_stopping_node_logs_no_warnings(
     with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b", "c") as net:
         a = net.nodes["a"]
         a.transport.send([append("a", "b"), append("a", "c")])
-        a.wait_until(lambda: len(a.last_contacts) == 2)
+        a.wait_until(lambda: len(a.received) == 2)
         caplog.clear()
         a.transport.stop(0.2)
     assert not [r for r in caplog.records if r.levelno >= logging.WARNING]

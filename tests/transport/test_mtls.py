@@ -53,12 +53,16 @@ def load_tls(directory: Path, *, is_permissive: bool = False) -> PeerTls:
 
 
 def exchange_append(net: Network, sender: str, recipient: str) -> None:
-    """Send an append and wait for its response."""
-    response_count = len(net.nodes[sender].of_type(AppendEntriesResponse))
-    net.nodes[sender].transport.send([append(sender, recipient)])
-    net.nodes[sender].wait_until(
-        lambda: len(net.nodes[sender].of_type(AppendEntriesResponse)) > response_count
-    )
+    """Send appends until one is acknowledged. A slow handshake can make the transport drop one."""
+    node = net.nodes[sender]
+    response_count = len(node.of_type(AppendEntriesResponse))
+
+    def is_acknowledged() -> bool:
+        node.transport.send([append(sender, recipient)])
+        responses = node.of_type(AppendEntriesResponse)[response_count:]
+        return any(response.sender == recipient for response in responses)
+
+    node.wait_until(is_acknowledged)
 
 
 def test_nodes_with_certificates_communicate(net: Network, directory: Path) -> None:
@@ -91,7 +95,7 @@ def test_wrong_node_at_the_address_is_rejected_and_both_sides_log_it(
         f"cannot reach b at {address}: {reason}; {hint}",
         f"'127.0.0.1' rejected this node: {reason}; {hint}",
     }
-    assert not net.nodes["c"].last_contacts
+    assert not net.nodes["c"].received
 
 
 def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
@@ -123,7 +127,7 @@ def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
         assert caller.status_of(path, wire) is Status.PERMISSION_DENIED, path
     caller.close()
     assert not [
-        *b.last_contacts,
+        *b.received,
         *b.joins,
         *b.removes,
         *b.admin_requests,

@@ -122,12 +122,10 @@ def test_heartbeats_and_votes_bypass_a_large_append() -> None:
         pair.a.transport.send([RequestVote(1, "a", "b", 1, 1)])
         pair.replicate()
         large = next(m for m in pair.b.of_type(AppendEntries) if m.entries and m.prev_log_index)
-        before = pair.b.last_contacts[: pair.b.last_contacts.index(large)]
+        before = pair.b.received[: pair.b.received.index(large)]
         assert len([m for m in before if isinstance(m, AppendEntries)]) > 10
         assert [m for m in before if isinstance(m, RequestVote)]
-        responses = [
-            m for m in pair.a.last_contacts if getattr(m, "match_index", 0) < pair.last_index
-        ]
+        responses = [m for m in pair.a.received if getattr(m, "match_index", 0) < pair.last_index]
         assert len([m for m in responses if isinstance(m, AppendEntriesResponse)]) > 10
         assert [m for m in responses if isinstance(m, RequestVoteResponse)]
 

@@ -150,8 +150,8 @@ def test_files_arrive_intact_and_the_response_returns() -> None:
         (sink,) = receiver.sinks
         assert [bytes(kept) for kept in sink.files] == list(CONTENTS)
         assert sink.finished == 1
-        assert b.last_contacts == [MESSAGE]
-        (response,) = a.last_contacts
+        assert b.received == [MESSAGE]
+        (response,) = a.received
         assert isinstance(response, InstallSnapshotResponse)
         assert (response.success, response.match_index, response.epoch) == (True, 90, 4)
         assert (response.sender, response.recipient) == ("b", "a")
@@ -195,7 +195,7 @@ def test_file_with_wrong_checksum_never_reaches_the_core() -> None:
         with pytest.raises(SnapshotRejected, match=r"1\.sst is damaged"):
             net.nodes["a"].transport.send_snapshot(MESSAGE, WrongChecksum())
         assert receiver.sinks[-1].finished == 0
-        assert b.last_contacts == []
+        assert b.received == []
 
 
 def test_receivers_rejection_reason_reaches_the_sender() -> None:
@@ -218,7 +218,7 @@ def test_source_error_is_raised_to_the_sender() -> None:
         source.before_read = fail
         with pytest.raises(OSError, match="the disk is gone"):
             net.nodes["a"].transport.send_snapshot(MESSAGE, source)
-        assert b.last_contacts == []
+        assert b.received == []
 
 
 def test_unknown_or_stopped_member_is_unreachable() -> None:
@@ -290,7 +290,7 @@ def test_invalid_transfer_is_rejected_and_does_not_block_the_next(
             channel.upload(channels.INSTALL_SNAPSHOT, iter(wires)).result()
         channel.close()
         assert failed.value.status.name == status
-        assert b.last_contacts == []
+        assert b.received == []
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source())  # a valid transfer still works
 
 
@@ -307,7 +307,7 @@ def test_new_transfer_cancels_a_stalled_one() -> None:
         upload = channel.upload(channels.INSTALL_SNAPSHOT, hanging())
         wait_for_position(receiver, SnapshotPosition(0, 3))
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source((b"whole",)))
-        assert b.last_contacts == [MESSAGE]
+        assert b.received == [MESSAGE]
         with pytest.raises(CallFailed):
             upload.result()
         hang.set()

@@ -16,7 +16,7 @@ from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, encode_response, parse
 from anchor.etcd.methods import METHODS
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
-from tests.api.test_two_paths import DETOURS, comparable, is_short
+from tests.api.test_two_paths import SAME_ON_BOTH, comparable, is_short
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
 from tests.etcd.grpc.fake_server import FakeGrpcServer
@@ -454,7 +454,7 @@ def test_large_request_is_accepted(server: Server) -> None:
 # --- The fast path ---
 
 
-@pytest.mark.parametrize("detour", DETOURS)
+@pytest.mark.parametrize("detour", SAME_ON_BOTH)
 @pytest.mark.parametrize(
     "body", ["", "{}", '{"key":"YQ=="}', '{"key":5}', "x", '{"key":"YQ=="} and more']
 )

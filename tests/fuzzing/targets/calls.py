@@ -104,7 +104,7 @@ class Port:
             require(error.status not in BUG_STATUSES, "internal error status", error.status, error)
             outcome = f"{error.status.name} {kind_of(error)}"
         self._collector.check()
-        self._node.last_contacts.clear()
+        self._node.received.clear()
         self._node.forwarded.clear()
         return {f"{path}: {outcome}"}
 

@@ -158,11 +158,11 @@ def test_invalid_append_ends_its_stream_and_the_next_caller_is_served(
     with running_setup() as setup:
         expected = "INVALID_ARGUMENT" if wire == b"" else status
         assert setup.caller.status_of(channels.APPEND_ENTRIES, wire).name == expected
-        assert setup.b.last_contacts == []
+        assert setup.b.received == []
         stream, outbox = setup.add_caller().open(channels.APPEND_ENTRIES, encode_append())
         assert next(iter(stream))
         outbox.close()
-        assert setup.b.last_contacts == [append("a", "b", 4, term=3)]
+        assert setup.b.received == [append("a", "b", 4, term=3)]
 
 
 @pytest.mark.parametrize(
@@ -212,7 +212,7 @@ def test_invalid_append_ends_its_stream_and_the_next_caller_is_served(
 def test_invalid_unary_call_never_reaches_the_handler(status: str, path: str, wire: bytes) -> None:
     with running_setup() as setup:
         assert setup.caller.status_of_call(path, wire).name == status
-        assert (setup.b.last_contacts, setup.b.joins, setup.b.removes) == ([], [], [])
+        assert (setup.b.received, setup.b.joins, setup.b.removes) == ([], [], [])
 
 
 @pytest.mark.parametrize("wire", [b"\xff\xff", b"", append_with_header(cluster_id="other")])
@@ -228,7 +228,7 @@ def test_sender_cannot_change_within_a_stream() -> None:
         second = codec.encode_append(non_member, append("z", "b"))
         status = setup.caller.status_of(channels.APPEND_ENTRIES, encode_append(), second)
         assert status is Status.INVALID_ARGUMENT
-        assert len(setup.b.last_contacts) == 1
+        assert len(setup.b.received) == 1
 
 
 def test_stream_is_reauthenticated_after_a_membership_change() -> None:
@@ -242,7 +242,7 @@ def test_stream_is_reauthenticated_after_a_membership_change() -> None:
         outbox.put(append_with_header(recipient_incarnation=0))
         with pytest.raises(CallFailed, match="recreated"):
             next(responses)
-        assert len(setup.b.last_contacts) == 1
+        assert len(setup.b.received) == 1
 
 
 def test_message_that_the_core_rejects_ends_the_stream() -> None:

@@ -31,23 +31,24 @@ class Voter:
         self.node = FakeNode("b")
         self.node.grants_votes = False
         self.votes = PendingVotes(self.node)
-        self.results: dict[RequestVote, RequestVoteResponse | None] = {}
+        self.results: list[RequestVoteResponse | None] = []
         self._callers: list[threading.Thread] = []
 
     def request(self, vote: RequestVote, timeout: float = 10.0) -> None:
         """Start a caller that waits for the response."""
-        count = len(self.node.last_contacts)
+        count = len(self.node.received)
+        self.results.append(None)
 
         def wait() -> None:
-            self.results[vote] = self.votes.request_vote(vote, timeout)
+            self.results[count] = self.votes.request_vote(vote, timeout)
 
         caller = threading.Thread(target=wait)
         self._callers.append(caller)
         caller.start()
-        self.node.wait_until(lambda: len(self.node.last_contacts) > count)
+        self.node.wait_until(lambda: len(self.node.received) > count)
 
-    def close(self) -> dict[RequestVote, RequestVoteResponse | None]:
-        """Wake all callers and return the response of each request."""
+    def close(self) -> list[RequestVoteResponse | None]:
+        """Wake all callers and return their responses, in request order."""
         self.votes.close()
         for caller in self._callers:
             caller.join(60)
@@ -60,7 +61,7 @@ def test_response_goes_to_the_request_of_its_term() -> None:
     voter.request(vote_request(5))
     voter.request(vote_request(6))
     voter.votes.respond(vote_response(6))
-    assert voter.close() == {vote_request(5): None, vote_request(6): vote_response(6)}
+    assert voter.close() == [None, vote_response(6)]
 
 
 def test_denial_with_another_term_goes_to_the_oldest_request() -> None:
@@ -68,7 +69,7 @@ def test_denial_with_another_term_goes_to_the_oldest_request() -> None:
     voter.request(vote_request(5))
     voter.request(vote_request(6))
     voter.votes.respond(vote_response(9))
-    assert voter.close() == {vote_request(5): vote_response(9), vote_request(6): None}
+    assert voter.close() == [vote_response(9), None]
 
 
 def test_responses_are_matched_by_candidate_and_kind() -> None:
@@ -78,17 +79,13 @@ def test_responses_are_matched_by_candidate_and_kind() -> None:
     voter.request(vote_request(5, "a", pre_vote=True))
     voter.votes.respond(vote_response(5, "c"))
     voter.votes.respond(vote_response(5, "a", pre_vote=True))
-    assert voter.close() == {
-        vote_request(5, "a"): None,
-        vote_request(5, "c"): vote_response(5, "c"),
-        vote_request(5, "a", pre_vote=True): vote_response(5, "a", pre_vote=True),
-    }
+    assert voter.close() == [None, vote_response(5, "c"), vote_response(5, "a", pre_vote=True)]
 
 
 def test_response_after_the_timeout_is_dropped() -> None:
     voter = Voter()
     voter.request(vote_request(5), timeout=0.0)
-    assert voter.close() == {vote_request(5): None}
+    assert voter.close() == [None]
     voter.votes.respond(vote_response(5))
 
 
@@ -101,5 +98,5 @@ def test_pending_votes_are_bounded_per_candidate_and_in_total() -> None:
     with pytest.raises(Rejection):
         voter.votes.request_vote(vote_request(5, "one too many"), 0.0)
     results = voter.close()
-    assert results[vote_request(5)] is None
+    assert results[0] is None
     assert len(results) == 20
