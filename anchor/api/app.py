@@ -56,7 +56,7 @@ from anchor.api.http.wsgi import (
 from anchor.api.kv.collection import KeysResource
 from anchor.api.kv.locks import LocksResource
 from anchor.api.kv.queries import KeyQueries
-from anchor.api.kv.single_key import METHODS, KeyValues, value_too_large
+from anchor.api.kv.single_key import METHODS, SingleKeyHandler, value_too_large
 from anchor.api.kv.transactions import CompactResource, TransactionResource
 from anchor.api.kv.watch import WatchResource
 from anchor.api.limits import Limits
@@ -91,7 +91,7 @@ Responder = Callable[..., None]
 def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares with the fast path
     store: Store,
     limits: Limits | None = None,
-    key_values: KeyValues | None = None,
+    key_values: SingleKeyHandler | None = None,
     counters: RequestCounters | None = None,
     etcd: Service | None = None,
     origin_policy: OriginPolicy | None = None,
@@ -99,7 +99,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     """Create the application. It authorizes requests if the store does."""
     limits = limits or Limits()
     counters = counters or RequestCounters()
-    key_values = key_values or KeyValues(store, limits)
+    key_values = key_values or SingleKeyHandler(store, limits)
     # Falcon accepts any object with these two methods, but its annotations say CompiledRouter.
     watch_limit = counters.watch_limit = WatchLimit(limits.max_watches)
     queries = KeyQueries(store, limits, key_values, watch_limit)
@@ -141,7 +141,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/health", EtcdHealthResource(store.health))
     app.add_route("/version", VersionResource())
     etcd = etcd or etcd_service(store, limits)
-    gateway = GatewayResource(etcd, UnaryGateway(etcd, key_values.refuse), watch_limit)
+    gateway = GatewayResource(etcd, UnaryGateway(etcd, key_values.error_response), watch_limit)
     app.add_route(GATEWAY_ROUTE, gateway)
     app.add_route("/v3beta/{call:path}", gateway)
     if isinstance(store, AuthorizedStore):
@@ -333,7 +333,7 @@ class AuthorizedStream:
 class ErrorHandler:
     """Converts every exception to an error response."""
 
-    def __init__(self, key_values: KeyValues, audit: AuditLog) -> None:
+    def __init__(self, key_values: SingleKeyHandler, audit: AuditLog) -> None:
         self._key_values = key_values
         self._audit = audit
 
@@ -342,13 +342,13 @@ class ErrorHandler:
     ) -> None:
         if isinstance(error, Problem) and error.code == FOREIGN_PAGE:
             self._audit.record_denial(FOREIGN_PAGE, str(error), "a browser")
-        send(self._key_values.refuse(error), resp)
+        send(self._key_values.error_response(error), resp)
 
 
 class KeyResource:
-    """``/kv/{key}``: delegates to :class:`KeyValues`, as the fast path does."""
+    """``/kv/{key}``: delegates to :class:`SingleKeyHandler`, as the fast path does."""
 
-    def __init__(self, key_values: KeyValues, queries: KeyQueries, limits: Limits) -> None:
+    def __init__(self, key_values: SingleKeyHandler, queries: KeyQueries, limits: Limits) -> None:
         self._key_values = key_values
         self._queries = queries
         self._limit = limits.max_value_bytes

@@ -125,10 +125,10 @@ def is_http_session(session: bytes, cluster_id: str) -> bool:
 
 def require_sessions(store: Store, timeout_seconds: float) -> None:
     """Raise NodeError unless all members are known to support sessions."""
-    if not store.speaks_sessions:
+    if not store.supports_sessions:
         # A node that has just started does not know what is committed until it has read.
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
-    if not store.speaks_sessions:
+    if not store.supports_sessions:
         raise UpgradeInProgress
 
 

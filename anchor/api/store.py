@@ -93,7 +93,7 @@ class Store(EtcdStore, Protocol):
         """The users, tokens and permissions that this node has applied."""
 
     @property
-    def when_rights_change(self) -> list[Callable[[], None]]:
+    def access_change_callbacks(self) -> list[Callable[[], None]]:
         """Callbacks that run when the access records change, before later watch events are sent."""
 
     @property
@@ -101,7 +101,7 @@ class Store(EtcdStore, Protocol):
         """The index of the last applied log entry."""
 
     @property
-    def speaks_sessions(self) -> bool:
+    def supports_sessions(self) -> bool:
         """Whether all members support sessions, idempotency keys and conditions."""
 
     def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
@@ -112,7 +112,7 @@ class Store(EtcdStore, Protocol):
     ) -> KeyValue | None:
         """Read a key at a revision, after waiting until this node has applied that revision."""
 
-    def deleted_before(self, key: bytes, revision: int) -> int | None:
+    def last_deletion(self, key: bytes, revision: int) -> int | None:
         """Return the revision of a key's last deletion up to ``revision``; None if compacted."""
 
     def get_first(self, prefix: bytes) -> bytes | None:
@@ -120,7 +120,7 @@ class Store(EtcdStore, Protocol):
 
     def keys(
         self,
-        key_range: ListQuery,
+        query: ListQuery,
         limit: int,
         consistency: Consistency,
         timeout_seconds: float,
@@ -129,7 +129,7 @@ class Store(EtcdStore, Protocol):
         """List keys from one snapshot, or at a revision. The page may be shorter than the limit."""
 
     def locks(
-        self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
+        self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
         """List the locks in a range of names, from one snapshot."""
 
@@ -144,7 +144,7 @@ class Store(EtcdStore, Protocol):
     def health(self) -> Sequence[Check]:
         """Return the results of the readiness checks."""
 
-    def figures(self) -> Sequence[Family]:
+    def metrics(self) -> Sequence[Family]:
         """Return the node's metrics."""
 
     @property

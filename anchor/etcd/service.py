@@ -54,7 +54,7 @@ class EtcdService:
         self.lease_keep_alive, self.lease_leases = leases.keep_alive, leases.list
         self.lease_time_to_live = leases.time_to_live
         self.renew_lease = leases.renew  # handles one request of a keepalive stream
-        uses_tls = user_admin is not None and user_admin.encrypts
+        uses_tls = user_admin is not None and user_admin.requires_tls
         cluster = ClusterService(context, "https" if uses_tls else "http")
         self.member_list = cluster.member_list
         self.status, self.alarm = cluster.status, cluster.alarm

@@ -86,7 +86,7 @@ class Store(Submitter, Protocol):
         """The current term."""
 
     @property
-    def speaks_history(self) -> bool:
+    def supports_history(self) -> bool:
         """Whether all members support revisions, transactions and history."""
 
     @property
@@ -132,7 +132,7 @@ class Store(Submitter, Protocol):
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
         """Return the keys that changed at a revision, in order, with their previous records."""
 
-    def remembers(self, revision: int) -> bool:
+    def can_read(self, revision: int) -> bool:
         """Whether a revision can still be read, even if it is below the compaction revision."""
 
     @property
@@ -148,7 +148,7 @@ class Store(Submitter, Protocol):
     def keys_of_session(self, session: bytes) -> list[bytes]:
         """Return the keys attached to the session with this id, in order."""
 
-    def seconds_left(self, ending: Expiry) -> float:
+    def seconds_left(self, expiry: Expiry) -> float:
         """Estimate the seconds until a key with this expiry is deleted, unless it is renewed."""
 
     def status(self) -> Mapping[str, object]:
@@ -162,10 +162,10 @@ def ensure_revisions(store: Store, timeout_seconds: float) -> bool:
     """
     if store.revision:
         return True
-    if not store.speaks_history:
+    if not store.supports_history:
         # A node that has just started does not know what is committed until it has read.
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
-    if not store.speaks_history:
+    if not store.supports_history:
         return False
     if not store.revision:
         # Revisions start with the first client command. This one has no other effect.

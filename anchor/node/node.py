@@ -134,7 +134,7 @@ class Node(Queries):
         self.snapshots.before_taking = deps.machine.flush
         self.watches = WatchHub(deps.machine)
         self.access_records = deps.machine
-        self.when_rights_change: list[Callable[[], None]] = []
+        self.access_change_callbacks: list[Callable[[], None]] = []
         self._access_version = deps.machine.access_version
         self._leader_loss = LeaderLossGuard(self.watches, deps.raft, deps.election_timeout_seconds)
         self.apply_stall = ApplyStall(
@@ -155,7 +155,7 @@ class Node(Queries):
         self._next_sweep = 0.0
         self._greenlets: list[gevent.Greenlet[..., None]] = []
         self.events = deps.events
-        self.vitals = NodeStats(
+        self.stats = NodeStats(
             self.replica,
             deps.transport,
             deps.events,
@@ -168,22 +168,22 @@ class Node(Queries):
             cluster_check=self.membership.single_node,
             apply_stall=self.apply_stall,
             renewals=self.forwarding.renewals,
-            metrics=self.vitals.requests,
+            metrics=self.stats.requests,
         )
         # The store's local lookups are those of the state machine.
         machine = deps.machine
-        self.remembers, self.get_as_of = machine.can_read, machine.get_as_of
-        self.deleted_before, self.get_first = machine.last_deletion, machine.get_first
+        self.can_read, self.get_as_of = machine.can_read, machine.get_as_of
+        self.last_deletion, self.get_first = machine.last_deletion, machine.get_first
         self.history_bytes, self.replaced_at = machine.history_bytes, machine.replaced_at
         self.session, self.sessions = machine.session, machine.sessions
         self.election_timeout_seconds = deps.election_timeout_seconds
-        self.timeouts = TimeoutAdvisor(
+        self.timeout_advisor = TimeoutAdvisor(
             deps.raft,
             deps.transport,
             deps.events,
             round(deps.election_timeout_seconds * 1000),
         )
-        self.archivist = BackupScheduler(
+        self.backup_scheduler = BackupScheduler(
             deps, self.snapshots, self.space, lambda: is_up_to_date(self.health())
         )
         self._view = NodeView(
@@ -194,13 +194,13 @@ class Node(Queries):
             deps.transport,
             self.events,
             self.membership,
-            self.vitals,
+            self.stats,
             self.space,
             self.snapshots,
             self.watches,
-            self.archivist,
+            self.backup_scheduler,
             self.apply_stall,
-            self.timeouts,
+            self.timeout_advisor,
         )
 
     def submit(self, request: Request, on_done: OnDone) -> None:
@@ -227,11 +227,11 @@ class Node(Queries):
             membership.join_and_monitor,
             membership.addresses.run,
             stale_check.run,
-            self.archivist.run,
+            self.backup_scheduler.run,
             allocator.trim_periodically,
         ]
         self._greenlets = [gevent.spawn(self.loop.guard, task) for task in tasks]
-        self.vitals.stalls.start()
+        self.stats.stalls.start()
         self.events.emit("node", self._start_message(), version=self._deps.version)
         self.loop.wake()
 
@@ -252,7 +252,7 @@ class Node(Queries):
             while len(self.replica.writes) and time.monotonic() < deadline:
                 gevent.sleep(0.01)
         self.loop.is_stopping = True
-        self.vitals.stalls.stop()
+        self.stats.stalls.stop()
         self._fail_all("the node is stopping; nothing was done")
         gevent.killall(self._greenlets, timeout=1)
         self._snapshot_sender.stop()
@@ -289,7 +289,7 @@ class Node(Queries):
         """Publish what was applied: first new permissions, then watch events."""
         if self._machine.access_version != self._access_version:
             self._access_version = self._machine.access_version
-            for callback in self.when_rights_change:
+            for callback in self.access_change_callbacks:
                 callback()
         if self._machine.revision != self.watches.revision:
             self.watches.changed()
@@ -301,7 +301,7 @@ class Node(Queries):
             self.written(())
             self.snapshots.on_synced(number)
             self.loop.step()
-            self.vitals.syncs.record(seconds)
+            self.stats.syncs.record(seconds)
 
     def _tick(self) -> None:
         loop = self.loop
@@ -311,7 +311,7 @@ class Node(Queries):
             due = time.monotonic() + pause_seconds
             gevent.sleep(pause_seconds)
             lag_seconds = max(0.0, time.monotonic() - due)
-            self.vitals.timer_fired(lag_seconds)
+            self.stats.timer_fired(lag_seconds)
             self._wan_pipelining.record_timer_lag(lag_seconds)
             loop.advance_clock()
             if time.monotonic() >= self._next_sweep:
@@ -320,16 +320,16 @@ class Node(Queries):
             loop.step()
 
     def _sweep(self) -> None:
-        if self.vitals.sweep():
-            self.timeouts.poll(lacks_leader=self.vitals.elections.lacks_leader())
-            self.replica.trusts_leases = self.timeouts.leases_are_safe
+        if self.stats.sweep():
+            self.timeout_advisor.poll(lacks_leader=self.stats.elections.lacks_leader())
+            self.replica.trusts_leases = self.timeout_advisor.leases_are_safe
             self._wan_pipelining.update()
         self._disk_space.poll()
         self.replica.sweep(time.monotonic())
         self.watches.sweep()
         self.raft.set_eager(self.watches.has_subscribers)
         self.forwarding.renewals.sweep(time.monotonic())
-        self.apply_stall.update(self.vitals.leader_commit_index)
+        self.apply_stall.update(self.stats.leader_commit_index)
         self._leader_loss.poll(self.apply_stall.reason)
 
     def _stall_changed(self, reason: str) -> None:
@@ -359,12 +359,12 @@ class Node(Queries):
         return self._machine.session_count
 
     @property
-    def speaks_sessions(self) -> bool:
+    def supports_sessions(self) -> bool:
         """Whether all members support sessions, idempotency keys and conditions."""
         return self.raft.cluster_supports(SESSIONS_PROTOCOL)
 
     @property
-    def speaks_history(self) -> bool:
+    def supports_history(self) -> bool:
         """Whether all members support revisions, transactions and history."""
         return self.raft.cluster_supports(HISTORY_PROTOCOL)
 
@@ -378,10 +378,10 @@ class Node(Queries):
         """The oldest revision that can be read."""
         return self._machine.compacted
 
-    def seconds_left(self, ending: Expiry) -> float:
+    def seconds_left(self, expiry: Expiry) -> float:
         """Estimate the seconds until a key with this expiry is deleted, unless it is renewed."""
-        end_ms = self._machine.expires_at_ms(ending) or 0
-        return max(0.0, end_ms - self.replica.clock.estimated_ms()) / 1000
+        expires_at_ms = self._machine.expires_at_ms(expiry) or 0
+        return max(0.0, expires_at_ms - self.replica.clock.estimated_ms()) / 1000
 
     @property
     def cluster_id(self) -> str:
@@ -410,7 +410,7 @@ class Node(Queries):
         """The readiness checks: see :mod:`anchor.node.monitoring.health`."""
         return run_checks(self._view)
 
-    def figures(self) -> list[Family]:
+    def metrics(self) -> list[Family]:
         """The metrics: see :mod:`anchor.node.monitoring.metrics`."""
         return collect_metrics(self._view)
 
@@ -435,7 +435,7 @@ class Node(Queries):
                     self._snapshot_sender.send(message)
             messages = [m for m in messages if not isinstance(m, InstallSnapshot)]
         self._transport.send(messages)
-        self.vitals.round_trips.sent(messages)
+        self.stats.round_trips.sent(messages)
 
     def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
         self.forwarding.forward_writes(leader_id, batches)
@@ -450,7 +450,7 @@ class Node(Queries):
         self.membership.configuration_changed(configuration)
 
     def role_changed(self) -> None:
-        self.vitals.role_changed()
+        self.stats.role_changed()
 
     def install(self, ready: Ready) -> None:
         """Replace the state with a snapshot whose files have been received from the leader."""
@@ -460,7 +460,7 @@ class Node(Queries):
         directory.switch(self._deps.receptions.take(request.snapshot), ready.hard_state)
         self._machine.load(directory.state)
         self.snapshots.on_installed(ready.number)
-        self.vitals.installed_snapshots += 1
+        self.stats.installed_snapshots += 1
         index = request.snapshot.last_included_index
         self.events.emit(
             "snapshot",
@@ -474,7 +474,7 @@ class Node(Queries):
         """Process a peer's Raft message. Raises InvalidMessage for a protocol violation."""
         if self.loop.is_dead or self.space.is_exhausted:
             return  # a vote or an acknowledgement could not be made durable
-        self.vitals.round_trips.received(message)
+        self.stats.round_trips.received(message)
         try:
             # Time that has already passed must not count against timeouts that this message resets.
             self.loop.advance_clock()
@@ -487,6 +487,6 @@ class Node(Queries):
 
     def disconnected(self, member_id: str) -> None:
         """Handle the loss of the stream to a member."""
-        self.vitals.round_trips.disconnected(member_id)
+        self.stats.round_trips.disconnected(member_id)
         self.raft.disconnected(member_id)
         self.loop.wake()

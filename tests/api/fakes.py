@@ -49,9 +49,9 @@ if TYPE_CHECKING:
     from anchor.node.requests.request import OnDone, Request
     from anchor.transport import TargetMember
 
-__all__ = ["PIECE_BYTES", "FakeBackup", "FakeStore"]
+__all__ = ["CHUNK_BYTES", "FakeBackup", "FakeStore"]
 
-PIECE_BYTES = 100_000
+CHUNK_BYTES = 100_000
 _HEADER = BackupHeader("c1u57e4", "node1", 7, 3, Configuration(), 1, "", "now", "0")
 
 
@@ -62,7 +62,7 @@ class FakeBackup:
 
     def __init__(self, store: FakeStore) -> None:
         self._store = store
-        self._given = 0
+        self._sent = 0
         store.open_backups += 1
 
     def __iter__(self) -> Iterator[bytes]:
@@ -70,12 +70,12 @@ class FakeBackup:
 
     def __next__(self) -> bytes:
         """Return the next chunk."""
-        if self._given and b"break-backups" in self._store.values:
+        if self._sent and b"break-backups" in self._store.values:
             raise StorageError("the disk failed")
-        if self._given == 3 and b"endless-backups" not in self._store.values:
+        if self._sent == 3 and b"endless-backups" not in self._store.values:
             raise StopIteration
-        self._given += 1
-        return (b"%d" % self._given)[:1] * PIECE_BYTES
+        self._sent += 1
+        return (b"%d" % self._sent)[:1] * CHUNK_BYTES
 
     def close(self) -> None:
         """Count the backup as closed."""
@@ -86,11 +86,11 @@ class FakeEntries:
     """Yields one entry at a time, and fails at the key ``break``."""
 
     def __init__(
-        self, store: FakeStore, entries: Iterator[tuple[bytes, bytes]], moment: ReadPosition
+        self, store: FakeStore, entries: Iterator[tuple[bytes, bytes]], position: ReadPosition
     ) -> None:
         self._store = store
         self._entries = entries
-        self.position = moment
+        self.position = position
         store.open_backups += 1
 
     def __iter__(self) -> Iterator[list[tuple[bytes, bytes]]]:
@@ -118,16 +118,16 @@ class FakeStore:
         self.cluster_id = "c1u57e4"
         self.member_id = "node1"
         self.election_timeout_seconds = 1.0
-        self.speaks_sessions = True
-        self.speaks_history = True
+        self.supports_sessions = True
+        self.supports_history = True
         self.watches = WatchHub(self.machine)
         self.access_records = self.machine
-        self.when_rights_change: list[Callable[[], None]] = []
+        self.access_change_callbacks: list[Callable[[], None]] = []
         self.leader_id: str | None = "node1"
         self.term = 3
         self.error: Exception | None = None
         self.before: Callable[[bytes], None] = lambda _key: None
-        self.asked: list[tuple[object, ...]] = []
+        self.calls: list[tuple[object, ...]] = []
         self.stopped = False
         self.open_backups = 0
         self.wrong_cluster: str | None = None
@@ -181,7 +181,7 @@ class FakeStore:
         """Apply the command at once."""
         self._enter("write", key, timeout_seconds)
         batch = encode_batch(0, 0, [command]) + clock_suffix(self.clock_ms)
-        batch += revisions_suffix(1) if self.speaks_history else b""
+        batch += revisions_suffix(1) if self.supports_history else b""
         (result,) = self._apply(EntryKind.COMMAND, batch)
         return result
 
@@ -189,9 +189,9 @@ class FakeStore:
         """Apply the commands as one entry."""
         self._enter("write_all", len(commands), timeout_seconds)
         results = self._apply(EntryKind.COMMAND, encode_batch(0, 0, commands))
-        for place, result in enumerate(results):
+        for position, result in enumerate(results):
             if result.status is Status.ABORTED and isinstance(result, Result):
-                raise PartialBatchError(place, result.version)
+                raise PartialBatchError(position, result.version)
         return self.revision
 
     def content(self) -> dict[bytes, bytes]:
@@ -206,7 +206,7 @@ class FakeStore:
     def _apply(self, kind: EntryKind, payload: bytes = b"") -> list[Result | SessionResult]:
         entry = Entry(self.applied_index + 1, self.term, LogEntryKind(kind), payload)
         (outcome,) = self.machine.apply([entry])
-        for call in self.when_rights_change:
+        for call in self.access_change_callbacks:
             call()
         self.watches.changed()
         return outcome.results if outcome else []
@@ -219,7 +219,7 @@ class FakeStore:
         self, command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
     ) -> Result | SessionResult:
         """Apply the command at once."""
-        self.asked.append(("transact", keys))
+        self.calls.append(("transact", keys))
         return self.write(command, None, timeout_seconds)
 
     @property
@@ -237,12 +237,12 @@ class FakeStore:
         self._check(revision)
         return self.machine.get_as_of(key, revision)
 
-    def deleted_before(self, key: bytes, revision: int) -> int | None:
+    def last_deletion(self, key: bytes, revision: int) -> int | None:
         return self.machine.last_deletion(key, revision)
 
-    def seconds_left(self, ending: Expiry) -> float:
+    def seconds_left(self, expiry: Expiry) -> float:
         """Use the fake clock that stamps each write."""
-        return ((self.machine.expires_at_ms(ending) or 0) - self.clock_ms) / 1000
+        return ((self.machine.expires_at_ms(expiry) or 0) - self.clock_ms) / 1000
 
     def session(self, number: int) -> SessionInfo | None:
         return self.machine.session(number)
@@ -266,7 +266,7 @@ class FakeStore:
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
         return self.machine.replaced_at(revision)
 
-    def remembers(self, revision: int) -> bool:
+    def can_read(self, revision: int) -> bool:
         return self.machine.can_read(revision)
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
@@ -278,7 +278,7 @@ class FakeStore:
         if 0 < revision < self.compacted:
             raise Compacted(self.compacted)
 
-    def _moment(self, revision: int) -> ReadPosition:
+    def _position(self, revision: int) -> ReadPosition:
         return ReadPosition(self.applied_index, self.revision, revision)
 
     def _keys_as_of(self, revision: int, prefix: bytes) -> DictStore | KeysAtRevision:
@@ -293,28 +293,28 @@ class FakeStore:
 
     def keys(
         self,
-        key_range: ListQuery,
+        query: ListQuery,
         limit: int,
         consistency: Consistency,
         timeout_seconds: float,
         revision: int = 0,
     ) -> KeyPage:
-        self._enter("keys", key_range, limit, consistency, timeout_seconds)
-        keys = self._keys_as_of(revision, key_range.prefix)
-        return page_of(list_keys(keys, key_range), limit, self._moment(revision))
+        self._enter("keys", query, limit, consistency, timeout_seconds)
+        keys = self._keys_as_of(revision, query.prefix)
+        return page_of(list_keys(keys, query), limit, self._position(revision))
 
     def locks(
-        self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
+        self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
-        self._enter("locks", key_range, limit, consistency, timeout_seconds)
-        return page_of_locks(list_locks(self.records, key_range), limit, self._moment(0))
+        self._enter("locks", query, limit, consistency, timeout_seconds)
+        return page_of_locks(list_locks(self.records, query), limit, self._position(0))
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
     ) -> FakeEntries:
         self._enter("entries", prefix, consistency, timeout_seconds)
         keys = self._keys_as_of(revision, prefix)
-        return FakeEntries(self, export_entries(keys, prefix), self._moment(revision))
+        return FakeEntries(self, export_entries(keys, prefix), self._position(revision))
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> FakeBackup:
         self._enter("backup", consistency, timeout_seconds)
@@ -330,7 +330,7 @@ class FakeStore:
             return [Check("leader", False, "no leader is known here", "no_leader")]
         return [Check("leader", True, f"{self.leader_id} leads term {self.term}")]
 
-    def figures(self) -> list[Family]:
+    def metrics(self) -> list[Family]:
         """Return one metric of each type."""
         durations = Histogram()
         durations.add(0.0005)
@@ -385,10 +385,10 @@ class FakeStore:
     def stop(self, grace_seconds: float) -> None:  # noqa: ARG002
         self.stopped = True
 
-    def _enter(self, *asked: object) -> None:
-        self.asked.append(asked)
-        del self.asked[:-1000]
-        key = asked[1]
+    def _enter(self, *call: object) -> None:
+        self.calls.append(call)
+        del self.calls[:-1000]
+        key = call[1]
         self.before(key if isinstance(key, bytes) else b"")
         if self.error is not None:
             raise self.error

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).parents[2]
 SLEEPS = "the store sleeps"
-FRONTS = {"TEST_FRONTS": "2", detours.VARIABLE: "1"}
+FRONTEND_ENVIRON = {"TEST_FRONTS": "2", detours.VARIABLE: "1"}
 """The environment for a server with frontends that keep all clients."""
 POLL_SECONDS = 0.01
 START_SECONDS = 60.0  # generous: the machine may be busy with other tests
@@ -74,7 +74,7 @@ class Client:
         """Send these bytes."""
         self.sock.sendall(payload)
 
-    def ask(self, payload: bytes, *, head: bool = False) -> Response:
+    def exchange(self, payload: bytes, *, head: bool = False) -> Response:
         """Send these bytes and read one response."""
         self.send(payload)
         return self.read(head=head)
@@ -82,7 +82,7 @@ class Client:
     def read(self, *, head: bool = False) -> Response:
         """Read one response. With ``head``, it has no body whatever its Content-Length."""
         while _HEADERS_END not in self._buffer:
-            self._more()
+            self._fill_buffer()
         raw, _, self._buffer = self._buffer.partition(_HEADERS_END)
         status_line, *lines = raw.decode("latin-1").split("\r\n")
         headers = {
@@ -93,7 +93,7 @@ class Client:
             return Response(status, headers, b"", raw)
         length = 0 if head or status == 304 else int(headers["content-length"])
         while len(self._buffer) < length:
-            self._more()
+            self._fill_buffer()
         body, self._buffer = self._buffer[:length], self._buffer[length:]
         return Response(status, headers, body, raw)
 
@@ -105,7 +105,7 @@ class Client:
         """Wait for more data; return b"" at the end of the stream."""
         return self.sock.recv(1 << 16)
 
-    def _more(self) -> None:
+    def _fill_buffer(self) -> None:
         received = self.receive()
         if not received:
             raise EOFError(f"the server closed after {self._buffer!r}")
@@ -144,17 +144,17 @@ class Server:
         """Connect."""
         return Client(self.host, self.port, timeout_seconds)
 
-    def ask(self, payload: bytes) -> Response:
+    def exchange(self, payload: bytes) -> Response:
         """Send a request on a new connection."""
         with self.client() as client:
-            return client.ask(payload)
+            return client.exchange(payload)
 
     @property
     def worker_pid(self) -> int:
         """The process id of the worker."""
         return children_of(self.process.pid)[0]
 
-    def says(self, line: str) -> bool:
+    def wait_for_log(self, line: str) -> bool:
         """Wait until the server logs this line at INFO level; return whether it did."""
         return eventually(lambda: f"INFO {line}" in self.log)
 
@@ -185,14 +185,14 @@ def serving(
     server = kind(environ, **limits)
     try:
         with server.client(START_SECONDS) as client:
-            client.ask(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")  # waits until it has started
+            client.exchange(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")  # waits until it has started
         yield server
     finally:
         server.stop()
         print(*server.log, sep="\n")
 
 
-def say_no_more(sock: socket.socket) -> None:
+def shut_down_writing(sock: socket.socket) -> None:
     """Close the sending half, unless the peer has already disconnected."""
     try:
         sock.shutdown(socket.SHUT_WR)
@@ -209,16 +209,16 @@ def is_running(pid: int) -> bool:
         return False
 
 
-def eventually(claim: Callable[[], bool], within_seconds: float = START_SECONDS) -> bool:
+def eventually(condition: Callable[[], bool], within_seconds: float = START_SECONDS) -> bool:
     """Wait until a condition holds; return whether it did in time.
 
     Only the pauses count towards the timeout, because a check may be slow on a busy machine.
     """
     for _ in range(int(within_seconds / POLL_SECONDS)):
-        if claim():
+        if condition():
             return True
         time.sleep(POLL_SECONDS)
-    return claim()
+    return condition()
 
 
 def _start_node() -> Store:
@@ -228,9 +228,9 @@ def _start_node() -> Store:
     from tests.api.fakes import FakeStore  # noqa: PLC0415
     from tests.api.users import delete_user, with_test_users  # noqa: PLC0415
 
-    refusal = os.environ.get("TEST_START_ERROR")
-    if refusal:
-        raise RuntimeError(refusal)
+    start_error = os.environ.get("TEST_START_ERROR")
+    if start_error:
+        raise RuntimeError(start_error)
     store = FakeStore()
 
     def before(key: bytes) -> None:
@@ -268,20 +268,22 @@ def main() -> int:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.create_server((host, 0), family=family)
     print(listener.getsockname()[1], flush=True)
-    entrance = None
-    if folder := os.environ.get("TEST_SECURE"):
+    tls_acceptor = None
+    if directory := os.environ.get("TEST_SECURE"):
         from anchor.api.net.tls_accept import TlsAcceptor  # noqa: PLC0415
         from anchor.security.credentials import Credentials  # noqa: PLC0415
         from tests.security.pki import files_in  # noqa: PLC0415
 
-        credentials = Credentials(files_in(Path(folder)), "node1")
+        credentials = Credentials(files_in(Path(directory)), "node1")
         is_permissive = "TEST_PERMISSIVE" in os.environ
-        entrance = TlsAcceptor(credentials, "a.example:1", is_permissive=is_permissive)
+        tls_acceptor = TlsAcceptor(credentials, "a.example:1", is_permissive=is_permissive)
     if detours.VARIABLE in os.environ:
         detours.have_all()
     limits = Limits(**json.loads(sys.argv[1]))
     arbiter = arbiter_for(int(os.environ.get("TEST_FRONTS", "0")))
-    return serve(limits, _start_node, listener, security=ClientSecurity(entrance), arbiter=arbiter)
+    return serve(
+        limits, _start_node, listener, security=ClientSecurity(tls_acceptor), arbiter=arbiter
+    )
 
 
 if __name__ == "__main__":

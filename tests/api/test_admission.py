@@ -71,33 +71,35 @@ def routes(app: SecuredApp) -> dict[str, list[str]]:
     return found | {"/kv/{key}": METHODS.split(", ")}
 
 
-def test_each_route_says_what_it_needs(app: SecuredApp, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_route_has_a_requirement(app: SecuredApp, monkeypatch: pytest.MonkeyPatch) -> None:
     """A route without one is denied, even to an administrator."""
-    there = {(route, method) for route, methods in routes(app).items() for method in methods}
-    assert not [each for each in there if route_requirement(*each) is None]
-    said = {(route, method) for route, methods in ROUTE_REQUIREMENTS.items() for method in methods}
-    assert not said - there
+    existing = {(route, method) for route, methods in routes(app).items() for method in methods}
+    assert not [each for each in existing if route_requirement(*each) is None]
+    declared = {
+        (route, method) for route, methods in ROUTE_REQUIREMENTS.items() for method in methods
+    }
+    assert not declared - existing
     monkeypatch.delitem(cast("dict[str, Requirement]", ROUTE_REQUIREMENTS["/status"]), "GET")
     assert app.request("admin", "GET", "/status").status_code == 403
 
 
-def test_what_is_served_on_the_short_path_needs_a_name_and_no_more() -> None:
+def test_fast_path_routes_require_only_authentication() -> None:
     """The dispatcher checks no more than that; the store authorizes the keys."""
     assert set(ROUTE_REQUIREMENTS["/kv/{key}"].values()) == {Requirement.AUTHENTICATED}
-    short = []
+    fast = []
     for path, call in PATHS.items():
         head = f"POST /v3/{path} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n".encode()
         if parse_head(head, 0) is not None:
-            short.append(call.name)
-    assert len(short) == 4
-    assert {CALL_REQUIREMENTS[name] for name in short} == {Requirement.AUTHENTICATED}
+            fast.append(call.name)
+    assert len(fast) == 4
+    assert {CALL_REQUIREMENTS[name] for name in fast} == {Requirement.AUTHENTICATED}
 
 
-def test_a_command_that_nobody_has_thought_of_is_for_administrators(app: SecuredApp) -> None:
+def test_other_commands_require_an_administrator(app: SecuredApp) -> None:
     """Permission for all keys is not enough."""
-    thought_of = {Write, Transaction, OpenSession, KeepAlive, CloseSession}
+    user_commands = {Write, Transaction, OpenSession, KeepAlive, CloseSession}
     others = (Compact(1), BumpRevision(1), SetAccess(0, ()))
-    assert thought_of | {type(each) for each in others} == set(get_args(Command))
+    assert user_commands | {type(each) for each in others} == set(get_args(Command))
     app.grant("writer", Permissions((ALL_KEYS,), (ALL_KEYS,), sees_state=True))
     before = app.store.content()
     for command in others:
@@ -107,9 +109,9 @@ def test_a_command_that_nobody_has_thought_of_is_for_administrators(app: Secured
     assert app.store.content() == before
 
 
-def test_each_route_is_in_the_table_of_callers(app: SecuredApp) -> None:
+def test_the_caller_table_covers_every_route(app: SecuredApp) -> None:
     router = router_of(app)
-    asked = set()
+    covered = set()
     for method, path, *_ in TABLE:
         target = path.partition("?")[0]
         fixed = router._routes.get(target.encode())
@@ -125,63 +127,65 @@ def test_each_route_is_in_the_table_of_callers(app: SecuredApp) -> None:
                 "/kv/{key}",
             )
         )
-        asked.add((route, method))
-    there = {
+        covered.add((route, method))
+    existing = {
         (route, method)
         for route, methods in routes(app).items()
         for method in methods
         if method != "HEAD"
     }
-    assert there - asked == {("/watch", "GET")}  # an endless stream, tested with HEAD
+    assert existing - covered == {("/watch", "GET")}  # an endless stream, tested with HEAD
 
 
 @pytest.mark.parametrize(("method", "path", "body", "headers", "allowed"), TABLE)
-def test_each_caller_may_do_what_it_may_and_nothing_else(
+def test_each_route_admits_exactly_its_callers(
     method: str, path: str, body: str, headers: dict[str, str], allowed: set[str | None]
 ) -> None:
     """A denied request gets 401 or 403 and changes nothing."""
     app = SecuredApp()
     before = app.store.content()
     for user in sorted(EVERYBODY - allowed, key=str):
-        answer = app.request(user, method, path, body, **headers)
-        assert (user, answer.status_code) == (user, denial_status(user, path))
+        response = app.request(user, method, path, body, **headers)
+        assert (user, response.status_code) == (user, denial_status(user, path))
         assert app.store.content() == before
     for user in sorted(allowed, key=str):
-        answer = app.request(user, method, path, body, **headers)
-        is_served = answer.status_code not in {401, 403} and answer.status_code < 500
-        assert (user, is_served) == (user, True), answer.text
+        response = app.request(user, method, path, body, **headers)
+        is_served = response.status_code not in {401, 403} and response.status_code < 500
+        assert (user, is_served) == (user, True), response.text
 
 
-def test_nobody_learns_anything_from_not_being_known(app: SecuredApp) -> None:
+def test_missing_wrong_and_revoked_tokens_get_the_same_response(app: SecuredApp) -> None:
     app.set_access(token_record_name(hash_token(b"reader")), b"")
-    answers = [app.request(user, "GET", "/kv/app/k") for user in (None, "wrong", "reader", "")]
-    assert len({(each.status_code, each.text, str(each.headers)) for each in answers}) == 1
-    assert answers[0].status_code == 401
-    assert answers[0].json["code"] == "unauthenticated"
-    assert answers[0].headers["www-authenticate"] == "Bearer"
-    assert "node1" not in answers[0].text + str(answers[0].headers)
+    responses = [app.request(user, "GET", "/kv/app/k") for user in (None, "wrong", "reader", "")]
+    assert len({(each.status_code, each.text, str(each.headers)) for each in responses}) == 1
+    assert responses[0].status_code == 401
+    assert responses[0].json["code"] == "unauthenticated"
+    assert responses[0].headers["www-authenticate"] == "Bearer"
+    assert "node1" not in responses[0].text + str(responses[0].headers)
 
 
-def test_who_is_not_known_is_not_told_why_a_node_does_not_serve(app: SecuredApp) -> None:
+def test_an_unknown_client_does_not_learn_why_a_node_is_unready(app: SecuredApp) -> None:
     """The reasons name members. Probes need only the status and the code."""
     app.store.checks = [Check("leader", False, "node7 comes and goes"), Check("disk", True, "!")]
-    for user, told in (("reader", "node7 comes and goes"), (None, "leader is not ok")):
+    for user, expected in (("reader", "node7 comes and goes"), (None, "leader is not ok")):
         ready = app.request(user, "GET", "/readyz")
         assert (ready.status_code, ready.json["code"]) == (503, "not_ready")
-        assert ready.json["detail"] == app.request(user, "GET", "/health").json["reason"] == told
-        assert told in app.request(user, "GET", "/readyz?verbose").text
+        assert (
+            ready.json["detail"] == app.request(user, "GET", "/health").json["reason"] == expected
+        )
+        assert expected in app.request(user, "GET", "/readyz?verbose").text
     app.store.error = WrongCluster("node7 expects node1 elsewhere")
     assert "node7" in app.request("reader", "GET", "/kv/app/k").text
     for path in ("/kv/app/k", "/status", "/nothing"):
-        answer = app.request(None, "GET", path)
-        assert "node" not in answer.text.replace("this node", "") + str(answer.headers)
+        response = app.request(None, "GET", path)
+        assert "node" not in response.text.replace("this node", "") + str(response.headers)
 
 
-def test_what_is_forbidden_is_named_and_not_what_lies_in_it(app: SecuredApp) -> None:
-    answer = app.request("stranger", "GET", "/kv?prefix=app/")
-    assert (answer.status_code, answer.json["code"]) == (403, "forbidden")
-    assert "what begins with app/" in answer.json["detail"]
-    assert "app/k" not in answer.text
+def test_a_denial_names_the_prefix_but_not_its_keys(app: SecuredApp) -> None:
+    response = app.request("stranger", "GET", "/kv?prefix=app/")
+    assert (response.status_code, response.json["code"]) == (403, "forbidden")
+    assert "what begins with app/" in response.json["detail"]
+    assert "app/k" not in response.text
 
 
 CONDITIONAL = [
@@ -192,30 +196,30 @@ CONDITIONAL = [
 
 
 @pytest.mark.parametrize(("method", "query", "fields"), CONDITIONAL)
-def test_who_may_not_read_a_key_writes_it_on_no_condition(
+def test_a_conditional_write_needs_read_permission(
     app: SecuredApp, method: str, query: str, fields: dict[str, str]
 ) -> None:
     """Its result would reveal the state of the key."""
     before = app.store.content()
     for key in ("app/k", "app/none"):
-        answer = app.request("sender", method, f"/kv/{key}{query}", "x", **fields)
-        assert (answer.status_code, "etag" in answer.headers) == (403, False)
-        why = f"the user sender has no right to read the key {key}, as its condition does"
-        assert answer.json["detail"] == f"{why}; nothing was done"
+        response = app.request("sender", method, f"/kv/{key}{query}", "x", **fields)
+        assert (response.status_code, "etag" in response.headers) == (403, False)
+        reason = f"the user sender has no right to read the key {key}, as its condition does"
+        assert response.json["detail"] == f"{reason}; nothing was done"
     assert app.store.content() == before
 
 
-def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(app: SecuredApp) -> None:
+def test_a_write_only_user_does_not_learn_whether_a_key_existed(app: SecuredApp) -> None:
     """A prefix delete reveals only whether keys remain."""
-    told = []
+    expected = []
     for key in ("k", "new"):
         body = json.dumps({"then": [{"put": f"app/{key}", "value": "w"}]})
         (result,) = app.request("sender", "POST", "/txn", body).json["results"]
         assert result.pop("put") == f"app/{key}"
-        told.append(result)
-        answer = app.request("sender", "PUT", f"/kv/app/{key}", "w")
-        told.append({"status": answer.status_code, "fields": sorted(answer.headers)})
-    assert told[:2] == told[2:]
+        expected.append(result)
+        response = app.request("sender", "PUT", f"/kv/app/{key}", "w")
+        expected.append({"status": response.status_code, "fields": sorted(response.headers)})
+    assert expected[:2] == expected[2:]
     for user, more in (("sender", b"app/"), ("writer", b"app/k")):
         app.authorizer.authorize(user.encode(), "")
         assert app.authorized_store.get_first(b"app/") == more
@@ -232,21 +236,23 @@ def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(app: SecuredApp
         {"if": [{"key": "ap", "prefix": True, "version": 0}], "then": []},
     ],
 )
-def test_each_operation_of_a_transaction_is_judged(app: SecuredApp, transaction: object) -> None:
+def test_every_operation_of_a_transaction_is_authorized(
+    app: SecuredApp, transaction: object
+) -> None:
     """That includes both branches, and comparisons, which could test a guessed value."""
     before = app.store.content()
     assert app.request("writer", "POST", "/txn", json.dumps(transaction)).status_code == 403
     assert app.store.content() == before
 
 
-def test_each_line_of_a_load_is_judged(app: SecuredApp) -> None:
+def test_every_line_of_an_import_is_authorized(app: SecuredApp) -> None:
     lines = '{"key":"app/a","value":"x"}\n{"delete":"other/k"}\n'
-    answer = app.request("writer", "POST", "/kv", lines, **NDJSON_HEADERS)
-    assert (answer.status_code, answer.json["lines_done"]) == (403, 0)
+    response = app.request("writer", "POST", "/kv", lines, **NDJSON_HEADERS)
+    assert (response.status_code, response.json["lines_done"]) == (403, 0)
     assert b"app/a" not in app.store.values
 
 
-def test_nobody_ends_a_session_with_keys_that_it_may_not_delete(app: SecuredApp) -> None:
+def test_closing_a_session_needs_permission_to_delete_its_keys(app: SecuredApp) -> None:
     session = app.request("writer", "POST", "/sessions").json["session"]
     assert app.request("writer", "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
     assert app.request("stranger", "DELETE", f"/sessions/{session}").status_code == 403
@@ -254,7 +260,7 @@ def test_nobody_ends_a_session_with_keys_that_it_may_not_delete(app: SecuredApp)
     assert app.request("writer", "DELETE", f"/sessions/{session}").status_code == 200
 
 
-def test_a_right_that_is_taken_back_is_gone_with_the_next_request(app: SecuredApp) -> None:
+def test_permission_changes_apply_immediately(app: SecuredApp) -> None:
     """Even to a request that is waiting for the latest state."""
     assert app.request("reader", "GET", "/kv/app/k").status_code == 200
     app.grant("reader", Permissions())
@@ -267,30 +273,30 @@ def test_a_right_that_is_taken_back_is_gone_with_the_next_request(app: SecuredAp
     app.store.before = grant  # while the node catches up with the leader
     assert app.request("reader", "GET", "/kv/app/k").status_code == 200
 
-    def take_back(key: bytes) -> None:
+    def revoke(key: bytes) -> None:
         if key == b"app/k":
             app.store.before = lambda _: None
             app.grant("reader", Permissions())
 
-    app.store.before = take_back
+    app.store.before = revoke
     assert app.request("reader", "GET", "/kv/app/k").status_code == 403
 
 
-def test_a_read_is_judged_anew_though_somebody_else_has_looked_up_the_caller(
+def test_a_read_is_reauthorized_after_another_request_refreshed_its_caller(
     app: SecuredApp,
 ) -> None:
     """Requests with the same token share one cached caller."""
 
-    def take_back(_key: bytes) -> None:
+    def revoke(_key: bytes) -> None:
         app.store.before = lambda _: None
         app.grant("reader", Permissions())
         app.authorizer.access.refresh(current_caller.get())
 
-    app.store.before = take_back
+    app.store.before = revoke
     assert app.request("reader", "GET", "/kv/app/k").status_code == 403
 
 
-def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(app: SecuredApp) -> None:
+def test_a_transaction_is_authorized_by_one_version_of_the_permissions(app: SecuredApp) -> None:
     """One permission is revoked and another granted while the node catches up."""
     app.grant("writer", Permissions((), (prefix_range(b"app/"),)))
 
@@ -304,15 +310,15 @@ def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(app: SecuredAp
     assert b"other/k" not in app.store.values
 
 
-def test_who_follows_events_is_told_none_without_the_right_to(app: SecuredApp) -> None:
+def test_an_event_stream_ends_when_its_permission_is_revoked(app: SecuredApp) -> None:
     app.authorizer.authorize(b"monitor", "")
-    told = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), app.authorizer, Requirement.STATE))
-    assert next(told) == b"1"
+    expected = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), app.authorizer, Requirement.STATE))
+    assert next(expected) == b"1"
     app.grant("monitor", Permissions())
-    assert list(told) == []
+    assert list(expected) == []
 
 
-def test_while_a_node_is_permissive_who_brings_nothing_may_do_what_he_could() -> None:
+def test_a_permissive_node_admits_anonymous_clients() -> None:
     """They cannot create users, and a token that is sent is still checked."""
     app = SecuredApp(Policy(is_permissive=True))
     assert app.request(None, "PUT", "/kv/app/k", "x").status_code == 200
@@ -322,7 +328,7 @@ def test_while_a_node_is_permissive_who_brings_nothing_may_do_what_he_could() ->
     assert app.request("reader", "PUT", "/kv/app/k", "x").status_code == 403
 
 
-def test_while_any_member_is_permissive_all_are() -> None:
+def test_one_permissive_member_makes_the_cluster_permissive() -> None:
     app = SecuredApp()
     app.store.members = lambda: {"members": [{"id": "node1"}, {"id": "node2"}]}  # type: ignore[method-assign]
     for closed in ("node1", "gone"):  # outdated records: this node's own, and a former member's

@@ -36,21 +36,21 @@ def client(store: FakeStore) -> TestClient:
 
 
 @pytest.mark.parametrize("method", ["PUT", "POST"])
-def test_a_write_is_answered_ok(client: TestClient, store: FakeStore, method: str) -> None:
-    answer = client.simulate_request(method, "/kv/k", body=b"\0value")
-    assert (answer.status_code, answer.content) == (200, b"OK")
-    assert answer.headers["etag"] == '"2"'
+def test_a_write_returns_ok_and_its_etag(client: TestClient, store: FakeStore, method: str) -> None:
+    response = client.simulate_request(method, "/kv/k", body=b"\0value")
+    assert (response.status_code, response.content) == (200, b"OK")
+    assert response.headers["etag"] == '"2"'
     assert store.values[b"k"].value == b"\0value"
-    assert store.asked == [("write", b"k", 1.5)]
+    assert store.calls == [("write", b"k", 1.5)]
 
 
-def test_a_read_gives_the_value_and_where_it_stands(client: TestClient, store: FakeStore) -> None:
+def test_a_read_returns_the_value_and_the_node_state(client: TestClient, store: FakeStore) -> None:
     """The response must not be cached, because a cache would serve stale values."""
     client.simulate_put("/kv/k", body=b"value")
     store.advance_to(9)
-    answer = client.simulate_get("/kv/k")
-    assert (answer.status_code, answer.content) == (200, b"value")
-    assert answer.headers == {
+    response = client.simulate_get("/kv/k")
+    assert (response.status_code, response.content) == (200, b"value")
+    assert response.headers == {
         "content-type": "application/octet-stream",
         "cache-control": "no-store",
         "content-length": "5",
@@ -64,65 +64,65 @@ def test_a_read_gives_the_value_and_where_it_stands(client: TestClient, store: F
     }
 
 
-def test_an_empty_value_is_a_value(client: TestClient) -> None:
+def test_an_empty_value_differs_from_a_missing_key(client: TestClient) -> None:
     client.simulate_put("/kv/k", body=b"")
     assert client.simulate_get("/kv/k").status_code == 200
     assert client.simulate_get("/kv/other").status_code == 404
 
 
-def test_a_delete_is_ok_also_when_there_is_nothing(client: TestClient) -> None:
+def test_deleting_a_missing_key_succeeds(client: TestClient) -> None:
     """That makes a retry safe."""
     client.simulate_put("/kv/k", body=b"value")
     for _ in range(2):
-        answer = client.simulate_delete("/kv/k")
-        assert (answer.status_code, answer.content) == (200, b"OK")
-        assert "etag" not in answer.headers
+        response = client.simulate_delete("/kv/k")
+        assert (response.status_code, response.content) == (200, b"OK")
+        assert "etag" not in response.headers
     assert problem(client.simulate_get("/kv/k")) == (404, "not_found")
 
 
 @pytest.mark.parametrize("consistency", list(Consistency))
-def test_a_read_is_as_fresh_as_asked(
+def test_the_consistency_header_is_used_and_echoed(
     client: TestClient, store: FakeStore, consistency: Consistency
 ) -> None:
-    answer = client.simulate_get("/kv/k", headers={"X-Consistency": consistency.value})
-    assert answer.headers["x-consistency"] == consistency.value
-    assert store.asked == [("read", b"k", consistency, 1.5)]
+    response = client.simulate_get("/kv/k", headers={"X-Consistency": consistency.value})
+    assert response.headers["x-consistency"] == consistency.value
+    assert store.calls == [("read", b"k", consistency, 1.5)]
 
 
-def test_an_unknown_consistency_is_refused(client: TestClient, store: FakeStore) -> None:
-    answer = client.simulate_get("/kv/k", headers={"X-Consistency": "eventual"})
-    assert problem(answer) == (400, "bad_request")
-    assert "linearizable, lease, stale" in answer.json["detail"]
-    assert not store.asked
+def test_an_unknown_consistency_is_rejected(client: TestClient, store: FakeStore) -> None:
+    response = client.simulate_get("/kv/k", headers={"X-Consistency": "eventual"})
+    assert problem(response) == (400, "bad_request")
+    assert "linearizable, lease, stale" in response.json["detail"]
+    assert not store.calls
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE", "PATCH"])
 @pytest.mark.parametrize("leader", ["node1", None])
-def test_every_answer_says_where_this_node_stands(
+def test_error_responses_include_the_node_state(
     client: TestClient, store: FakeStore, method: str, leader: str | None
 ) -> None:
     store.leader_id = leader
     store.error = errors.NoLeader("no leader was found in time")
-    answer = client.simulate_request(method, "/kv/k")
-    assert answer.headers["x-applied-index"] == "1"
-    assert answer.headers["x-raft-leader"] == (leader or "")
-    assert answer.headers["x-raft-term"] == "3"
-    assert answer.json["leader"] == leader
-    assert ("x-consistency" in answer.headers) == (method == "GET")
+    response = client.simulate_request(method, "/kv/k")
+    assert response.headers["x-applied-index"] == "1"
+    assert response.headers["x-raft-leader"] == (leader or "")
+    assert response.headers["x-raft-term"] == "3"
+    assert response.json["leader"] == leader
+    assert ("x-consistency" in response.headers) == (method == "GET")
 
 
-def test_a_new_leader_is_named_at_once(client: TestClient, store: FakeStore) -> None:
+def test_the_cached_leader_headers_follow_a_change(client: TestClient, store: FakeStore) -> None:
     client.simulate_get("/kv/k")
     store.leader_id, store.term = "node2", 4
-    answer = client.simulate_get("/kv/k")
-    assert (answer.headers["x-raft-leader"], answer.headers["x-raft-term"]) == ("node2", "4")
+    response = client.simulate_get("/kv/k")
+    assert (response.headers["x-raft-leader"], response.headers["x-raft-term"]) == ("node2", "4")
 
 
-def test_a_leader_cannot_forge_headers(client: TestClient, store: FakeStore) -> None:
+def test_a_leader_id_cannot_inject_headers(client: TestClient, store: FakeStore) -> None:
     store.leader_id = "a\r\nX-Evil: 1 é"
-    answer = client.simulate_get("/kv/k")
-    assert answer.headers["x-raft-leader"] == "a??X-Evil:?1??"
-    assert "x-evil" not in answer.headers
+    response = client.simulate_get("/kv/k")
+    assert response.headers["x-raft-leader"] == "a??X-Evil:?1??"
+    assert "x-evil" not in response.headers
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_a_leader_cannot_forge_headers(client: TestClient, store: FakeStore) -> 
     ],
 )
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
-def test_what_the_node_says_is_passed_on(
+def test_node_errors_keep_their_status_code_and_retryability(
     client: TestClient,
     store: FakeStore,
     error: errors.NodeError,
@@ -151,14 +151,14 @@ def test_what_the_node_says_is_passed_on(
     method: str,
 ) -> None:
     store.error = error
-    answer = client.simulate_request(method, "/kv/k")
-    assert problem(answer) == (status, code)
-    assert answer.json["retryable"] is retryable
-    assert answer.json["detail"] == "x"
-    assert ("retry-after" in answer.headers) == (status == 503)
+    response = client.simulate_request(method, "/kv/k")
+    assert problem(response) == (status, code)
+    assert response.json["retryable"] is retryable
+    assert response.json["detail"] == "x"
+    assert ("retry-after" in response.headers) == (status == 503)
 
 
-def test_a_bug_is_logged_and_not_told(
+def test_an_unexpected_error_is_logged_but_not_revealed(
     client: TestClient, store: FakeStore, caplog: pytest.LogCaptureFixture
 ) -> None:
     store.error = ZeroDivisionError("a secret")
@@ -171,17 +171,17 @@ def test_a_bug_is_logged_and_not_told(
 
 @pytest.mark.parametrize("method", ["PUT", "POST", "DELETE"])
 @pytest.mark.parametrize("name", ["If-Modified-Since", "If-Unmodified-Since"])
-def test_conditions_by_time_are_passed_over(client: TestClient, method: str, name: str) -> None:
+def test_conditions_on_time_are_ignored(client: TestClient, method: str, name: str) -> None:
     """RFC 9110 §13.1.3 and §13.1.4 require this for a resource without a date."""
     headers = {name: "Thu, 01 Jan 2026 00:00:00 GMT"}
     assert client.simulate_request(method, "/kv/k", headers=headers, body=b"v").status_code == 200
 
 
-def test_a_part_of_a_value_cannot_be_put(client: TestClient, store: FakeStore) -> None:
+def test_a_partial_put_is_rejected(client: TestClient, store: FakeStore) -> None:
     """RFC 9110 §14.5: otherwise the part would replace the whole value."""
-    answer = client.simulate_put("/kv/k", headers={"Content-Range": "bytes 0-1/9"}, body=b"v")
-    assert problem(answer) == (400, "bad_request")
-    assert not store.asked
+    response = client.simulate_put("/kv/k", headers={"Content-Range": "bytes 0-1/9"}, body=b"v")
+    assert problem(response) == (400, "bad_request")
+    assert not store.calls
 
 
 # --------------------------------------------------------------------------- routes
@@ -203,12 +203,12 @@ def test_a_part_of_a_value_cannot_be_put(client: TestClient, store: FakeStore) -
         ("POST", "/livez", "GET, HEAD"),
     ],
 )
-def test_a_wrong_method_is_told_the_right_ones(
+def test_a_wrong_method_gets_405_with_allow(
     client: TestClient, method: str, path: str, allow: str
 ) -> None:
-    answer = client.simulate_request(method, path)
-    assert problem(answer) == (405, "method_not_allowed")
-    assert answer.headers["allow"] == allow
+    response = client.simulate_request(method, path)
+    assert problem(response) == (405, "method_not_allowed")
+    assert response.headers["allow"] == allow
 
 
 @pytest.mark.parametrize(
@@ -222,14 +222,18 @@ def test_an_unknown_route_is_not_found(client: TestClient, path: str) -> None:
     assert problem(client.simulate_get(path)) == (404, "not_found")
 
 
-def test_status_is_what_the_node_says(client: TestClient, store: FakeStore) -> None:
+def test_status_returns_the_nodes_status_for_any_query(
+    client: TestClient, store: FakeStore
+) -> None:
     for query in ("", "pretty=1"):
-        answer = client.simulate_get("/status", query_string=query)
-        assert answer.json == store.status()
-        assert answer.headers["content-type"] == "application/json"
+        response = client.simulate_get("/status", query_string=query)
+        assert response.json == store.status()
+        assert response.headers["content-type"] == "application/json"
 
 
-def test_readiness_means_that_a_leader_is_known(client: TestClient, store: FakeStore) -> None:
+def test_readiness_needs_a_leader_and_liveness_does_not(
+    client: TestClient, store: FakeStore
+) -> None:
     assert client.simulate_get("/readyz").status_code == 200
     store.leader_id = None
     assert problem(client.simulate_get("/readyz")) == (503, "no_leader")
@@ -239,50 +243,50 @@ def test_readiness_means_that_a_leader_is_known(client: TestClient, store: FakeS
 # --------------------------------------------------------------------------- membership
 
 
-def test_join_asks_the_store(client: TestClient, store: FakeStore) -> None:
-    answer = client.simulate_post("/join", body='{"id": "n2", "addr": "h:9002"}')
-    assert (answer.status_code, answer.text) == (200, "OK")
+def test_join_passes_its_fields_and_defaults_to_the_store(
+    client: TestClient, store: FakeStore
+) -> None:
+    response = client.simulate_post("/join", body='{"id": "n2", "addr": "h:9002"}')
+    assert (response.status_code, response.text) == (200, "OK")
     body = {"id": "n3", "addr": "[::1]:9003", "http_addr": "h.example:8003", "voter": False}
     assert client.simulate_post("/join", body=json.dumps(body)).status_code == 200
-    assert store.asked == [
+    assert store.calls == [
         ("join", "n2", "h:9002", "", True, 2.5),
         ("join", "n3", "[::1]:9003", "h.example:8003", False, 2.5),
     ]
 
 
-def test_remove_asks_the_store(client: TestClient, store: FakeStore) -> None:
+def test_remove_passes_the_id_to_the_store(client: TestClient, store: FakeStore) -> None:
     assert client.simulate_post("/remove", body='{"id": "n2"}').status_code == 200
-    assert store.asked == [("remove", "n2", 2.5)]
+    assert store.calls == [("remove", "n2", 2.5)]
 
 
-def test_members_and_leader_are_what_the_node_says(client: TestClient, store: FakeStore) -> None:
+def test_members_and_leader_come_from_the_store(client: TestClient, store: FakeStore) -> None:
     assert client.simulate_get("/members").json == {"node_id": "node1", "members": []}
-    told = client.simulate_get("/leader")
-    assert told.json == {"leader_id": "node1", "http_address": "h:1", "term": 3}
+    response = client.simulate_get("/leader")
+    assert response.json == {"leader_id": "node1", "http_address": "h:1", "term": 3}
     store.error = errors.NoLeader("no leader is known here")
     assert problem(client.simulate_get("/leader")) == (503, "no_leader")
 
 
-def test_nobody_follows_the_leader_of_the_wrong_cluster(
+def test_a_node_in_the_wrong_cluster_reports_no_leader(
     client: TestClient, store: FakeStore
 ) -> None:
     """A client that has several endpoints then tries the next one."""
     store.wrong_cluster = "it is missed"
-    answer = client.simulate_get("/leader")
-    assert problem(answer) == (503, "wrong_cluster")
-    assert answer.json["detail"] == "it is missed"
+    response = client.simulate_get("/leader")
+    assert problem(response) == (503, "wrong_cluster")
+    assert response.json["detail"] == "it is missed"
 
 
-def test_a_whole_configuration_is_a_list_or_an_object_with_one(
-    client: TestClient, store: FakeStore
-) -> None:
+def test_a_member_list_is_an_array_or_an_object(client: TestClient, store: FakeStore) -> None:
     """Members are voters by default, and ``force`` is off."""
     listed = [{"id": "n1", "addr": "h:1"}, {"id": "n2", "addr": "h:2", "voter": False}]
     targets = (TargetMember("n1", "h:1"), TargetMember("n2", "h:2", voter=False))
     for body in (listed, {"members": listed}, {"members": listed, "force": True}):
-        answer = client.simulate_post("/members", body=json.dumps(body))
-        assert (answer.status_code, answer.text) == (200, "OK")
-    assert store.asked == [
+        response = client.simulate_post("/members", body=json.dumps(body))
+        assert (response.status_code, response.text) == (200, "OK")
+    assert store.calls == [
         ("replace", targets, False, 2.5),
         ("replace", targets, False, 2.5),
         ("replace", targets, True, 2.5),
@@ -304,28 +308,30 @@ def test_a_whole_configuration_is_a_list_or_an_object_with_one(
         ('[{"id": "n1", "addr": "h:1"}, {"id": "n2", "addr": "h:1"}]', 'the same "addr"'),
     ],
 )
-def test_a_configuration_that_makes_no_sense_is_refused(
+def test_an_invalid_member_list_is_rejected(
     client: TestClient, store: FakeStore, body: str, expected: str
 ) -> None:
-    answer = client.simulate_post("/members", body=body)
-    assert problem(answer) == (400, "bad_request")
-    assert expected in answer.json["detail"]
-    assert not store.asked
+    response = client.simulate_post("/members", body=body)
+    assert problem(response) == (400, "bad_request")
+    assert expected in response.json["detail"]
+    assert not store.calls
 
 
-def test_a_member_is_promoted_by_its_name_in_the_path(client: TestClient, store: FakeStore) -> None:
+def test_a_member_is_promoted_by_its_id_in_the_path(client: TestClient, store: FakeStore) -> None:
     for body in ("", "{}"):
         assert client.simulate_post("/members/n-1.x/promote", body=body).status_code == 200
-    assert store.asked == [("promote", "n-1.x", 2.5)] * 2
+    assert store.calls == [("promote", "n-1.x", 2.5)] * 2
     assert problem(client.simulate_post("/members/a%20b/promote")) == (400, "bad_request")
     assert problem(client.simulate_post("/members/n1/promote", body="[]")) == (400, "bad_request")
 
 
-def test_a_transfer_may_name_who_shall_lead(client: TestClient, store: FakeStore) -> None:
+def test_a_leadership_transfer_takes_an_optional_target(
+    client: TestClient, store: FakeStore
+) -> None:
     for body in ('{"id": "n2"}', "{}", ""):
-        answer = client.simulate_post("/leader", body=body)
-        assert (answer.status_code, answer.json["leader_id"]) == (200, "node1")
-    assert [asked for asked in store.asked if asked[0] == "transfer"] == [
+        response = client.simulate_post("/leader", body=body)
+        assert (response.status_code, response.json["leader_id"]) == (200, "node1")
+    assert [asked for asked in store.calls if asked[0] == "transfer"] == [
         ("transfer", "n2", 2.5),
         ("transfer", "", 2.5),
         ("transfer", "", 2.5),
@@ -333,11 +339,13 @@ def test_a_transfer_may_name_who_shall_lead(client: TestClient, store: FakeStore
     assert problem(client.simulate_post("/leader", body='{"to": "n2"}')) == (400, "bad_request")
 
 
-def test_a_refused_change_says_why(client: TestClient, store: FakeStore) -> None:
+def test_a_rejected_membership_change_reports_the_stores_reason(
+    client: TestClient, store: FakeStore
+) -> None:
     store.error = errors.MembershipError("n2 has another address", "id_in_use")
-    answer = client.simulate_post("/join", body='{"id": "n2", "addr": "h:1"}')
-    assert problem(answer) == (409, "id_in_use")
-    assert answer.json["detail"] == "n2 has another address"
+    response = client.simulate_post("/join", body='{"id": "n2", "addr": "h:1"}')
+    assert problem(response) == (409, "id_in_use")
+    assert response.json["detail"] == "n2 has another address"
 
 
 @pytest.mark.parametrize(
@@ -381,36 +389,38 @@ def test_a_refused_change_says_why(client: TestClient, store: FakeStore) -> None
         (b'{"id": "n2", "addr": "h:1", "http_addr": ""}', '"http_addr" is not host:port'),
     ],
 )
-def test_a_join_that_makes_no_sense_is_refused(
+def test_an_invalid_join_is_rejected_with_the_field_name(
     client: TestClient, store: FakeStore, body: bytes, expected: str
 ) -> None:
-    answer = client.simulate_post("/join", body=body)
-    assert problem(answer) == (400, "bad_request")
-    assert expected in answer.json["detail"]
-    assert not store.asked
+    response = client.simulate_post("/join", body=body)
+    assert problem(response) == (400, "bad_request")
+    assert expected in response.json["detail"]
+    assert not store.calls
 
 
-def test_a_body_that_is_too_large_is_refused(client: TestClient, store: FakeStore) -> None:
-    answer = client.simulate_post("/join", body=b" " * ((1 << 20) + 1))
-    assert problem(answer) == (413, "body_too_large")
-    answer = client.simulate_put("/kv/k", body=b" " * ((3 << 19) + 1))
-    assert problem(answer) == (413, "value_too_large")
-    assert not store.asked
+def test_an_oversized_body_is_rejected_before_parsing(client: TestClient, store: FakeStore) -> None:
+    response = client.simulate_post("/join", body=b" " * ((1 << 20) + 1))
+    assert problem(response) == (413, "body_too_large")
+    response = client.simulate_put("/kv/k", body=b" " * ((3 << 19) + 1))
+    assert problem(response) == (413, "value_too_large")
+    assert not store.calls
 
 
 # --------------------------------------------------------------------------- the manual
 
 
-def test_the_manuals_list_every_route(monkeypatch: pytest.MonkeyPatch, store: FakeStore) -> None:
+def test_the_documentation_lists_every_route(
+    monkeypatch: pytest.MonkeyPatch, store: FakeStore
+) -> None:
     """Both the package's docstring and the manual do."""
     routes: list[str] = []
     add_route = RawRouter.add_route
 
-    def note(router: RawRouter, uri_template: str, resource: object, **options: object) -> None:
+    def record(router: RawRouter, uri_template: str, resource: object, **options: object) -> None:
         routes.append(uri_template)
         add_route(router, uri_template, resource, **options)
 
-    monkeypatch.setattr(RawRouter, "add_route", note)
+    monkeypatch.setattr(RawRouter, "add_route", record)
     create_app(store)
     table = (anchor.api.__doc__ or "").partition("The routes")[2]
     assert routes

@@ -13,24 +13,24 @@ from tests.api.serving import SLEEPS, Client, serving
 def test_single_and_pipelined_reads_get_the_same_response(client: Client, size: int) -> None:
     """The first of two pipelined requests is served by the greenlet, as is a large response."""
     value = b"x" * size
-    assert client.ask(put("sized", value)).status == 200
-    single = client.ask(get("sized"))
-    first, second = client.ask(get("sized") * 2), client.read()
+    assert client.exchange(put("sized", value)).status == 200
+    single = client.exchange(get("sized"))
+    first, second = client.exchange(get("sized") * 2), client.read()
     assert single.body == first.body == second.body == value
     assert single.headers | {"date": ""} == first.headers | {"date": ""}
-    assert client.ask(get("absent")).status == 404
+    assert client.exchange(get("absent")).status == 404
 
 
 def test_conditional_writes_are_applied_once_or_rejected(client: Client) -> None:
-    session = client.ask(request("POST", "/sessions")).problem["session"]
+    session = client.exchange(request("POST", "/sessions")).problem["session"]
 
     def in_session(key: str, sequence: int) -> bytes:
         lines = f"X-Session: {session}", f"X-Sequence: {sequence}", f"X-Acked: {sequence - 1}"
         return put(key, b"v", *lines)
 
-    assert client.ask(in_session("first", 1)).status == 200
+    assert client.exchange(in_session("first", 1)).status == 200
     for write in (in_session("second", 2), put("by-key", b"v", "Idempotency-Key: once")):
-        applied, replayed = client.ask(write), client.ask(write)
+        applied, replayed = client.exchange(write), client.exchange(write)
         assert (applied.status, applied.headers.get("x-replayed")) == (200, None)
         assert replayed.headers["etag"] == applied.headers["etag"]
         assert replayed.headers["x-replayed"] == "true"
@@ -40,8 +40,8 @@ def test_conditional_writes_are_applied_once_or_rejected(client: Client) -> None
         "absent": (put("absent", b"v", "If-Match: *"), "precondition_failed"),
     }
     for key, (write, code) in rejected.items():
-        assert client.ask(write).problem["code"] == code
-        assert client.ask(get(key)).status == 404
+        assert client.exchange(write).problem["code"] == code
+        assert client.exchange(get(key)).status == 404
 
 
 def test_a_permission_revoked_while_a_read_waits_is_enforced() -> None:
@@ -57,6 +57,6 @@ def test_a_permission_revoked_while_a_read_waits_is_enforced() -> None:
         watcher.send(f"GET /watch?prefix={user} {fields}".encode())
         assert watcher.sock.recv(1 << 16).startswith(b"HTTP/1.1 200")
         reader.send(f"GET /kv/{user} {fields}".encode())
-        assert server.says(SLEEPS)
+        assert server.wait_for_log(SLEEPS)
         assert status_as(writer, "bob", f"PUT /kv/expel-{user}", "x") == 200
         assert reader.read().status == 401

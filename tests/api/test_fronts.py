@@ -21,7 +21,7 @@ from anchor.api.frontend.balancing import (
 )
 from tests.api import test_lifecycle as lifecycle
 from tests.api.net.test_tls_accept import client_context, connect
-from tests.api.serving import FRONTS, SLEEPS, Server, eventually, serving
+from tests.api.serving import FRONTEND_ENVIRON, SLEEPS, Server, eventually, serving
 from tests.cluster.processes import children_of
 from tests.security.pki import create_pki
 
@@ -47,11 +47,11 @@ def put(key: str, value: bytes) -> bytes:
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
     """A server for the tests that do not stop or damage it."""
-    with serving(FRONTS) as running:
+    with serving(FRONTEND_ENVIRON) as running:
         yield running
 
 
-def is_at_owner(server: Server, client: Client) -> bool:
+def is_in_main_process(server: Server, client: Client) -> bool:
     """Whether the main process holds this client's connection."""
     port = f":{client.sock.getsockname()[1]:04X} "
     lines = Path(f"/proc/{server.worker_pid}/net/tcp").read_text().splitlines()
@@ -60,87 +60,87 @@ def is_at_owner(server: Server, client: Client) -> bool:
     return f"socket:[{inode}]" in {str(name.readlink()) for name in names}
 
 
-def test_what_is_not_for_single_keys_goes_to_the_owner_and_comes_back(server: Server) -> None:
+def test_a_connection_is_handed_off_for_other_routes_and_handed_back(server: Server) -> None:
     with server.client() as client:
-        assert client.ask(put("a", b"1")).status == 200
-        assert not is_at_owner(server, client)
-        assert client.ask(LIVE).body == b"OK"
-        assert is_at_owner(server, client)
+        assert client.exchange(put("a", b"1")).status == 200
+        assert not is_in_main_process(server, client)
+        assert client.exchange(LIVE).body == b"OK"
+        assert is_in_main_process(server, client)
         for _ in range(HAND_BACK_AFTER_REQUESTS + 1):
-            assert client.ask(GET).body == b"1"
-        assert not is_at_owner(server, client)
+            assert client.exchange(GET).body == b"1"
+        assert not is_in_main_process(server, client)
 
 
-def test_who_is_alone_is_the_owners_until_others_ask_too() -> None:
+def test_the_main_process_serves_a_client_only_while_few_are_active() -> None:
     with serving({"TEST_FRONTS": "2"}) as server, ExitStack() as connected:
         client = connected.enter_context(server.client())
-        assert client.ask(put("a", b"1")).status == 200
-        assert is_at_owner(server, client)
+        assert client.exchange(put("a", b"1")).status == 200
+        assert is_in_main_process(server, client)
         others = [connected.enter_context(server.client()) for _ in range(2 * MANY_CLIENTS)]
 
-        def is_there_after(asking: list[Client]) -> bool:
-            for each in asking:
-                assert each.ask(GET).body == b"1"
-            return is_at_owner(server, client)
+        def is_in_main_after(active: list[Client]) -> bool:
+            for each in active:
+                assert each.exchange(GET).body == b"1"
+            return is_in_main_process(server, client)
 
-        assert eventually(lambda: not is_there_after([client, *others]))
-        assert eventually(lambda: is_there_after([client] * CHECK_EVERY_REQUESTS))
+        assert eventually(lambda: not is_in_main_after([client, *others]))
+        assert eventually(lambda: is_in_main_after([client] * CHECK_EVERY_REQUESTS))
 
 
-def test_the_owner_encrypts_few_connections(tmp_path: Path) -> None:
+def test_the_main_process_terminates_tls_for_few_connections(tmp_path: Path) -> None:
     """It cannot hand these back."""
-    folder = create_pki(tmp_path / "s", "node1")
-    environ = {"TEST_FRONTS": "2", "TEST_SECURE": str(folder / "node1")}
+    directory = create_pki(tmp_path / "s", "node1")
+    environ = {"TEST_FRONTS": "2", "TEST_SECURE": str(directory / "node1")}
     with serving(environ) as server:
 
-        def is_its(client: Client) -> bool:
-            assert client.ask(GET).status == 404
-            return is_at_owner(server, client)
+        def is_in_main(client: Client) -> bool:
+            assert client.exchange(GET).status == 404
+            return is_in_main_process(server, client)
 
         with ExitStack() as connected:
 
-            def has_one_more() -> bool:
-                client = connect(server, client_context(folder))
-                if not is_its(client):
+            def main_takes_another() -> bool:
+                client = connect(server, client_context(directory))
+                if not is_in_main(client):
                     client.sock.close()
                     return False
                 connected.enter_context(client)
                 return True
 
             for _ in range(MAX_MAIN_TLS_CONNECTIONS):
-                assert eventually(has_one_more)
-            assert not has_one_more()
+                assert eventually(main_takes_another)
+            assert not main_takes_another()
             connected.close()
-            assert eventually(has_one_more)
+            assert eventually(main_takes_another)
 
 
 def check_pipelining(client: Client) -> None:
     """Pipeline small and large requests for both kinds of process, and check the responses."""
     small, large = b"small", bytes(range(256)) * 500
-    kinds = {put("p", small): b"OK", LIVE: b"OK", put("p", large): b"OK"}
-    asked = [(GET.replace(b"/a", b"/p"), large)] * 12
-    requests = [*kinds.items(), *asked, *kinds.items(), *asked[:3]]
+    bodies = {put("p", small): b"OK", LIVE: b"OK", put("p", large): b"OK"}
+    reads = [(GET.replace(b"/a", b"/p"), large)] * 12
+    requests = [*bodies.items(), *reads, *bodies.items(), *reads[:3]]
     with sending(client, b"".join(each for each, _ in requests) * 3):
         for _ in range(3):
             for _, body in requests:
-                answer = client.read()
-                assert (answer.status, answer.body) == (200, body)
+                response = client.read()
+                assert (response.status, response.body) == (200, body)
 
 
 @contextmanager
 def sending(client: Client, payload: bytes) -> Iterator[None]:
     """Make the client send this while it reads, in one thread: an SSLSocket is not thread-safe."""
-    sock, left = client.sock, memoryview(payload)
+    sock, unsent = client.sock, memoryview(payload)
 
     def receive() -> bytes:
-        nonlocal left
+        nonlocal unsent
         while True:
             with suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
-                if left:
-                    left = left[sock.send(left) :]
+                if unsent:
+                    unsent = unsent[sock.send(unsent) :]
             with suppress(BlockingIOError, ssl.SSLWantReadError):
                 return sock.recv(1 << 16)
-            assert any(select([sock], [sock] if left else [], [], 10))
+            assert any(select([sock], [sock] if unsent else [], [], 10))
 
     sock.setblocking(False)
     client.receive = receive  # type: ignore[method-assign]
@@ -149,26 +149,26 @@ def sending(client: Client, payload: bytes) -> Iterator[None]:
     sock.settimeout(10)
 
 
-def test_pipelined_requests_of_all_kinds_are_answered_in_order(server: Server) -> None:
+def test_pipelined_responses_keep_their_order_across_processes(server: Server) -> None:
     with server.client() as client:
         check_pipelining(client)
 
 
-def test_encrypted_connections_are_served_alike(tmp_path: Path) -> None:
-    folder = create_pki(tmp_path / "s", "node1")
-    environ = FRONTS | {"TEST_SECURE": str(folder / "node1")}
-    with serving(environ) as server, connect(server, client_context(folder)) as client:
+def test_tls_connections_are_relayed_and_handed_back(tmp_path: Path) -> None:
+    directory = create_pki(tmp_path / "s", "node1")
+    environ = FRONTEND_ENVIRON | {"TEST_SECURE": str(directory / "node1")}
+    with serving(environ) as server, connect(server, client_context(directory)) as client:
         for _ in range(3):
-            assert client.ask(put("a", b"1")).status == 200
-            assert client.ask(LIVE).body == b"OK"
+            assert client.exchange(put("a", b"1")).status == 200
+            assert client.exchange(LIVE).body == b"OK"
             for _ in range(HAND_BACK_AFTER_REQUESTS + 2):
-                assert client.ask(GET).body == b"1"
+                assert client.exchange(GET).body == b"1"
         check_pipelining(client)
-        with connect(server, client_context(folder)) as watcher:
+        with connect(server, client_context(directory)) as watcher:
             watcher.send(b"GET /watch?key=a HTTP/1.1\r\nHost: h\r\n\r\n")
             head = watcher.sock.recv(1 << 16)
             assert head.startswith(b"HTTP/1.1 200 OK\r\n")
-            assert client.ask(put("a", b"2")).status == 200
+            assert client.exchange(put("a", b"2")).status == 200
             assert b'"value":"2"' in watcher.sock.recv(1 << 16)
 
 
@@ -177,64 +177,66 @@ def test_metrics_add_up_over_all_processes(server: Server) -> None:
 
     def count() -> float:
         label = b'anchor_http_requests_total{route="/kv/{key}",status="404"} '
-        return float((server.ask(METRICS).body + label + b"0").partition(label)[2].split()[0])
+        return float((server.exchange(METRICS).body + label + b"0").partition(label)[2].split()[0])
 
     before, clients = count(), [server.client() for _ in range(9)]
     for client in clients:
-        assert client.ask(missing).status == 404
+        assert client.exchange(missing).status == 404
     assert count() == before + 9
-    assert eventually(lambda: b"\nanchor_http_connections 10.0\n" in server.ask(METRICS).body)
+    assert eventually(lambda: b"\nanchor_http_connections 10.0\n" in server.exchange(METRICS).body)
     for client in clients:
         client.sock.close()
 
 
-def test_a_front_process_that_dies_is_replaced() -> None:
+def test_a_killed_frontend_is_restarted() -> None:
     """Only its own clients lose their connections."""
-    with serving(FRONTS) as server:
-        owner, *fronts = children_of(server.process.pid)
+    with serving(FRONTEND_ENVIRON) as server:
+        main_pid, *frontends = children_of(server.process.pid)
         clients = [server.client() for _ in range(12)]
         for client in clients:
-            client.ask(GET)
-        with server.client() as passed_on:
-            passed_on.ask(LIVE)
-            os.kill(fronts[0], signal.SIGKILL)
+            client.exchange(GET)
+        with server.client() as handed_off:
+            handed_off.exchange(LIVE)
+            os.kill(frontends[0], signal.SIGKILL)
 
             def is_replaced() -> bool:
-                there = children_of(server.process.pid)
-                return len(there) == 3 and fronts[0] not in there and there[0] == owner
+                pids = children_of(server.process.pid)
+                return len(pids) == 3 and frontends[0] not in pids and pids[0] == main_pid
 
             assert eventually(is_replaced, 20)
-            assert passed_on.ask(LIVE).body == b"OK"  # the main process holds it
-        assert server.ask(put("a", b"x")).status == 200
+            assert handed_off.exchange(LIVE).body == b"OK"  # the main process holds it
+        assert server.exchange(put("a", b"x")).status == 200
         for client in clients:
             client.sock.close()
-        said = f"WARNING front-end process {fronts[0]} was terminated by SIGKILL; restarting it"
-        assert server.log == [said]
+        warning = (
+            f"WARNING front-end process {frontends[0]} was terminated by SIGKILL; restarting it"
+        )
+        assert server.log == [warning]
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
-def test_all_end_with_the_owner(is_busy: bool) -> None:  # noqa: FBT001 - a parameter
-    with serving(FRONTS) as server, server.client() as client:
-        owner, *fronts = children_of(server.process.pid)
-        client.ask(GET)
+def test_all_processes_exit_when_the_main_process_is_killed(is_busy: bool) -> None:  # noqa: FBT001 - a parameter
+    with serving(FRONTEND_ENVIRON) as server, server.client() as client:
+        main_pid, *frontends = children_of(server.process.pid)
+        client.exchange(GET)
         if is_busy:
             client.send(SLEEP % b"60")
-            assert server.says(SLEEPS)
-        os.kill(owner, signal.SIGKILL)
+            assert server.wait_for_log(SLEEPS)
+        os.kill(main_pid, signal.SIGKILL)
         assert server.wait() == 1
-        assert not any(Path(f"/proc/{front}").exists() for front in fronts)
+        assert not any(Path(f"/proc/{frontend}").exists() for frontend in frontends)
 
 
 @pytest.mark.parametrize("line", [b"", b"Expect: 100-continue\r\n"])
-def test_what_is_under_way_is_finished_before_a_stop(line: bytes) -> None:
+def test_pending_requests_finish_before_a_shutdown(line: bytes) -> None:
     """In a frontend, and in the main process."""
-    with serving(FRONTS) as server, server.client() as client, server.client() as idle:
-        idle.ask(GET)
+    with serving(FRONTEND_ENVIRON) as server, server.client() as client, server.client() as idle:
+        idle.exchange(GET)
         client.send(SLEEP.replace(b"\r\n\r\n", b"\r\n" + line + b"\r\n") % b"1")
-        assert server.says(SLEEPS)
+        assert server.wait_for_log(SLEEPS)
         server.process.send_signal(signal.SIGTERM)
-        answer = client.read()
-        assert (answer.status, answer.headers["connection"]) == (404, "close")
+        response = client.read()
+        assert (response.status, response.headers["connection"]) == (404, "close")
         assert idle.at_end()
         assert server.wait() == 0
 
@@ -242,17 +244,17 @@ def test_what_is_under_way_is_finished_before_a_stop(line: bytes) -> None:
 @pytest.mark.parametrize(
     "check",
     [
-        lifecycle.test_ctrl_c_reaches_both_processes_and_ends_them_in_order,
-        lifecycle.test_nobody_waits_for_who_waits_for_an_event,
-        lifecycle.test_new_requests_on_old_connections_are_answered_while_stopping,
-        lifecycle.test_a_failed_start_is_one_line,
-        lifecycle.test_a_fatal_error_is_one_line,
+        lifecycle.test_ctrl_c_shuts_both_processes_down_gracefully,
+        lifecycle.test_a_long_poll_does_not_delay_the_shutdown,
+        lifecycle.test_open_connections_get_one_more_response_during_the_shutdown,
+        lifecycle.test_a_failed_start_logs_one_line,
+        lifecycle.test_a_fatal_error_logs_one_line,
         lifecycle.test_the_parent_stays_small,
     ],
 )
-def test_it_starts_and_stops_as_without(
+def test_start_and_shutdown_work_as_without_frontends(
     check: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name, value in FRONTS.items():
+    for name, value in FRONTEND_ENVIRON.items():
         monkeypatch.setenv(name, value)
     check()

@@ -40,9 +40,9 @@ def port_is_free(port: int) -> bool:
 @pytest.mark.parametrize(
     "stop_signal", [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP]
 )
-def test_a_stop_signal_ends_it_in_order(stop_signal: signal.Signals) -> None:
+def test_a_stop_signal_shuts_down_gracefully(stop_signal: signal.Signals) -> None:
     with serving() as server:
-        assert server.ask(GET).status == 404
+        assert server.exchange(GET).status == 404
         with Stopwatch() as watch:
             assert server.stop(stop_signal) == 0
         assert watch.seconds < 2
@@ -50,76 +50,76 @@ def test_a_stop_signal_ends_it_in_order(stop_signal: signal.Signals) -> None:
         assert port_is_free(server.port)
 
 
-def test_ctrl_c_reaches_both_processes_and_ends_them_in_order() -> None:
+def test_ctrl_c_shuts_both_processes_down_gracefully() -> None:
     """A terminal sends SIGINT to the whole group."""
     with serving() as server:
-        server.ask(GET)
+        server.exchange(GET)
         os.killpg(server.process.pid, signal.SIGINT)
         assert server.wait() == 0
         assert server.log == STOPPED
 
 
 @pytest.mark.parametrize("line", [b"", b"Expect: 100-continue\r\n"])
-def test_what_is_under_way_is_finished_first(line: bytes) -> None:
+def test_pending_requests_finish_before_the_shutdown(line: bytes) -> None:
     """With both parsers. The response announces that the connection closes."""
     with serving() as server, server.client() as client, server.client() as idle:
-        idle.ask(GET)
+        idle.exchange(GET)
         client.send(SLEEP.replace(b"\r\n\r\n", b"\r\n" + line + b"\r\n") % b"1")
-        assert server.says(SLEEPS)
+        assert server.wait_for_log(SLEEPS)
         with Stopwatch() as watch:
             server.process.send_signal(signal.SIGTERM)
-            answer = client.read()
-            assert (answer.status, answer.headers["connection"]) == (404, "close")
+            response = client.read()
+            assert (response.status, response.headers["connection"]) == (404, "close")
             assert client.at_end()
             assert idle.at_end()
             assert server.wait() == 0
         assert watch.seconds < 2
 
 
-def test_nobody_waits_for_who_waits_for_an_event() -> None:
+def test_a_long_poll_does_not_delay_the_shutdown() -> None:
     with serving() as server, server.client() as listener:
         listener.send(b"GET /events?wait=60 HTTP/1.1\r\nHost: h\r\n\r\n")
         busy = b"anchor_http_event_listeners 1.0"
         metrics = b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n"
-        assert eventually(lambda: busy in server.ask(metrics).body)
+        assert eventually(lambda: busy in server.exchange(metrics).body)
         server.process.send_signal(signal.SIGTERM)
-        answer = listener.read()
-        assert (answer.status, answer.headers["connection"]) == (200, "close")
-        assert answer.problem["events"] == []
+        response = listener.read()
+        assert (response.status, response.headers["connection"]) == (200, "close")
+        assert response.problem["events"] == []
         assert server.wait() == 0
 
 
-def test_new_requests_on_old_connections_are_answered_while_stopping() -> None:
+def test_open_connections_get_one_more_response_during_the_shutdown() -> None:
     with serving() as server, server.client() as client, server.client() as busy:
-        client.ask(GET)
+        client.exchange(GET)
         busy.send(SLEEP % b"1.5")
-        assert server.says(SLEEPS)
+        assert server.wait_for_log(SLEEPS)
         server.process.send_signal(signal.SIGTERM)
-        assert server.says(STOPS)
-        answer = client.ask(GET)
-        assert (answer.status, answer.headers["connection"]) == (404, "close")
+        assert server.wait_for_log(STOPS)
+        response = client.exchange(GET)
+        assert (response.status, response.headers["connection"]) == (404, "close")
         assert busy.read().status == 404
         assert server.wait() == 0
 
 
-def test_a_request_that_never_ends_does_not_hold_up_the_stop() -> None:
+def test_a_hung_request_delays_the_shutdown_by_at_most_5_seconds() -> None:
     with serving() as server, server.client() as client:
         client.send(SLEEP % b"60")
-        assert server.says(SLEEPS)
-        began = time.monotonic()
+        assert server.wait_for_log(SLEEPS)
+        started_at = time.monotonic()
         with Stopwatch() as watch:
             assert server.stop() == 0
-        assert time.monotonic() - began > 3
+        assert time.monotonic() - started_at > 3
         assert watch.seconds < 5
 
 
-def test_it_serves_ipv6() -> None:
+def test_ipv6_works_with_both_parsers() -> None:
     with serving({"TEST_HOST": "::1"}) as server:
-        assert server.ask(GET).status == 404
-        assert server.ask(b"GET /status HTTP/1.1\r\nHost: [::1]:80\r\n\r\n").status == 200
+        assert server.exchange(GET).status == 404
+        assert server.exchange(b"GET /status HTTP/1.1\r\nHost: [::1]:80\r\n\r\n").status == 200
 
 
-def test_a_failed_start_is_one_line() -> None:
+def test_a_failed_start_logs_one_line() -> None:
     """There is no traceback and no retry, and the status is 1."""
     server = Server({"TEST_START_ERROR": "the directory belongs to another node"})
     assert server.wait() == 1
@@ -127,7 +127,7 @@ def test_a_failed_start_is_one_line() -> None:
     assert port_is_free(server.port)
 
 
-def test_a_fatal_error_is_one_line() -> None:
+def test_a_fatal_error_logs_one_line() -> None:
     """Both processes exit with status 1."""
     with serving() as server, server.client() as client:
         client.send(b"GET /kv/fatal HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -135,7 +135,7 @@ def test_a_fatal_error_is_one_line() -> None:
         assert server.log == ["CRITICAL the disk failed"]
 
 
-def test_a_killed_worker_takes_its_parent_along() -> None:
+def test_the_parent_exits_when_the_worker_is_killed() -> None:
     """The service manager must see the failure and decide about a restart."""
     with serving() as server:
         worker = server.worker_pid
@@ -146,9 +146,9 @@ def test_a_killed_worker_takes_its_parent_along() -> None:
         ]
 
 
-def test_a_killed_parent_takes_the_worker_along() -> None:
+def test_the_worker_exits_when_the_parent_is_killed() -> None:
     with serving() as server, server.client() as client:
-        client.ask(GET)
+        client.exchange(GET)
         worker = server.worker_pid
         os.kill(server.process.pid, signal.SIGKILL)
         server.wait()
@@ -166,52 +166,52 @@ def test_there_is_never_a_second_worker(ignored: signal.Signals) -> None:
         server.process.send_signal(ignored)
         time.sleep(0.3)
         assert server.worker_pid == worker
-        assert server.ask(GET).status == 404
+        assert server.exchange(GET).status == 404
         assert server.stop() == 0
         assert server.log == STOPPED
 
 
-def test_a_paused_server_loses_nobody() -> None:
+def test_a_pause_of_the_server_does_not_time_clients_out() -> None:
     with serving(idle_timeout=1, head_timeout=1) as server, server.client() as client:
         client.send(b"GET /kv/none HTTP/1.1\r\n")
         time.sleep(0.2)
         os.killpg(server.process.pid, signal.SIGSTOP)
         time.sleep(2.5)
         os.killpg(server.process.pid, signal.SIGCONT)
-        assert client.ask(b"Host: h\r\n\r\n").status == 404
+        assert client.exchange(b"Host: h\r\n\r\n").status == 404
 
 
-def test_many_clients_see_a_stop_as_answers_or_a_closed_connection() -> None:
-    torn: list[Exception] = []
-    answers: list[Response] = []
+def test_no_response_is_truncated_by_a_shutdown_under_load() -> None:
+    truncated: list[Exception] = []
+    responses: list[Response] = []
 
-    def press(server: Server) -> None:
+    def send_requests(server: Server) -> None:
         try:
             with server.client() as client:
                 while True:
-                    answers.append(client.ask(GET))
+                    responses.append(client.exchange(GET))
         except EOFError as error:
             if "b''" not in str(error):
-                torn.append(error)
+                truncated.append(error)
         except OSError:
             pass
 
     with serving() as server:
-        crowd = [threading.Thread(target=press, args=(server,)) for _ in range(8)]
+        crowd = [threading.Thread(target=send_requests, args=(server,)) for _ in range(8)]
         for thread in crowd:
             thread.start()
-        assert eventually(lambda: len(answers) > 200)
+        assert eventually(lambda: len(responses) > 200)
         assert server.stop() == 0
         for thread in crowd:
             thread.join()
-    assert not torn
-    assert {answer.status for answer in answers} == {404}
+    assert not truncated
+    assert {response.status for response in responses} == {404}
 
 
 def test_the_parent_stays_small() -> None:
     """It loads none of the node's libraries."""
     with serving() as server:
-        server.ask(GET)
+        server.exchange(GET)
         mapped = Path(f"/proc/{server.process.pid}/maps").read_text()
         for library in ("rocksdict", "falcon", "google/"):
             assert library not in mapped
@@ -234,7 +234,7 @@ def test_file_descriptors_do_not_leak() -> None:
             client.sock.close()
 
 
-def test_where_nothing_else_can_be_written_the_data_directory_will_do(
+def test_the_data_directory_is_the_last_resort_for_temporary_files(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A container may have a read-only root and no /dev/shm."""
@@ -243,8 +243,8 @@ def test_where_nothing_else_can_be_written_the_data_directory_will_do(
     monkeypatch.setattr(tempfile, "gettempdir", lambda: "/tmp")  # noqa: S108 - the same
     assert temporary_directory("/data") == "/tmp"  # noqa: S108 - the same
 
-    def nowhere() -> str:
+    def no_temporary_directory() -> str:
         raise FileNotFoundError
 
-    monkeypatch.setattr(tempfile, "gettempdir", nowhere)
+    monkeypatch.setattr(tempfile, "gettempdir", no_temporary_directory)
     assert temporary_directory("/data") == "/data"

@@ -39,17 +39,17 @@ def connection() -> Iterator[Connection]:
 
 
 @pytest.mark.parametrize("received", [b"", b"GET", b"x" * 100_000])
-def test_what_was_heard_comes_too(
+def test_the_received_bytes_travel_with_the_connection(
     ends: tuple[HandoffSocket, HandoffSocket], connection: Connection, received: bytes
 ) -> None:
     ends[0].send(connection.sock, connection, received, pinned=True)
-    passed = ends[1].receive()
-    assert passed is not None
-    assert (passed.received, passed.address, passed.pinned) == (received, ("127.0.0.1", 7), True)
-    passed.sock.close()
+    handoff = ends[1].receive()
+    assert handoff is not None
+    assert (handoff.received, handoff.address, handoff.pinned) == (received, ("127.0.0.1", 7), True)
+    handoff.sock.close()
 
 
-def test_who_finds_no_room_waits(
+def test_senders_wait_while_the_socket_is_full(
     ends: tuple[HandoffSocket, HandoffSocket], connection: Connection
 ) -> None:
     """No connection is lost, and ``offer`` fails instead of waiting."""
@@ -62,12 +62,12 @@ def test_who_finds_no_room_waits(
     ]
     gevent.sleep(0)
     assert not ends[0].offer(connection, None)
-    heard = []
+    received = []
     with gevent.Timeout(SECONDS):
         for _ in range(offered + len(waiting)):
-            passed = ends[1].receive()
-            assert passed is not None
-            passed.sock.close()
-            heard.append(passed.received)
+            handoff = ends[1].receive()
+            assert handoff is not None
+            handoff.sock.close()
+            received.append(handoff.received)
         gevent.joinall(waiting, raise_error=True)
-    assert heard == [None] * offered + [b"%d" % number for number in range(20)]
+    assert received == [None] * offered + [b"%d" % number for number in range(20)]

@@ -33,10 +33,10 @@ if TYPE_CHECKING:
 LIMIT = 1000
 
 
-PLAIN = b"PUT /kv/k HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\n"
+SIMPLE_PUT = b"PUT /kv/k HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\n"
 
 
-def test_a_plain_request_is_recognised() -> None:
+def test_a_simple_request_is_parsed() -> None:
     payload = b"PUT /kv/%2F HTTP/1.1\r\nhOst: h\r\nCONTENT-LENGTH: 5\r\nA: b\r\n\r\nvalue"
     assert parse_head(payload, LIMIT) == (
         b"PUT",
@@ -54,12 +54,12 @@ def test_a_plain_request_is_recognised() -> None:
 
 
 @pytest.mark.parametrize("query", [b"ttl=15s", b"ttl=1.5", b"session=" + 32 * b"f"])
-def test_a_write_of_a_key_that_ends_is_plain(query: bytes) -> None:
+def test_a_put_with_a_ttl_or_session_is_accepted(query: bytes) -> None:
     """Other queries and methods are left to Gunicorn."""
-    payload = PLAIN.replace(b"/k ", b"/k?" + query + b" ")
-    recognised = parse_head(payload, LIMIT)
-    assert recognised is not None
-    assert recognised[:2] == (b"PUT", b"/kv/k?" + query)
+    payload = SIMPLE_PUT.replace(b"/k ", b"/k?" + query + b" ")
+    parsed = parse_head(payload, LIMIT)
+    assert parsed is not None
+    assert parsed[:2] == (b"PUT", b"/kv/k?" + query)
     read = payload.replace(b"PUT", b"GET").replace(b"Content-Length: 5\r\n", b"")
     for unusual in (
         read,
@@ -75,16 +75,16 @@ SESSION = b"0123456789abcdef0123456789abcdef"
 IN_SESSION = b"X-Session: " + SESSION + b"\r\nX-Sequence: 5\r\nX-Acked: 4"
 
 
-def asked_of(*lines: bytes) -> HeaderValues | None:
+def parse_options(*lines: bytes) -> HeaderValues | None:
     """Return the options of a request with these header lines; None if it is not accepted."""
     payload = b"\r\n".join([b"PUT /kv/k HTTP/1.1", b"A: b", *lines, b"Host: h", b"", b""])
-    recognised = parse_head(payload, LIMIT)
-    return None if recognised is None else recognised[2]
+    parsed = parse_head(payload, LIMIT)
+    return None if parsed is None else parsed[2]
 
 
-def fields_of(*lines: bytes) -> RequestHeaders | None:
+def parse_raw_options(*lines: bytes) -> RequestHeaders | None:
     """Like ``parse_options``, with the conditions in their unparsed form."""
-    found = asked_of(*lines)
+    found = parse_options(*lines)
     if found is None:
         return None
     consistency, as_json, conditions = found
@@ -106,176 +106,184 @@ def as_sent(conditions: ConditionHeaders | WriteConditions) -> ConditionHeaders:
 def test_conditions_are_recognised(round_number: int) -> None:
     """In any order and case, with and without cached headers."""
     assert round_number
-    asked = ConditionHeaders(session=SESSION, sequence=b"5", acked=b"4")
-    assert fields_of(IN_SESSION) == RequestHeaders(conditions=asked)
-    assert fields_of(IN_SESSION.lower()) == RequestHeaders(conditions=asked)
-    assert fields_of(*reversed(IN_SESSION.split(b"\r\n"))) == RequestHeaders(conditions=asked)
-    assert fields_of(IN_SESSION.replace(b": ", b":\t ").replace(b"\r", b" \t\r")) == RequestHeaders(
-        conditions=asked
+    expected_headers = ConditionHeaders(session=SESSION, sequence=b"5", acked=b"4")
+    assert parse_raw_options(IN_SESSION) == RequestHeaders(conditions=expected_headers)
+    assert parse_raw_options(IN_SESSION.lower()) == RequestHeaders(conditions=expected_headers)
+    assert parse_raw_options(*reversed(IN_SESSION.split(b"\r\n"))) == RequestHeaders(
+        conditions=expected_headers
     )
-    assert fields_of(IN_SESSION, b"X-Consistency: x", b"accept: y") == RequestHeaders(
-        b"x", conditions=asked
+    assert parse_raw_options(
+        IN_SESSION.replace(b": ", b":\t ").replace(b"\r", b" \t\r")
+    ) == RequestHeaders(conditions=expected_headers)
+    assert parse_raw_options(IN_SESSION, b"X-Consistency: x", b"accept: y") == RequestHeaders(
+        b"x", conditions=expected_headers
     )
-    assert fields_of(IN_SESSION, b"accept: application/json") == RequestHeaders(
-        as_json=True, conditions=asked
+    assert parse_raw_options(IN_SESSION, b"accept: application/json") == RequestHeaders(
+        as_json=True, conditions=expected_headers
     )
-    assert fields_of(IN_SESSION[:-12]) == RequestHeaders(conditions=asked._replace(acked=None))
-    assert fields_of(IN_SESSION, b'IF-MATCH: "7"') == RequestHeaders(
-        conditions=asked._replace(if_match=b'"7"')
+    assert parse_raw_options(IN_SESSION[:-12]) == RequestHeaders(
+        conditions=expected_headers._replace(acked=None)
     )
-    assert fields_of(b"Idempotency-Key: a b ") == RequestHeaders(
+    assert parse_raw_options(IN_SESSION, b'IF-MATCH: "7"') == RequestHeaders(
+        conditions=expected_headers._replace(if_match=b'"7"')
+    )
+    assert parse_raw_options(b"Idempotency-Key: a b ") == RequestHeaders(
         conditions=ConditionHeaders(idempotency_key=b"a b")
     )
-    assert fields_of(b"If-None-Match:*") == RequestHeaders(
+    assert parse_raw_options(b"If-None-Match:*") == RequestHeaders(
         conditions=ConditionHeaders(if_none_match=b"*")
     )
-    assert fields_of(b"If-None-Match:") == RequestHeaders(
+    assert parse_raw_options(b"If-None-Match:") == RequestHeaders(
         conditions=ConditionHeaders(if_none_match=b"")
     )
-    assert fields_of(b"X-If-Match: 1", b"A: X-Sequence: 4") == RequestHeaders()
+    assert parse_raw_options(b"X-If-Match: 1", b"A: X-Sequence: 4") == RequestHeaders()
 
 
 @pytest.mark.parametrize("sequence", [b"0", b"1", b"5", b"05", b"40", b"9" * 18, b"9" * 19])
 @pytest.mark.parametrize("acked", [b"0", b"4", b"04", b"39", b"9" * 17 + b"8"])
-def test_a_usual_place_in_a_session_is_read_at_once(sequence: bytes, acked: bytes) -> None:
+def test_the_usual_session_headers_are_parsed_directly(sequence: bytes, acked: bytes) -> None:
     """The result is the same as later parsing. Invalid values are left for that."""
-    assert asked_of() is not None  # caches the other headers
+    assert parse_options() is not None  # caches the other headers
     lines = (b"X-Session: " + SESSION, b"X-Sequence: " + sequence, b"X-Acked: " + acked)
-    at_once, read_later = asked_of(*lines), asked_of(*reversed(lines))
-    assert at_once is not None
+    direct, read_later = parse_options(*lines), parse_options(*reversed(lines))
+    assert direct is not None
     assert read_later is not None
     try:
         expected = api_conditions.parse_write_conditions(
             as_sent(read_later[2] or ConditionHeaders())
         )
     except Problem:
-        assert at_once == read_later
+        assert direct == read_later
     else:
         assert (
-            api_conditions.parse_write_conditions(as_sent(at_once[2] or ConditionHeaders()))
+            api_conditions.parse_write_conditions(as_sent(direct[2] or ConditionHeaders()))
             == expected
         )
-        assert (at_once[2] == expected) == (expected[3] == 1)
+        assert (direct[2] == expected) == (expected[3] == 1)
 
 
-def place(sequence: int, session: bytes = SESSION) -> ConditionHeaders:
+def session_headers(sequence: int, session: bytes = SESSION) -> ConditionHeaders:
     """Return the headers of a session write whose client has acknowledged all earlier ones."""
     return ConditionHeaders(None, None, session, b"%d" % sequence, b"%d" % (sequence - 1))
 
 
-def test_a_session_goes_on_as_before() -> None:
-    assert asked_of() is not None  # caches the other headers
+def test_cached_headers_do_not_affect_the_next_write_of_a_session() -> None:
+    assert parse_options() is not None  # caches the other headers
 
-    def ask(sequence: int, *more: bytes, session: bytes = SESSION) -> RequestHeaders | None:
+    def parse(sequence: int, *more: bytes, session: bytes = SESSION) -> RequestHeaders | None:
         numbers = b"X-Sequence: %d\r\nX-Acked: %d" % (sequence, sequence - 1)
-        return fields_of(b"X-Session: " + session, numbers, *more)
+        return parse_raw_options(b"X-Session: " + session, numbers, *more)
 
     for sequence in (8, 9, 10, 11, 11, 10, 99):
-        assert ask(sequence) == RequestHeaders(conditions=place(sequence))
-    assert ask(100, b"X-Consistency: x") == RequestHeaders(b"x", conditions=place(100))
-    assert ask(100, b"X-Consistency: x") == RequestHeaders(b"x", conditions=place(100))
-    assert ask(101, b'If-Match: "1"') == RequestHeaders(
-        conditions=place(101)._replace(if_match=b'"1"')
+        assert parse(sequence) == RequestHeaders(conditions=session_headers(sequence))
+    assert parse(100, b"X-Consistency: x") == RequestHeaders(b"x", conditions=session_headers(100))
+    assert parse(100, b"X-Consistency: x") == RequestHeaders(b"x", conditions=session_headers(100))
+    assert parse(101, b'If-Match: "1"') == RequestHeaders(
+        conditions=session_headers(101)._replace(if_match=b'"1"')
     )
     other = SESSION[::-1]
-    assert ask(101, session=other) == RequestHeaders(conditions=place(101, other))
-    assert ask(102) == RequestHeaders(conditions=place(102))
-    assert ask(103, b"Transfer-Encoding: chunked") is None
-    assert ask(103, b" folded") is None
+    assert parse(101, session=other) == RequestHeaders(conditions=session_headers(101, other))
+    assert parse(102) == RequestHeaders(conditions=session_headers(102))
+    assert parse(103, b"Transfer-Encoding: chunked") is None
+    assert parse(103, b" folded") is None
 
 
 @pytest.mark.parametrize("connection", [b"close", b"keep-alive"])
-def test_a_write_in_a_session_ends_where_any_other_does(connection: bytes) -> None:
+def test_session_headers_do_not_change_the_framing(connection: bytes) -> None:
     """Otherwise the next request would be misread."""
     head = b"PUT /kv/k HTTP/1.1\r\nConnection: %b\r\nContent-Length: %d\r\n%bHost: h\r\n\r\n"
-    place = b"X-Session: %b\r\nX-Sequence: %d\r\nX-Acked: %d\r\n"
+    session_headers = b"X-Session: %b\r\nX-Sequence: %d\r\nX-Acked: %d\r\n"
     for sequence, body_bytes in enumerate((3, 3, 4, 4), 1):
         parse_head(head % (connection, body_bytes, b""), LIMIT)  # caches the other headers
-        lines = head % (connection, body_bytes, place % (SESSION, sequence, sequence - 1))
-        payload = lines + b"x" * body_bytes + PLAIN
+        lines = head % (connection, body_bytes, session_headers % (SESSION, sequence, sequence - 1))
+        payload = lines + b"x" * body_bytes + SIMPLE_PUT
         found = parse_head(payload, LIMIT)
         assert found is not None
         assert found[3:] == (body_bytes, len(lines), connection == b"close", None)
 
 
-def test_what_is_around_a_session_is_read_together() -> None:
+def test_headers_before_and_after_the_session_are_cached_together() -> None:
     """The parts of two different requests must not be combined."""
     lines = b"X-Session: %b\r\nX-Sequence: %%d\r\nX-Acked: %%d" % SESSION
     stale = b"X-Consistency: stale"
     for more in ((), (b"B: 1",)):
-        assert asked_of(*more) is not None
-        assert asked_of(*more, stale) is not None
+        assert parse_options(*more) is not None
+        assert parse_options(*more, stale) is not None
     for sequence in (1, 2):
-        asked = fields_of(lines % (sequence, sequence - 1))
-        assert asked == RequestHeaders(conditions=place(sequence))
-    assert fields_of(b"B: 1", lines % (3, 2), stale) == RequestHeaders(
-        b"stale", conditions=place(3)
+        expected_headers = parse_raw_options(lines % (sequence, sequence - 1))
+        assert expected_headers == RequestHeaders(conditions=session_headers(sequence))
+    assert parse_raw_options(b"B: 1", lines % (3, 2), stale) == RequestHeaders(
+        b"stale", conditions=session_headers(3)
     )
-    assert fields_of(lines % (4, 3), stale) == RequestHeaders(b"stale", conditions=place(4))
+    assert parse_raw_options(lines % (4, 3), stale) == RequestHeaders(
+        b"stale", conditions=session_headers(4)
+    )
 
 
-def test_what_is_before_a_session_need_not_be_known() -> None:
+def test_uncached_headers_before_the_session_are_parsed() -> None:
     lines = b"X-Session: %b\r\nX-Sequence: %%d\r\nX-Acked: %%d" % SESSION
-    assert asked_of(lines % (1, 0)) is not None
-    assert asked_of(lines % (2, 1)) is not None
-    assert asked_of(b"TE: x", lines % (3, 2)) is None
-    assert asked_of(b"Other: 1", lines % (3, 2)) is not None
+    assert parse_options(lines % (1, 0)) is not None
+    assert parse_options(lines % (2, 1)) is not None
+    assert parse_options(b"TE: x", lines % (3, 2)) is None
+    assert parse_options(b"Other: 1", lines % (3, 2)) is not None
 
 
 @pytest.mark.parametrize("name", CONDITION_HEADER_NAMES)
 @pytest.mark.parametrize("respell", [str.lower, str.upper, str.title, str.swapcase])
-def test_conditions_given_twice_are_odd(name: str, respell: Callable[[str], str]) -> None:
+def test_repeated_conditions_are_left_to_gunicorn(name: str, respell: Callable[[str], str]) -> None:
     """It joins them into a list, whatever their case."""
     line = f"{name}: 1".encode()
-    assert asked_of(line) is not None
-    assert asked_of(line, f"{respell(name)}: 1".encode()) is None
-    assert asked_of(IN_SESSION, line, f"{respell(name)}: 2".encode()) is None
+    assert parse_options(line) is not None
+    assert parse_options(line, f"{respell(name)}: 1".encode()) is None
+    assert parse_options(IN_SESSION, line, f"{respell(name)}: 2".encode()) is None
 
 
-def test_conditions_have_the_limits_of_all_fields() -> None:
-    assert asked_of(b"Idempotency-Key:" + b"k" * 4096) is not None
-    assert asked_of(b"Idempotency-Key:" + b"k" * 4097) is None
-    assert asked_of(b"X-Session: " + SESSION + b"\r\nX-Sequence: " + b"5" * 4096) is None
-    assert asked_of(IN_SESSION, b" folded") is None
-    assert asked_of(IN_SESSION + b"\0") is None
-    assert asked_of(IN_SESSION + b"\n") is None
+def test_conditions_have_the_limits_of_other_headers() -> None:
+    assert parse_options(b"Idempotency-Key:" + b"k" * 4096) is not None
+    assert parse_options(b"Idempotency-Key:" + b"k" * 4097) is None
+    assert parse_options(b"X-Session: " + SESSION + b"\r\nX-Sequence: " + b"5" * 4096) is None
+    assert parse_options(IN_SESSION, b" folded") is None
+    assert parse_options(IN_SESSION + b"\0") is None
+    assert parse_options(IN_SESSION + b"\n") is None
 
 
-def test_what_changes_with_each_request_is_not_remembered() -> None:
+def test_the_header_cache_is_bounded_and_ignores_conditions() -> None:
     parser_module._header_cache.clear()
     for number in range(2000):
-        assert asked_of(b"X-Session: " + SESSION, b"X-Sequence: %d" % number) is not None
-        assert asked_of(b"idempotency-key: %d" % number, b'If-Match: "%d"' % number) is not None
+        assert parse_options(b"X-Session: " + SESSION, b"X-Sequence: %d" % number) is not None
+        assert (
+            parse_options(b"idempotency-key: %d" % number, b'If-Match: "%d"' % number) is not None
+        )
     assert len(parser_module._header_cache) == 1
     for number in range(2000):
-        assert asked_of(b"Other: %d" % number) is not None
+        assert parse_options(b"Other: %d" % number) is not None
     assert len(parser_module._header_cache) <= 1024
     parser_module._header_cache.clear()
-    assert asked_of(b"Other: " + b"x" * 600) is not None
+    assert parse_options(b"Other: " + b"x" * 600) is not None
     assert not parser_module._header_cache
 
 
-def test_what_is_common_to_requests_is_read_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constant_headers_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """The speed of the fast parser depends on this."""
     read: list[bytes] = []
-    read_common = parser_module._parse_constant_headers
+    parse_constant = parser_module._parse_constant_headers
 
     def count(block: bytes) -> object:
         read.append(block)
-        return read_common(block)
+        return parse_constant(block)
 
     parser_module._header_cache.clear()
     monkeypatch.setattr(parser_module, "_parse_constant_headers", count)
     for number in range(3):
         for lines in ((), (IN_SESSION,), (b"Idempotency-Key: %d" % number,)):
-            assert asked_of(*lines) is not None
+            assert parse_options(*lines) is not None
     assert len(read) == 1
 
 
-@pytest.mark.parametrize("length", range(len(PLAIN)))
-def test_a_part_of_a_head_is_incomplete(length: int) -> None:
+@pytest.mark.parametrize("length", range(len(SIMPLE_PUT)))
+def test_every_prefix_of_a_head_is_incomplete(length: int) -> None:
     with pytest.raises(IncompleteError):
-        parse_head(PLAIN[:length], LIMIT)
+        parse_head(SIMPLE_PUT[:length], LIMIT)
 
 
 @pytest.mark.parametrize(
@@ -321,12 +329,12 @@ def test_a_part_of_a_head_is_incomplete(length: int) -> None:
         (b": 5", b": 5\r\nContent-Range: bytes 0-1/2"),
     ],
 )
-def test_what_is_odd_is_not_plain(part: bytes, unusual: bytes) -> None:
-    assert parse_head(PLAIN, LIMIT) is not None
-    assert parse_head(PLAIN.replace(part, unusual, 1), LIMIT) is None
+def test_unusual_requests_are_left_to_gunicorn(part: bytes, unusual: bytes) -> None:
+    assert parse_head(SIMPLE_PUT, LIMIT) is not None
+    assert parse_head(SIMPLE_PUT.replace(part, unusual, 1), LIMIT) is None
 
 
-ASKED_NAMES = ("X-Consistency", *CONDITION_HEADER_NAMES)
+OPTION_NAMES = ("X-Consistency", *CONDITION_HEADER_NAMES)
 
 
 def as_gunicorn_reads(
@@ -343,8 +351,12 @@ def as_gunicorn_reads(
         request.uri.encode(),
         len(request.body.read()),
         [
-            [value.encode("latin-1") for name, value in request.headers if name == asked.upper()]
-            for asked in ASKED_NAMES
+            [
+                value.encode("latin-1")
+                for name, value in request.headers
+                if name == expected_headers.upper()
+            ]
+            for expected_headers in OPTION_NAMES
         ],
         wants_json(
             b",".join(
@@ -393,38 +405,38 @@ LINES = [
     st.none() | st.tuples(st.integers(0, 80), st.binary(max_size=3)),
 )
 @settings(max_examples=1500, deadline=None)
-def test_gunicorn_takes_what_is_plain_for_the_same(
+def test_gunicorn_reads_every_accepted_request_alike(
     line: bytes, fields: list[bytes], before: bytes, noise: tuple[int, bytes] | None
 ) -> None:
     """A difference would allow request smuggling."""
     payload = before + b"\r\n".join([line, *fields, b"", b"xyzGET /kv/next HTTP/1.1\r\n"])
     if noise is not None:
-        at, what = noise
-        payload = payload[:at] + what + payload[at + len(what) :]
+        at, replacement = noise
+        payload = payload[:at] + replacement + payload[at + len(replacement) :]
     try:
-        plain = parse_head(payload, LIMIT)
+        parsed = parse_head(payload, LIMIT)
     except IncompleteError:
         return
-    if plain is None:
+    if parsed is None:
         return
-    method, target, asked_values, body_bytes, head_bytes, close, token = plain
-    consistency, as_json, conditions = asked_values
+    method, target, option_values, body_bytes, head_bytes, close, token = parsed
+    consistency, as_json, conditions = option_values
     if len(payload) < head_bytes + body_bytes:
         return
     values = (consistency, *(as_sent(conditions) if conditions else ConditionHeaders()))
-    asked = [[] if value is None else [value] for value in values]
-    ours = (method, target, body_bytes, asked, as_json, close, token)
+    expected_headers = [[] if value is None else [value] for value in values]
+    ours = (method, target, body_bytes, expected_headers, as_json, close, token)
     assert as_gunicorn_reads(payload) == ours
 
 
-@given(st.binary(max_size=60), st.integers(0, len(PLAIN)), st.integers(0, 10))
-def test_no_bytes_at_all_break_it(noise: bytes, at: int, instead_of: int) -> None:
-    payload = PLAIN[:at] + noise + PLAIN[at + instead_of :]
+@given(st.binary(max_size=60), st.integers(0, len(SIMPLE_PUT)), st.integers(0, 10))
+def test_arbitrary_bytes_never_break_the_parser(noise: bytes, at: int, replaced_bytes: int) -> None:
+    payload = SIMPLE_PUT[:at] + noise + SIMPLE_PUT[at + replaced_bytes :]
     try:
-        plain = parse_head(payload, LIMIT)
+        parsed = parse_head(payload, LIMIT)
     except IncompleteError:
         return
-    if plain is not None:
-        body_bytes, head_bytes = plain[3:5]
+    if parsed is not None:
+        body_bytes, head_bytes = parsed[3:5]
         assert payload[:head_bytes].endswith(b"\r\n\r\n")
         assert body_bytes <= LIMIT

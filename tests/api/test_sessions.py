@@ -52,7 +52,7 @@ def test_opening_a_session_returns_its_id_and_ttl(client: TestClient, store: Fak
     assert response.json["ttl_seconds"] == 60
     assert response.headers["content-type"] == "application/json"
     assert response.headers["cache-control"] == "no-store"
-    assert store.asked == [("write", None, 1.5)]
+    assert store.calls == [("write", None, 1.5)]
     assert store.machine.session_count == 1
 
 
@@ -95,7 +95,7 @@ def test_an_invalid_body_is_rejected_before_the_store_is_called(
 ) -> None:
     response = client.simulate_post("/sessions", body=body)
     assert problem(response) == (400, "bad_request")
-    assert not store.asked
+    assert not store.calls
 
 
 def test_each_keepalive_restarts_the_ttl(client: TestClient, store: FakeStore) -> None:
@@ -123,11 +123,11 @@ def test_a_write_in_a_session_also_renews_it(client: TestClient, store: FakeStor
 def test_keepalive_rejects_a_body(client: TestClient, store: FakeStore) -> None:
     """In particular a TTL, which it would ignore."""
     session = open_session(client)
-    store.asked.clear()
+    store.calls.clear()
     for body in ('{"ttl_seconds": 5}', "[]", "x"):
         response = client.simulate_post(f"/sessions/{session}/keepalive", body=body)
         assert problem(response) == (400, "bad_request")
-    assert not store.asked
+    assert not store.calls
 
 
 def test_closing_a_session_is_idempotent(client: TestClient, store: FakeStore) -> None:
@@ -169,7 +169,7 @@ def test_a_malformed_id_is_rejected_before_the_store_is_called(
         client.simulate_put("/kv/k", headers={"X-Session": session, "X-Sequence": "1"}),
     ):
         assert problem(response) == (400, "bad_session")
-    assert not store.asked
+    assert not store.calls
 
 
 def test_an_id_may_be_upper_case(client: TestClient) -> None:
@@ -264,15 +264,15 @@ def test_no_session_is_opened_before_the_node_has_a_cluster(
     response = client.simulate_post("/sessions")
     assert problem(response) == (503, "no_leader")
     assert response.json["retryable"]
-    assert not store.asked
+    assert not store.calls
 
 
 def test_sessions_are_rejected_until_all_members_are_upgraded(
     client: TestClient, store: FakeStore
 ) -> None:
     session = open_session(client)
-    store.speaks_sessions = False
-    store.asked.clear()
+    store.supports_sessions = False
+    store.calls.clear()
     for response in (
         client.simulate_post("/sessions"),
         client.simulate_post(f"/sessions/{session}/keepalive"),
@@ -281,17 +281,17 @@ def test_sessions_are_rejected_until_all_members_are_upgraded(
         assert problem(response) == (503, "upgrade_in_progress")
         assert response.json["retryable"]
         assert response.headers["retry-after"] == "1"
-    assert {asked[0] for asked in store.asked} == {"read"}
+    assert {asked[0] for asked in store.calls} == {"read"}
 
 
 def test_a_restarted_node_reads_to_learn_whether_sessions_are_supported(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store.speaks_sessions = False
+    store.supports_sessions = False
     read = store.read
 
     def catch_up(key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        store.speaks_sessions = consistency is Consistency.LINEARIZABLE
+        store.supports_sessions = consistency is Consistency.LINEARIZABLE
         return read(key, consistency, timeout_seconds)
 
     monkeypatch.setattr(store, "read", catch_up)

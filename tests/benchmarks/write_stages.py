@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from anchor.api.http.fast_parser import parse_head
 from anchor.api.http.responses import serialize_response
-from anchor.api.kv.single_key import KeyValues
+from anchor.api.kv.single_key import SingleKeyHandler
 from anchor.api.limits import Limits
 from anchor.fsm import (
     OpenSession,
@@ -80,7 +80,7 @@ class Kind:
         )
         self._random = random.Random(7)
         self._store = RecordingStore()
-        self._key_values = KeyValues(self._store, Limits())
+        self._key_values = SingleKeyHandler(self._store, Limits())
         self._sequence = 0
         opening = encode_batch(0, 0, [encode_command(OpenSession(60_000, 7, 1000))])
         opened = self.apply([opening] * SESSIONS)

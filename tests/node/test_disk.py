@@ -12,7 +12,7 @@ import pytest
 from anchor.node.log_sync import LogSyncer
 
 
-def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:
+def test_the_sync_runs_in_a_native_thread() -> None:
     release = threading.Event()
     threads: list[int] = []
 
@@ -20,39 +20,39 @@ def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:
         threads.append(threading.get_ident())
         release.wait(5)
 
-    disk = LogSyncer(call)
-    disk.begin()
+    syncer = LogSyncer(call)
+    syncer.begin()
     gevent.spawn_later(0.01, release.set)  # runs only if the event loop is not blocked
-    assert 0 < disk.wait() < 5  # seconds
-    assert disk.stop(5)
+    assert 0 < syncer.wait() < 5  # seconds
+    assert syncer.stop(5)
     assert threads != [threading.get_ident()]
     assert release.is_set()
 
 
-def test_each_begin_is_one_call() -> None:
+def test_each_begin_is_one_sync() -> None:
     calls: list[int] = []
-    disk = LogSyncer(lambda: calls.append(len(calls)))
+    syncer = LogSyncer(lambda: calls.append(len(calls)))
     for _ in range(100):
-        disk.begin()
-        disk.wait()
-    assert disk.stop(5)
+        syncer.begin()
+        syncer.wait()
+    assert syncer.stop(5)
     assert calls == list(range(100))
 
 
-def test_what_the_call_raises_is_raised_where_it_is_waited_for() -> None:
+def test_wait_raises_the_error_of_the_sync() -> None:
     """A failed fsync must not go unnoticed."""
 
     def call() -> None:
         raise OSError("no")
 
-    disk = LogSyncer(call)
-    disk.begin()
+    syncer = LogSyncer(call)
+    syncer.begin()
     with pytest.raises(OSError, match="no"):
-        disk.wait()
-    assert disk.stop(5)
+        syncer.wait()
+    assert syncer.stop(5)
 
 
-def test_stop_waits_for_the_call_under_way() -> None:
+def test_stop_waits_for_the_running_sync() -> None:
     """The log must not be closed while a sync uses it."""
     finished: list[bool] = []
 
@@ -60,13 +60,13 @@ def test_stop_waits_for_the_call_under_way() -> None:
         time.sleep(0.05)  # a slow disk
         finished.append(True)
 
-    disk = LogSyncer(call)
-    disk.begin()
-    assert disk.stop(5)
+    syncer = LogSyncer(call)
+    syncer.begin()
+    assert syncer.stop(5)
     assert finished == [True]
 
 
-class Kernel:
+class AsyncLog:
     """A log that syncs asynchronously every other time."""
 
     def __init__(self) -> None:
@@ -86,23 +86,23 @@ class Kernel:
             raise self.error
 
 
-def test_who_can_do_it_in_the_background_is_asked_first() -> None:
-    kernel, calls = Kernel(), []
-    disk = LogSyncer(lambda: calls.append(kernel.begun), kernel)
+def test_an_asynchronous_sync_is_preferred_to_the_thread() -> None:
+    log, calls = AsyncLog(), []
+    syncer = LogSyncer(lambda: calls.append(log.begun), log)
     for _ in range(4):
-        disk.begin()
-        assert 0 <= disk.wait() < 5
+        syncer.begin()
+        assert 0 <= syncer.wait() < 5
     assert calls == [2, 4]
-    kernel.error = OSError("no")
-    disk.begin()
+    log.error = OSError("no")
+    syncer.begin()
     with pytest.raises(OSError, match="no"):
-        disk.wait()
-    assert disk.stop(5)
+        syncer.wait()
+    assert syncer.stop(5)
 
 
-def test_stop_does_not_wait_for_ever() -> None:
+def test_stop_times_out_on_a_hung_disk() -> None:
     release = threading.Event()
-    disk = LogSyncer(release.wait)  # type: ignore[arg-type]  # what it returns is dropped
-    disk.begin()
-    assert not disk.stop(0.02)
+    syncer = LogSyncer(release.wait)  # type: ignore[arg-type]  # what it returns is dropped
+    syncer.begin()
+    assert not syncer.stop(0.02)
     release.set()

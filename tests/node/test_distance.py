@@ -31,21 +31,21 @@ class Site:
         members = {i: Member(i, "here:1", "here:2") for i in voters} if distances_ms else {}
         configuration = Configuration(members, voters if distances_ms else frozenset())
         self.raft = SimpleNamespace(id="n1", leader_id=leader_id, configuration=configuration)
-        self.let_overlap = self._take
+        self.let_overlap = self._set_max_rounds
         self.max_rounds = 0
-        self.pace = IntervalPolicy(ImmediatePolicy(), lambda: None)
+        self.policy = IntervalPolicy(ImmediatePolicy(), lambda: None)
         transport = SimpleNamespace(min_rtt_seconds=lambda i: distances_ms[i] / 1000)
         replica = cast("Replica", self)
-        self.distance = WanPipelining(replica, cast("Transport", transport), [self.pace])
-        self.distance.update()
+        self.pipelining = WanPipelining(replica, cast("Transport", transport), [self.policy])
+        self.pipelining.update()
 
-    def _take(self, max_rounds: int) -> None:
+    def _set_max_rounds(self, max_rounds: int) -> None:
         self.max_rounds = max_rounds
 
     @property
     def overlaps(self) -> bool:
         """Whether a round starts while others are in flight."""
-        assert (self.max_rounds > 1) is (self.pace.interval_seconds > 0)
+        assert (self.max_rounds > 1) is (self.policy.interval_seconds > 0)
         return self.max_rounds > 1
 
 
@@ -62,7 +62,7 @@ class Site:
         (None, {"n2": 80, "n3": 80}, True),
     ],
 )
-def test_rounds_overlap_where_their_way_is_long(
+def test_rounds_overlap_when_the_round_trip_is_long(
     leader_id: str | None,
     distances_ms: dict[str, float],
     overlaps: bool,  # noqa: FBT001 - a column
@@ -71,7 +71,7 @@ def test_rounds_overlap_where_their_way_is_long(
     assert Site(leader_id, **distances_ms).overlaps is overlaps
 
 
-def test_a_distance_that_is_not_known_is_none() -> None:
+def test_an_unknown_round_trip_does_not_enable_overlap() -> None:
     assert not Site("n1", n2=0, n3=0).overlaps
     assert not Site("n1", n2=0, n3=0.3).overlaps
     assert Site("n1", n2=0, n3=80).overlaps
@@ -79,43 +79,43 @@ def test_a_distance_that_is_not_known_is_none() -> None:
     assert not Site(None).overlaps  # in no cluster yet
 
 
-def test_a_node_that_is_late_itself_has_not_measured_the_way() -> None:
+def test_a_node_with_late_timers_distrusts_its_pings() -> None:
     """Pings are slow on an overloaded machine, where more rounds would only add work."""
     site = Site("n1", n2=80, n3=80)
     for late_seconds, overlaps in ((0.001, True), (0.02, False), (0.001, True)):
         for _ in range(100):
-            site.distance.record_timer_lag(late_seconds)
-        site.distance.update()
+            site.pipelining.record_timer_lag(late_seconds)
+        site.pipelining.update()
         assert site.overlaps is overlaps
 
 
-def test_rounds_are_so_far_apart_that_the_last_ones_can_still_be_refused() -> None:
+def test_forwarding_tracks_all_rounds_in_flight() -> None:
     """Otherwise a rejection could not be matched. A round may take several requests."""
     assert MAX_ROUNDS + MAX_ROUND_BYTES // MAX_REQUEST_BYTES < MAX_TRACKED_PROPOSALS
     seconds = 2.0
-    assert seconds / Site("n1", n2=1000 * seconds).pace.interval_seconds < MAX_ROUNDS
+    assert seconds / Site("n1", n2=1000 * seconds).policy.interval_seconds < MAX_ROUNDS
 
 
-def test_another_pace_decides_where_members_are_near() -> None:
-    told: list[tuple[int, int]] = []
+def test_the_wrapped_policy_decides_unless_there_is_an_interval() -> None:
+    ended: list[tuple[int, int]] = []
 
     class Never(ImmediatePolicy):
         def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - required by the interface
             return False
 
         def round_ended(self, completed: int, waiting: int) -> None:
-            told.append((completed, waiting))
+            ended.append((completed, waiting))
 
     now = 10.0
-    asked: list[float] = []
-    pace = IntervalPolicy(Never(), lambda: asked.append(now), lambda: now)
-    assert not pace.may_begin(5)
-    assert not asked
-    pace.interval_seconds = MIN_INTERVAL_SECONDS
-    assert pace.may_begin(1)
-    assert not pace.may_begin(1)
-    assert asked == [now]
+    rechecks: list[float] = []
+    policy = IntervalPolicy(Never(), lambda: rechecks.append(now), lambda: now)
+    assert not policy.may_begin(5)
+    assert not rechecks
+    policy.interval_seconds = MIN_INTERVAL_SECONDS
+    assert policy.may_begin(1)
+    assert not policy.may_begin(1)
+    assert rechecks == [now]
     now += MIN_INTERVAL_SECONDS
-    assert pace.may_begin(1)
-    pace.round_ended(2, 3)
-    assert told == [(2, 3)]
+    assert policy.may_begin(1)
+    policy.round_ended(2, 3)
+    assert ended == [(2, 3)]

@@ -31,8 +31,8 @@ class Leader:
 
     def __init__(self, *, first_breaks: bool) -> None:
         self.breaks = first_breaks
-        self.asked: list[Sequence[bytes]] = []
-        self.refused: list[Batch] = []
+        self.proposed: list[Sequence[bytes]] = []
+        self.rejected: list[Batch] = []
         self.leader_id, self.closed = "leader", False
 
     def forward(self, _: str) -> Leader:
@@ -45,14 +45,14 @@ class Leader:
         if self.breaks:
             self.breaks, self.closed = False, True
             raise TransportError("broken")
-        self.asked.append(payloads)
+        self.proposed.append(payloads)
 
     def close(self) -> None:
         """Do nothing."""
 
     def writes_rejected(self, batches: Sequence[Batch]) -> None:
         """Record the batches that must be sent again."""
-        self.refused += batches
+        self.rejected += batches
 
 
 def forward(leader: Leader) -> list[Batch]:
@@ -65,25 +65,25 @@ def forward(leader: Leader) -> list[Batch]:
     return batches
 
 
-def test_batches_that_are_too_much_for_one_request_get_several() -> None:
+def test_large_batches_are_sent_in_order_in_separate_requests() -> None:
     leader = Leader(first_breaks=False)
     batches = forward(leader)
-    assert leader.asked == [[batch.payload] for batch in batches]
-    assert not leader.refused
+    assert leader.proposed == [[batch.payload] for batch in batches]
+    assert not leader.rejected
 
 
 def test_no_batch_overtakes_one_that_could_not_be_sent() -> None:
     """The later batch's higher number would make the earlier one look like a duplicate."""
     leader = Leader(first_breaks=True)
     batches = forward(leader)
-    assert leader.refused == batches
-    assert not leader.asked
+    assert leader.rejected == batches
+    assert not leader.proposed
 
 
-def test_a_leader_that_tidies_its_disk_has_the_values_of_others_wait_too() -> None:
+def test_a_leader_that_reclaims_disk_space_rejects_forwarded_puts() -> None:
     """The follower retries them at each tick. Deletions are accepted."""
     proposed: list[Sequence[bytes]] = []
-    answers: list[ForwardResponse] = []
+    responses: list[ForwardResponse] = []
     replica = SimpleNamespace(
         raft=SimpleNamespace(leader_id="leader", term=1),
         propose_for=lambda _sender, batches, _judged_by: proposed.append(batches),
@@ -93,14 +93,14 @@ def test_a_leader_that_tidies_its_disk_has_the_values_of_others_wait_too() -> No
     put = (encode_batch(1, 1, [encode_delete(b"k"), encode_put(b"k", b"v")]),)
     delete = (encode_batch(1, 2, [encode_delete(b"k")]),)
     for number, batches in enumerate((put, delete)):
-        forwarding.on_request(ForwardRequest("other", number, batches), answers.append)
-    assert [(each.request_id, each.error_code) for each in answers] == [(0, "overloaded")]
+        forwarding.on_request(ForwardRequest("other", number, batches), responses.append)
+    assert [(each.request_id, each.error_code) for each in responses] == [(0, "overloaded")]
     is_behind = False
-    forwarding.on_request(ForwardRequest("other", 2, put), answers.append)
+    forwarding.on_request(ForwardRequest("other", 2, put), responses.append)
     assert proposed == [delete, put]
 
 
-def test_no_session_ends_because_its_keepalive_came_with_values_that_wait() -> None:
+def test_session_commands_are_not_delayed_by_puts_that_wait_for_space() -> None:
     """Sessions expire by the clock, which does not wait for the disk."""
     proposed: list[Sequence[bytes]] = []
     replica = SimpleNamespace(propose_for=lambda _sender, batches, _: proposed.append(batches))
@@ -108,9 +108,9 @@ def test_no_session_ends_because_its_keepalive_came_with_values_that_wait() -> N
     put = encode_put(b"k", b"v")
     commands: list[Command] = [KeepAlive(1, 2), CloseSession(1, 2), OpenSession(9, 2, 1)]
     for number, command in enumerate(commands):
-        together = (encode_batch(1, 1, [put, encode_command(command)]),)
-        apart = encode_batch(1, 1, [put]), encode_batch(1, 2, [encode_command(command)])
-        for batches in (together, apart):
+        one_batch = (encode_batch(1, 1, [put, encode_command(command)]),)
+        two_batches = encode_batch(1, 1, [put]), encode_batch(1, 2, [encode_command(command)])
+        for batches in (one_batch, two_batches):
             forwarding.on_request(ForwardRequest("other", number, batches), _never)
             assert proposed.pop() == batches
 

@@ -11,35 +11,35 @@ from anchor.node.batching.idle_flush import MAX_WAIT_SECONDS, IdleFlushPolicy
 from anchor.replica.batch_policy import ImmediatePolicy
 
 
-class Owner:
+class Queue:
     """Starts a round whenever its policy allows."""
 
     def __init__(self) -> None:
         self.waiting = 0
         self.rounds: list[int] = []
-        self.pace = IdleFlushPolicy(ImmediatePolicy(), self.request_vote)
+        self.policy = IdleFlushPolicy(ImmediatePolicy(), self.check)
 
-    def request_vote(self) -> None:
+    def check(self) -> None:
         """Start a round if the policy allows it."""
-        if self.waiting and self.pace.may_begin(self.waiting):
+        if self.waiting and self.policy.may_begin(self.waiting):
             self.rounds.append(self.waiting)
             self.waiting = 0
 
     def add(self, count: int = 1) -> None:
         """Add waiting requests."""
         self.waiting += count
-        self.request_vote()
+        self.check()
 
 
 @pytest.fixture
-def queue() -> Owner:
+def queue() -> Queue:
     """Return an empty queue."""
-    return Owner()
+    return Queue()
 
 
-def test_what_has_arrived_already_belongs_to_the_round(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_requests_that_have_already_arrived_join_the_round(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idle_flush, "MAX_WAIT_SECONDS", 60.0)  # independent of the machine's speed
-    queue = Owner()
+    queue = Queue()
     near, far = socket.socketpair()
 
     def serve() -> None:
@@ -61,24 +61,24 @@ def test_what_has_arrived_already_belongs_to_the_round(monkeypatch: pytest.Monke
     near.close()
 
 
-def test_who_is_alone_does_not_wait(queue: Owner) -> None:
+def test_a_single_request_does_not_wait(queue: Queue) -> None:
     queue.add()
     assert queue.rounds == [1]
 
 
-def test_a_hub_that_is_never_idle_holds_nothing_up_for_ever(queue: Owner) -> None:
+def test_the_wait_is_bounded_if_the_loop_is_never_idle(queue: Queue) -> None:
     near, far = socket.socketpair()
     far.send(b"unread")  # keeps every loop iteration busy
-    turns: list[None] = []
+    iterations: list[None] = []
     watcher = gevent.get_hub().loop.io(near.fileno(), 1)
-    watcher.start(lambda: turns.append(None))
+    watcher.start(lambda: iterations.append(None))
     with gevent.Timeout(5):
         for count in (2, 3):
             queue.add(count)
-            turns.clear()
+            iterations.clear()
             while queue.waiting:
                 gevent.sleep(MAX_WAIT_SECONDS / 10)
-            assert len(turns) > 10
+            assert len(iterations) > 10
     assert queue.rounds == [2, 3]
     watcher.stop()
     watcher.close()
@@ -86,7 +86,7 @@ def test_a_hub_that_is_never_idle_holds_nothing_up_for_ever(queue: Owner) -> Non
     far.close()
 
 
-def test_another_pace_is_asked_first() -> None:
+def test_the_wrapped_policy_decides_first() -> None:
 
     class Never(ImmediatePolicy):
         ended: tuple[int, int] = (0, 0)
@@ -98,11 +98,11 @@ def test_another_pace_is_asked_first() -> None:
             self.ended = (completed, waiting)
 
     never = Never()
-    asked: list[None] = []
-    pace = IdleFlushPolicy(never, lambda: asked.append(None))
-    assert not pace.may_begin(5)
+    rechecks: list[None] = []
+    policy = IdleFlushPolicy(never, lambda: rechecks.append(None))
+    assert not policy.may_begin(5)
     gevent.idle()
     gevent.idle()
-    assert not asked
-    pace.round_ended(2, 3)
+    assert not rechecks
+    policy.round_ended(2, 3)
     assert never.ended == (2, 3)

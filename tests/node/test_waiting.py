@@ -24,12 +24,12 @@ def test_a_signal_wakes_once_for_many_sets() -> None:
     signal = Signal()
     woken: list[int] = []
 
-    def own() -> None:
+    def work() -> None:
         while True:
             signal.wait()
             woken.append(len(woken))
 
-    owner = gevent.spawn(own)
+    worker = gevent.spawn(work)
     gevent.idle()
     for _ in range(5):
         signal.set()
@@ -38,22 +38,22 @@ def test_a_signal_wakes_once_for_many_sets() -> None:
     signal.set()
     gevent.idle()
     assert woken == [0, 1]
-    owner.kill()
+    worker.kill()
 
 
-def test_an_alarm_rings_once_and_not_before_its_time() -> None:
-    rings: list[float] = []
-    alarm = Timer(0.005, lambda: rings.append(time.monotonic()))
+def test_a_timer_fires_once_and_never_early() -> None:
+    fired: list[float] = []
+    timer = Timer(0.005, lambda: fired.append(time.monotonic()))
     for count in range(1, 4):
-        began = time.monotonic()
-        alarm.set()
-        alarm.set()
+        started_at = time.monotonic()
+        timer.set()
+        timer.set()
         gevent.sleep(0.01)
-        assert len(rings) == count
-        assert rings[-1] - began > 0.0045
+        assert len(fired) == count
+        assert fired[-1] - started_at > 0.0045
 
 
-def test_a_waiter_gets_what_was_decided() -> None:
+def test_a_waiter_gets_an_outcome_set_before_or_after_the_wait() -> None:
     early, late = Waiter(1.0), Waiter(1.0)
     early.resolve("early")
     sleeper = gevent.spawn(late.wait)
@@ -63,14 +63,14 @@ def test_a_waiter_gets_what_was_decided() -> None:
     assert sleeper.get(timeout=1) == "late"
 
 
-def test_only_the_first_decision_counts() -> None:
+def test_only_the_first_outcome_counts() -> None:
     waiter = Waiter(1.0)
     waiter.resolve("answer")
     waiter.resolve(NoLeader("too late"))
     assert waiter.wait() == "answer"
 
 
-def test_an_error_is_raised_where_it_is_waited_for() -> None:
+def test_wait_raises_an_error_outcome() -> None:
     waiter = Waiter(1.0)
     sleeper = gevent.spawn(waiter.wait)
     gevent.idle()
@@ -79,7 +79,7 @@ def test_an_error_is_raised_where_it_is_waited_for() -> None:
     assert isinstance(sleeper.exception, NoLeader)
 
 
-def test_a_killed_waiter_is_not_woken_elsewhere() -> None:
+def test_a_killed_waiter_is_not_woken_later() -> None:
     """Its greenlet may be blocked on something else by then."""
     waiter = Waiter(1.0)
     steps: list[str] = []
@@ -95,31 +95,31 @@ def test_a_killed_waiter_is_not_woken_elsewhere() -> None:
     sleeper = gevent.spawn(wait_then_sleep)
     gevent.idle()
     loop = gevent.get_hub().loop
-    began = loop.now()
+    started_at = loop.now()
     sleeper.kill(block=False)
     waiter.resolve("answer")
     sleeper.join()
     assert steps == ["killed", "slept"]
-    assert loop.now() - began >= 0.04
+    assert loop.now() - started_at >= 0.04
 
 
-def test_an_error_holds_nothing_of_what_was_asked() -> None:
+def test_an_error_does_not_keep_the_request_alive() -> None:
     """A request may hold a megabyte, and the garbage collector may run much later."""
 
-    class Asked:
+    class Request:
         """Stands for a large request."""
 
-    def ask() -> weakref.ref[Asked]:
-        asked = Asked()
+    def run() -> weakref.ref[Request]:
+        request = Request()
         waiter = Waiter(0.0)
         waiter.resolve(Stopping("it stops"))
-        seen = weakref.ref(asked)
+        reference = weakref.ref(request)
         with pytest.raises(Stopping):
             waiter.wait()
-        return seen
+        return reference
 
     gc.disable()
     try:
-        assert ask()() is None
+        assert run()() is None
     finally:
         gc.enable()

@@ -61,7 +61,7 @@ def series(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
     files = files_in(create_pki(tmp_path_factory.mktemp("secure"), "n1") / "n1")
     certificate = CertificateMonitor(Credentials(files, "n1"), store.events)
     metrics = [*node.metrics(), *certificate.metrics()]
-    store.figures = lambda: metrics  # type: ignore[method-assign]  # use a real node's metrics
+    store.metrics = lambda: metrics  # type: ignore[method-assign]  # use a real node's metrics
     text = TestClient(create_app(store)).simulate_get("/metrics", headers={"Host": "h"}).text
     suffixes = {"counter": ["_total"], "histogram": ["_bucket", "_count", "_sum"]}
     return {

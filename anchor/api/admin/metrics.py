@@ -56,7 +56,7 @@ class MetricsResource:
 
     def collect(self) -> Iterator[Metric]:
         """Return the current value of every metric."""
-        return map(_to_prometheus, [*self._store.figures(), *self._http_metrics()])
+        return map(_to_prometheus, [*self._store.metrics(), *self._http_metrics()])
 
     def _http_metrics(self) -> Iterator[Family]:
         counters = self._counters

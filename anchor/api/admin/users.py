@@ -54,7 +54,7 @@ class UsersResource:
         self._user_admin = user_admin
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        accounts = self._user_admin.newest()
+        accounts = self._user_admin.latest_accounts()
         users = [_describe_user(accounts, name) for name in sorted(accounts.users)]
         send(json_response({"users": users}), resp)
 
@@ -67,7 +67,7 @@ class UserResource:
         self._max_body_bytes = limits.max_json_bytes
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        send(json_response(_describe_user(self._user_admin.newest(), name)), resp)
+        send(json_response(_describe_user(self._user_admin.latest_accounts(), name)), resp)
 
     def on_post(self, req: falcon.Request, resp: falcon.Response, name: str) -> None:
         """Grant and revoke permissions, creating the user if necessary."""

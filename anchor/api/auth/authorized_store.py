@@ -208,9 +208,9 @@ class AuthorizedStore(BlockingCalls):
         self._authorizer.check_reads(single_key_range(key))
         return self._store.get_as_of(key, revision)
 
-    def deleted_before(self, key: bytes, revision: int) -> int | None:
+    def last_deletion(self, key: bytes, revision: int) -> int | None:
         self._authorizer.check_reads(single_key_range(key))
-        return self._store.deleted_before(key, revision)
+        return self._store.last_deletion(key, revision)
 
     def get_first(self, prefix: bytes) -> bytes | None:
         """Return the first key with a prefix, if the caller may read the whole prefix.
@@ -244,23 +244,23 @@ class AuthorizedStore(BlockingCalls):
 
     def keys(
         self,
-        key_range: ListQuery,
+        query: ListQuery,
         limit: int,
         consistency: Consistency,
         timeout_seconds: float,
         revision: int = 0,
     ) -> KeyPage:
         return self._read_authorized(
-            prefix_range(key_range.prefix),
-            lambda: self._store.keys(key_range, limit, consistency, timeout_seconds, revision),
+            prefix_range(query.prefix),
+            lambda: self._store.keys(query, limit, consistency, timeout_seconds, revision),
         )
 
     def locks(
-        self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
+        self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
         return self._read_authorized(
-            prefix_range(key_range.prefix),
-            lambda: self._store.locks(key_range, limit, consistency, timeout_seconds),
+            prefix_range(query.prefix),
+            lambda: self._store.locks(query, limit, consistency, timeout_seconds),
         )
 
     def entries(
@@ -368,8 +368,8 @@ class AuthorizedStore(BlockingCalls):
         return self._store.access_records
 
     @property
-    def when_rights_change(self) -> list[Callable[[], None]]:
-        return self._store.when_rights_change
+    def access_change_callbacks(self) -> list[Callable[[], None]]:
+        return self._store.access_change_callbacks
 
     # ----------------------------------------------------------------- authorized per route
 
@@ -395,9 +395,9 @@ class AuthorizedStore(BlockingCalls):
             for item in checks
         ]
 
-    def figures(self) -> Sequence[Family]:
+    def metrics(self) -> Sequence[Family]:
         extra = () if self._certificate is None else self._certificate.metrics()
-        return [*self._store.figures(), *extra]
+        return [*self._store.metrics(), *extra]
 
     def stop(self, grace_seconds: float) -> None:
         self._store.stop(grace_seconds)
@@ -433,19 +433,19 @@ class AuthorizedStore(BlockingCalls):
         return self._store.compacted
 
     @property
-    def speaks_history(self) -> bool:
-        return self._store.speaks_history
+    def supports_history(self) -> bool:
+        return self._store.supports_history
 
     @property
-    def speaks_sessions(self) -> bool:
-        return self._store.speaks_sessions
+    def supports_sessions(self) -> bool:
+        return self._store.supports_sessions
 
     @property
     def election_timeout_seconds(self) -> float:
         return self._store.election_timeout_seconds
 
-    def remembers(self, revision: int) -> bool:
-        return self._store.remembers(revision)
+    def can_read(self, revision: int) -> bool:
+        return self._store.can_read(revision)
 
-    def seconds_left(self, ending: Expiry) -> float:
-        return self._store.seconds_left(ending)
+    def seconds_left(self, expiry: Expiry) -> float:
+        return self._store.seconds_left(expiry)

@@ -47,7 +47,7 @@ class AuthorizedWatches:
         self._watches = store.watches
         self._authorizer = authorizer
         self._callers: dict[Subscriber, tuple[Caller, WatchScope, WatchFormat]] = {}
-        store.when_rights_change.append(self._reauthorize)
+        store.access_change_callbacks.append(self._reauthorize)
 
     def subscribe(
         self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int

@@ -64,11 +64,11 @@ class UserAdmin:
         self.access = access
 
     @property
-    def encrypts(self) -> bool:
+    def requires_tls(self) -> bool:
         """Whether this node, and any node with the same flags, requires clients to use TLS."""
         return not self.access.policy.is_permissive
 
-    def newest(self) -> Accounts:
+    def latest_accounts(self) -> Accounts:
         """Return the accounts after a linearizable read; raises NodeError."""
         self._store.read(b"", Consistency.LINEARIZABLE, self._timeout)
         return self.access.accounts
@@ -95,7 +95,7 @@ class UserAdmin:
         """Like ``change``, but on behalf of the node, without authorizing a caller."""
         require_revisions(self._store, self._timeout)
         while True:
-            accounts = self.newest()
+            accounts = self.latest_accounts()
             changes = compute(accounts)
             if not changes:
                 return
@@ -107,7 +107,7 @@ class UserAdmin:
             if result.status is Status.DONE:
                 return
 
-    def change_guarded(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
+    def change_keeping_admin(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
         """Apply and audit a change. Return False if it would remove the last administrator."""
         rejected, description = False, ""
 
@@ -123,7 +123,7 @@ class UserAdmin:
             self._audit.record_action(description)
         return not rejected
 
-    def refused_login(self, name: str) -> None:
+    def audit_failed_login(self, name: str) -> None:
         """Audit a login with a wrong password."""
         self._audit.record_denial("wrong_password", f"for the user {name}")
 
@@ -207,7 +207,7 @@ class AccessReconciler:
         """Warn once if there is still no administrator after several polls."""
         if _has_admin(self._user_admin.access.accounts):
             return
-        if not _has_admin(self._user_admin.newest()):
+        if not _has_admin(self._user_admin.latest_accounts()):
             self._polls_without_admin += 1
             if self._polls_without_admin == _POLLS_BEFORE_WARNING:
                 self._store.events.emit("node", _NO_ADMINISTRATOR, logging.WARNING)

@@ -189,7 +189,7 @@ class FrontendLink:
             self._channel.send((ACCESS, self._access_version, dict(records.access())))
         state = (
             node.applied_index, node.revision, node.leader_id, node.term, node.compacted,
-            node.speaks_sessions, node.speaks_history, node.cluster_id, node.member_id,
+            node.supports_sessions, node.supports_history, node.cluster_id, node.member_id,
             self._authorizes,
         )  # fmt: skip
         if state != self._state:

@@ -19,7 +19,7 @@ from anchor.api.ipc.channel import Channel
 from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.ipc.fd_passing import HandoffSocket, send_files
 from anchor.api.ipc.process_table import ORPHANED_STATUS
-from anchor.api.kv.single_key import KeyValues
+from anchor.api.kv.single_key import SingleKeyHandler
 from anchor.api.net.connections import SWEEP_SECONDS
 from anchor.api.net.request_counters import RequestCounters
 from anchor.api.net.shared_counters import SharedConnections
@@ -41,14 +41,14 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 
-class FrontendKeyValues(KeyValues):
+class FrontendKeyValues(SingleKeyHandler):
     """Serves single keys, and lets hand-offs to the main process propagate."""
 
-    def refuse(self, error: Exception) -> Response:
+    def error_response(self, error: Exception) -> Response:
         """Convert an exception to a response, but re-raise ``NeedsMainProcess``."""
         if isinstance(error, NeedsMainProcess):
             raise error
-        return super().refuse(error)
+        return super().error_response(error)
 
 
 class FrontendProcess:

@@ -99,9 +99,9 @@ class RemoteStore(BlockingCalls):
         found = self._query("session", number)
         return None if found is None else SessionInfo(*found)
 
-    def seconds_left(self, ending: Expiry) -> float:
+    def seconds_left(self, expiry: Expiry) -> float:
         """Estimate the seconds until a key with this expiry is deleted."""
-        seconds: float = self._query("seconds_left", tuple(ending))
+        seconds: float = self._query("seconds_left", tuple(expiry))
         return seconds
 
     def _query(self, name: str, argument: object) -> Any:  # noqa: ANN401 - depends on the query

@@ -20,7 +20,7 @@ from gevent.lock import BoundedSemaphore
 from anchor.api.http.responses import Problem, json_response
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.kv.ndjson import NdjsonReader
-from anchor.api.kv.single_key import as_problem
+from anchor.api.kv.single_key import to_problem
 from anchor.api.kv.ttl import attach_error
 from anchor.fsm import lifetime_of_write
 from anchor.replica.errors import CommitUnknown, PartialBatchError
@@ -154,7 +154,7 @@ class BulkImport:
             )
             return Problem(problem.status, problem.code, f"line {number}: {problem}")
         except Exception as error:  # noqa: BLE001 - every error becomes a response
-            return as_problem(error)
+            return to_problem(error)
         return None
 
     def _wait_for_commit(self) -> None:

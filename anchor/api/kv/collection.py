@@ -10,7 +10,7 @@ from anchor.api.http.wsgi import request_headers
 from anchor.api.kv.bulk_import import BulkImporter
 from anchor.api.kv.listing import Listing, parse_query
 from anchor.api.kv.ndjson import CHUNK_CHARACTERS, write_line, write_lines
-from anchor.api.kv.single_key import consistency_of
+from anchor.api.kv.single_key import parse_consistency
 from anchor.api.kv.transactions import PrefixDeleter
 from anchor.system.yielding import yield_to_loop
 
@@ -127,7 +127,7 @@ def _media_type(element: str) -> str:
 def request_consistency(req: falcon.Request) -> Consistency:
     """Parse the X-Consistency header; raises Problem."""
     header = req.get_header("X-Consistency")
-    return consistency_of(None if header is None else header.encode("latin-1"))
+    return parse_consistency(None if header is None else header.encode("latin-1"))
 
 
 def raw_query(req: falcon.Request) -> bytes:

@@ -14,7 +14,7 @@ from anchor.api.http.responses import Problem, bad_request, not_found
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.wsgi import RERUN
 from anchor.api.kv.listing import parse_query
-from anchor.api.kv.single_key import consistency_of
+from anchor.api.kv.single_key import parse_consistency
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS, has_hung_up
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from anchor.api.http.etags import ReadConditions
     from anchor.api.http.request_headers import RequestHeaders
     from anchor.api.http.responses import Response
-    from anchor.api.kv.single_key import KeyValues
+    from anchor.api.kv.single_key import SingleKeyHandler
     from anchor.api.limits import Limits
     from anchor.api.net.watch_limit import WatchLimit
     from anchor.api.store import Store
@@ -40,7 +40,7 @@ class KeyQueries:
     """Serves single-key reads that have a query string."""
 
     def __init__(
-        self, store: Store, limits: Limits, key_values: KeyValues, watch_limit: WatchLimit
+        self, store: Store, limits: Limits, key_values: SingleKeyHandler, watch_limit: WatchLimit
     ) -> None:
         self._store = store
         self._limits = limits
@@ -51,7 +51,7 @@ class KeyQueries:
         self, target: bytes, headers: RequestHeaders, environ: Mapping[str, Any]
     ) -> Response:
         """Return the response; raises Problem or NodeError."""
-        consistency = consistency_of(headers.consistency)
+        consistency = parse_consistency(headers.consistency)
         path, _, query = target.partition(b"?")
         key = parse_key(path, self._limits.max_key_bytes)
         parameters = parse_query(query, ("revision", "wait", "since"))
@@ -81,7 +81,7 @@ class KeyQueries:
             revision = self._store.revision
         options = conditions, headers.as_json, consistency
         try:
-            return self._key_values.answer_with(key, entry, options, revision)
+            return self._key_values.read_response(key, entry, options, revision)
         except Problem as problem:
             problem.revision = revision
             raise
@@ -90,7 +90,7 @@ class KeyQueries:
         """Return a 404 with the revision of the deletion, so that a client can look before it."""
         problem = not_found(f"there was no such key at revision {revision}")
         problem.revision = revision
-        deleted_revision = self._store.deleted_before(key, revision)
+        deleted_revision = self._store.last_deletion(key, revision)
         if deleted_revision is not None:
             problem.extra = {"deleted_revision": deleted_revision}
         return problem

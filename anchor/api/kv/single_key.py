@@ -63,14 +63,14 @@ _DONE, _IMPOSSIBLE = Status.DONE, Status.ABORTED
 _NOT_IN_A_HEADER = re.compile(r"[^\x21-\x7e]")
 
 
-Wanted: TypeAlias = "tuple[ReadConditions | None, bool, Consistency]"
+ReadOptions: TypeAlias = "tuple[ReadConditions | None, bool, Consistency]"
 """How to respond to a read: its conditions, whether as JSON, and its consistency."""
 
 Encoder: TypeAlias = "Callable[[Any], Response]"
 """Converts the outcome of a request, a result or an exception, to a response. Never raises."""
 
 
-class KeyValues:
+class SingleKeyHandler:
     """Serves ``/kv/{key}`` for both HTTP parsers."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
@@ -90,12 +90,12 @@ class KeyValues:
         """Decode a request, wait for its outcome and return the response. Never raises."""
         consistency = None
         try:
-            consistency = consistency_of(options[0])
+            consistency = parse_consistency(options[0])
             request, encode = self.decode(method, target, options, read_body)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             if consistency is not None and method in _READS:
-                return self.refuse_read(error, consistency)
-            return self.refuse(error)
+                return self.read_error_response(error, consistency)
+            return self.error_response(error)
         return encode(wait_for(self._store, request))
 
     def decode(
@@ -107,12 +107,16 @@ class KeyValues:
         only until the node knows that the cluster supports the request's conditions or TTL.
         """
         header, as_json, fields = options
-        consistency, limits = consistency_of(header), self._limits
+        consistency, limits = parse_consistency(header), self._limits
         if method in _READS:
             key = parse_key(target, limits.max_key_bytes)
-            wanted = None if fields is None else parse_read_conditions(fields), as_json, consistency
+            read_options = (
+                None if fields is None else parse_read_conditions(fields),
+                as_json,
+                consistency,
+            )
             read = make_named_tuple(Read, (key, consistency, limits.request_timeout))
-            return read, partial(self._encode_read, key, wanted)
+            return read, partial(self._encode_read, key, read_options)
         is_put, expiry = method in _PUTS, None
         if not is_put and method != b"DELETE":
             raise method_not_allowed(method.decode("latin-1"), METHODS)
@@ -146,14 +150,17 @@ class KeyValues:
         return with_conditions(conditions, command, suffix)
 
     def _encode_read(
-        self, key: bytes, wanted: Wanted, outcome: tuple[KeyValue | None, int] | Exception
+        self,
+        key: bytes,
+        read_options: ReadOptions,
+        outcome: tuple[KeyValue | None, int] | Exception,
     ) -> Response:
         if isinstance(outcome, Exception):
-            return self.refuse_read(outcome, wanted[2])
+            return self.read_error_response(outcome, read_options[2])
         try:
-            return self.answer_with(key, outcome[0], wanted, outcome[1])
+            return self.read_response(key, outcome[0], read_options, outcome[1])
         except Exception as error:  # noqa: BLE001 - every error becomes a response
-            return self.refuse_read(error, wanted[2])
+            return self.read_error_response(error, read_options[2])
 
     def _encode_write(
         self,
@@ -163,12 +170,12 @@ class KeyValues:
         outcome: Result | Exception,
     ) -> Response:
         if isinstance(outcome, Exception):
-            return self.refuse(outcome)
+            return self.error_response(outcome)
         _, _, mod_index, version, status, replayed, revision, _ = outcome
         if is_put and status is _IMPOSSIBLE:
-            return self.refuse(attach_error(version, expiry, self._store))
+            return self.error_response(attach_error(version, expiry, self._store))
         if conditions is not None and status is not _DONE:
-            return self.refuse(result_to_problem(conditions, outcome, self._store))
+            return self.error_response(result_to_problem(conditions, outcome, self._store))
         more_lines = b'ETag: "%d"\r\n' % mod_index if is_put else b""
         if replayed:
             more_lines += REPLAYED_HEADER
@@ -177,34 +184,34 @@ class KeyValues:
             self._node.applied_index,
             self._state_lines(revision),
         )
-        answer: Response = make_named_tuple(Response, (200, headers, b"OK"))
-        return answer
+        response: Response = make_named_tuple(Response, (200, headers, b"OK"))
+        return response
 
-    def refuse_read(self, error: Exception, consistency: Consistency) -> Response:
+    def read_error_response(self, error: Exception, consistency: Consistency) -> Response:
         """Like ``refuse``, with the X-Consistency header."""
-        answer = self.refuse(error)
-        return answer._replace(headers=answer.headers + _CONSISTENCY_LINES[consistency])
+        response = self.error_response(error)
+        return response._replace(headers=response.headers + _CONSISTENCY_LINES[consistency])
 
-    def refuse(self, error: Exception) -> Response:
+    def error_response(self, error: Exception) -> Response:
         """Convert an exception to a response that reveals no internal details."""
         store = self._store
-        problem = as_problem(error)
+        problem = to_problem(error)
         if self._authorizer is not None and self._authorizer.permissions() is None:
             return problem.to_response(
                 None
             )  # an unauthenticated client learns nothing about the cluster
-        answer = problem.to_response(store.leader_id)
+        response = problem.to_response(store.leader_id)
         state = b"X-Applied-Index: %d\r\n%s" % (
             store.applied_index,
             self._state_lines(problem.revision or store.revision),
         )
-        return answer._replace(headers=answer.headers + state)
+        return response._replace(headers=response.headers + state)
 
-    def answer_with(
-        self, key: bytes, found: KeyValue | None, wanted: Wanted, revision: int
+    def read_response(
+        self, key: bytes, found: KeyValue | None, read_options: ReadOptions, revision: int
     ) -> Response:
         """Encode a key that was read at a revision. Raises a Problem for 404 and 412."""
-        conditions, as_json, consistency = wanted
+        conditions, as_json, consistency = read_options
         if found is None:  # RFC 9110 §13.2.1: 404 takes precedence over conditions
             raise not_found("there is no such key")
         status, type_line, body = 200, _RAW_LINE, found.value
@@ -212,12 +219,12 @@ class KeyValues:
             status, type_line, body = 304, b"", b""
         elif as_json:
             is_now = revision == self._store.revision
-            ends = (
+            expiry_fields = (
                 describe_current_expiry(found.expiry, self._store)
                 if is_now
                 else describe_expiry(found.expiry)
             )
-            type_line, body = _JSON_LINE, encode_key_json(key, found, ends)
+            type_line, body = _JSON_LINE, encode_key_json(key, found, expiry_fields)
         headers = _READ_LINES % (
             type_line,
             found.mod_index,
@@ -225,8 +232,8 @@ class KeyValues:
             self._state_lines(revision),
             _CONSISTENCY_LINES[consistency],
         )
-        answer: Response = make_named_tuple(Response, (status, headers, body))
-        return answer
+        response: Response = make_named_tuple(Response, (status, headers, body))
+        return response
 
     def _state_lines(self, revision: int) -> bytes:
         """Return the headers for the revision, leader and term, which are cached."""
@@ -251,7 +258,7 @@ def _expiry_in(query: bytes) -> Lifetime:
     return expiry
 
 
-def consistency_of(value: bytes | None) -> Consistency:
+def parse_consistency(value: bytes | None) -> Consistency:
     """Parse the value of X-Consistency. Raises a Problem."""
     if value is None:
         return Consistency.LINEARIZABLE
@@ -262,7 +269,7 @@ def consistency_of(value: bytes | None) -> Consistency:
         raise bad_request(f"X-Consistency is not one of {known}") from None
 
 
-def as_problem(error: Exception) -> Problem:
+def to_problem(error: Exception) -> Problem:
     """Convert an exception to problem details, and log it if it is unexpected."""
     if isinstance(error, Problem):
         return error

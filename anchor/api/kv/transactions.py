@@ -212,7 +212,7 @@ def operation_results(
             # A get sees the earlier operations of the transaction, but not the later ones.
             precedes_write = not _writes_key(operations[:index], operation.key)
             as_of = before if precedes_write else result.revision
-            is_readable = store.remembers(as_of) or (context and context.snapshot)
+            is_readable = store.can_read(as_of) or (context and context.snapshot)
             if as_of < store.compacted and (result.replayed or not is_readable):
                 # to clients, this code means "applied"
                 raise Problem(409, "sequence_forgotten", _RESULTS_COMPACTED)

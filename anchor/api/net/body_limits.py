@@ -80,7 +80,7 @@ class LimitedBody:
         self.head: tuple[str, list[tuple[str, str]]] = ("", [])
         self.stream: ResponseStreamer | None = None
         self.user = connection.user
-        self.is_encrypted = connection.is_tls
+        self.is_tls = connection.is_tls
 
     def read(self, size: int = -1) -> bytes:
         """Return up to ``size`` bytes, or b"" at the end; raises Problem."""

@@ -152,14 +152,14 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - only in the worker
         from anchor.api.auth.authorized_store import AuthorizedStore  # noqa: PLC0415
         from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
-        from anchor.api.kv.single_key import KeyValues  # noqa: PLC0415
+        from anchor.api.kv.single_key import SingleKeyHandler  # noqa: PLC0415
         from anchor.api.net.request_counters import RequestCounters  # noqa: PLC0415
 
         store, limits, counters = self._start_node(), self.limits, RequestCounters()
         authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
         self.etcd = etcd_service(store, limits)
-        key_values = KeyValues(store, limits)
-        gateway = UnaryGateway(self.etcd, key_values.refuse)
+        key_values = SingleKeyHandler(store, limits)
+        gateway = UnaryGateway(self.etcd, key_values.error_response)
         self.context = ServerContext(
             store, authorizer, self.security.tls_acceptor, key_values, gateway, counters
         )

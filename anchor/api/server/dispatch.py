@@ -317,7 +317,7 @@ class Dispatcher:
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             if target.startswith(GATEWAY_PREFIX):
                 return self._gateway.auth_error_response(error, token)
-            return self._key_values.refuse(error)
+            return self._key_values.error_response(error)
         return None
 
     def _send(self, connection: Connection, payload: bytes, *, is_gateway: bool) -> None:
@@ -335,7 +335,7 @@ class Dispatcher:
         try:
             connection.reserve_response(size, wait=True)
         except Problem as problem:
-            return self._key_values.refuse(problem)
+            return self._key_values.error_response(problem)
         yield_fairly()
         is_large = False
         try:
@@ -381,7 +381,7 @@ class Dispatcher:
         """Send the final error response for a request that could not be parsed."""
         if self._authorizer is not None:
             self._authorizer.clear_caller()  # the current caller is that of the previous request
-        response = self._key_values.refuse(problem)
+        response = self._key_values.error_response(problem)
         self._counters.record(NO_ROUTE, response.status)
         connection.send(
             serialize_response(response, self._date_line, without_body=False, close=True)

@@ -121,7 +121,7 @@ class GunicornFallback:
         body: LimitedBody = environ["wsgi.input"]
         environ[CERT_USER] = body.user
         environ[CONNECTION] = body.connection
-        if body.is_encrypted:
+        if body.is_tls:
             environ["wsgi.url_scheme"] = "https"
 
         def start(status: str, headers: list[tuple[str, str]], *rest: object) -> object:

@@ -23,7 +23,7 @@ ChangeSlice: TypeAlias = tuple[int, int, int]
 
 def check_not_compacted(store: Store, revision: int) -> None:
     """Raise an EtcdError if the revision is compacted, so that the result cannot be read."""
-    if not store.remembers(revision):
+    if not store.can_read(revision):
         raise server_error(Code.UNAVAILABLE, "request timed out")
 
 

@@ -58,10 +58,10 @@ class UserAdmin(Protocol):
     """Reads and changes the auth records. :mod:`anchor.api.auth.user_admin` implements it."""
 
     @property
-    def encrypts(self) -> bool:
+    def requires_tls(self) -> bool:
         """Whether nodes with this node's settings require TLS from clients."""
 
-    def newest(self) -> Accounts:
+    def latest_accounts(self) -> Accounts:
         """Return all accounts, with a linearizable read. Raises a NodeError."""
 
     def change_as_node(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> None:
@@ -70,10 +70,10 @@ class UserAdmin(Protocol):
         Raises a NodeError.
         """
 
-    def change_guarded(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
+    def change_keeping_admin(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
         """Write the records that the function returns. Return False if no admin would remain."""
 
-    def refused_login(self, name: str) -> None:
+    def audit_failed_login(self, name: str) -> None:
         """Record a login with a wrong password."""
 
 
@@ -101,7 +101,7 @@ class AuthService:
             return pb.AuthenticateResponse(header=self._context.header(), token=password)
         user = accounts.users.get(name, User())
         if not self._run_in_thread(verify_password, password, user.password):
-            self._user_admin.refused_login(name)
+            self._user_admin.audit_failed_login(name)
             raise server_error(
                 Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password"
             )
@@ -281,7 +281,7 @@ class AuthService:
 
     def _read_accounts(self) -> Accounts:
         try:
-            return self._user_admin.newest()
+            return self._user_admin.latest_accounts()
         except NodeError as error:
             raise to_etcd_error(error) from None
 
@@ -290,7 +290,7 @@ class AuthService:
         self._context.require_revisions()
         try:
             self._user_admin.change_as_node(_create_login_key)
-            return self._user_admin.newest()
+            return self._user_admin.latest_accounts()
         except NodeError as error:
             raise to_etcd_error(error) from None
 
@@ -300,7 +300,7 @@ class AuthService:
     def _change(self, compute_changes: Callable[[Accounts], dict[bytes, bytes]]) -> pb.AuthResponse:
         self._context.require_revisions()
         try:
-            if not self._user_admin.change_guarded(compute_changes):
+            if not self._user_admin.change_keeping_admin(compute_changes):
                 raise server_error(Code.INVALID_ARGUMENT, "invalid auth management")
         except NodeError as error:
             raise to_etcd_error(error) from None

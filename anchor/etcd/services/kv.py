@@ -95,8 +95,8 @@ class KvService:
         try:
             if not _is_single_get(request):
                 revision = self._await_revision(request.revision, consistency)
-            elif (answer := self._get(request.key, consistency)) is not None:
-                return answer
+            elif (single := self._get(request.key, consistency)) is not None:
+                return single
             else:
                 yield_fairly()  # Many reads of a large value may have waited for the same read index.
                 revision = self._store.revision

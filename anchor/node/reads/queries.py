@@ -88,7 +88,7 @@ class Queries(BlockingCalls):
 
     def keys(
         self,
-        key_range: ListQuery,
+        query: ListQuery,
         limit: int,
         consistency: Consistency,
         timeout_seconds: float,
@@ -102,7 +102,7 @@ class Queries(BlockingCalls):
                 raise Compacted(self._machine.compacted)
             return read_page(
                 self._directory,
-                key_range,
+                query,
                 limit,
                 ReadPosition(self._machine.applied_index, self._machine.revision, revision),
                 self._check_listing,
@@ -158,14 +158,14 @@ class Queries(BlockingCalls):
             return self._machine.keys_of_session(session)
 
     def locks(
-        self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
+        self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
         """List locks from one snapshot."""
         self.read(b"", consistency, timeout_seconds)
         with self._listings, self._reading_storage():
             self._check_listing()
             moment = ReadPosition(self._machine.applied_index, self._machine.revision)
-            return read_locks(self._directory, key_range, limit, moment, self._check_listing)
+            return read_locks(self._directory, query, limit, moment, self._check_listing)
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0

@@ -130,7 +130,7 @@ class Forwarding:
         elif batches is not None:
             self._replica.writes_rejected(batches, _error_for(response.error_code))
         else:
-            self.renewals.answered(response.request_id, response.ttls_ms)
+            self.renewals.on_response(response.request_id, response.ttls_ms)
 
     def on_stream_broken(self, leader_id: str) -> None:
         """Handle the loss of the stream to the leader."""

@@ -102,7 +102,7 @@ class Renewals:
             else:
                 self._sent[number] = _Request(leader_id, raft.term, renewals)
 
-    def answered(self, number: int, ttls_ms: Sequence[int]) -> None:
+    def on_response(self, number: int, ttls_ms: Sequence[int]) -> None:
         """Complete a request with the leader's TTLs; a rejection has none."""
         request = self._sent.pop(number, None)
         if request is None:
@@ -125,7 +125,7 @@ class Renewals:
     def abandon(self) -> None:
         """Stop waiting for responses, because the stream to the leader is gone."""
         for number in list(self._sent):
-            self.answered(number, ())
+            self.on_response(number, ())
 
     def sweep(self, now: float) -> None:
         """Fail the renewals whose deadline has passed, and stop waiting for a former leader."""
@@ -137,7 +137,7 @@ class Renewals:
                     waiter.resolve(CommitUnknown("the leader did not confirm the renewal in time"))
             is_current = (request.leader_id, request.term) == (raft.leader_id, raft.term)
             if not is_current or all(waiter.is_decided for waiter in waiters):
-                self.answered(number, ())
+                self.on_response(number, ())
 
 
 class RenewalReport:

@@ -71,7 +71,9 @@ class VersionReader(Protocol):
     def keys(self, prefix: bytes, *, limit: int) -> KeyPage: ...
 
 
-def read_back(client: VersionReader, key: bytes, changed_at: int, known: int = 0) -> HistoryPage:
+def read_versions_before(
+    client: VersionReader, key: bytes, changed_at: int, known: int = 0
+) -> HistoryPage:
     """Read the versions before ``changed_at`` and after ``known``; raises ClientError."""
     versions: list[KeyVersion] = []
     read_bytes = 0
@@ -90,7 +92,7 @@ def read_back(client: VersionReader, key: bytes, changed_at: int, known: int = 0
     return HistoryPage(tuple(versions), PageEnd.MORE)
 
 
-def read_from_now(
+def read_latest_versions(
     client: VersionReader, key: bytes, now: KeyVersion | None, known: KeyVersion | None
 ) -> HistoryPage:
     """Read the current version and earlier ones, back to ``known``; raises ClientError.
@@ -105,5 +107,5 @@ def read_from_now(
     known_revision = known.revision if known else 0
     if known_revision > present.revision:  # another cluster has replaced the old one
         known_revision = 0
-    page = read_back(client, key, present.revision, known_revision)
+    page = read_versions_before(client, key, present.revision, known_revision)
     return HistoryPage((present, *page.versions), page.end)

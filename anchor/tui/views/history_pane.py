@@ -8,8 +8,8 @@ from anchor.tui.model.key_history import (
     HistoryPage,
     KeyVersion,
     PageEnd,
-    read_back,
-    read_from_now,
+    read_latest_versions,
+    read_versions_before,
     version_of,
 )
 from anchor.tui.widgets.canvas import Style
@@ -113,7 +113,7 @@ class HistoryPane:
                 del self._versions[MAX_VERSIONS:]
                 self._end = PageEnd.MORE
 
-        self._read(lambda client: read_from_now(client, key, now, before), on_done)
+        self._read(lambda client: read_latest_versions(client, key, now, before), on_done)
 
     def _load_older(self) -> None:
         """Load the page before the oldest loaded version."""
@@ -123,7 +123,7 @@ class HistoryPane:
             self._versions += page.versions
             self._end = page.end
 
-        self._read(lambda client: read_back(client, key, oldest.revision), on_done)
+        self._read(lambda client: read_versions_before(client, key, oldest.revision), on_done)
 
     def _read(
         self, job: Callable[[DashboardClient], HistoryPage], on_page: Callable[[HistoryPage], None]

@@ -6,7 +6,7 @@ import json
 import time
 from contextlib import suppress
 
-from tests.api.fakes import PIECE_BYTES
+from tests.api.fakes import CHUNK_BYTES
 from tests.api.serving import Client, Server, eventually, serving
 
 HEAD = b"%s /snapshot%s HTTP/1.1\r\nHost: h\r\n%s\r\n"
@@ -48,46 +48,46 @@ def test_a_backup_is_chunked_and_names_its_index_and_consistency(client: Client)
     ):
         assert line in head.splitlines()
     assert "Content-Length" not in head
-    assert chunks == [b"1" * PIECE_BYTES, b"2" * PIECE_BYTES, b"3" * PIECE_BYTES]
-    assert client.ask(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n").status == 200
+    assert chunks == [b"1" * CHUNK_BYTES, b"2" * CHUNK_BYTES, b"3" * CHUNK_BYTES]
+    assert client.exchange(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n").status == 200
 
 
 def test_head_sends_no_body_and_no_length(client: Client) -> None:
-    response = client.ask(snapshot_request(b"HEAD"), head=True)
+    response = client.exchange(snapshot_request(b"HEAD"), head=True)
     assert response.status == 200
     assert response.headers["x-applied-index"] == "7"
     assert "content-length" not in response.headers
-    assert client.ask(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n").status == 200
+    assert client.exchange(b"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n").status == 200
 
 
 def test_a_backup_honours_the_consistency_header_and_rejects_other_methods(client: Client) -> None:
     client.send(snapshot_request(fields=b"X-Consistency: stale\r\n"))
     assert "X-Consistency: stale" in read_chunks(client)[0]
-    rejected = client.ask(snapshot_request(fields=b"X-Consistency: fresh\r\n"))
+    rejected = client.exchange(snapshot_request(fields=b"X-Consistency: fresh\r\n"))
     assert (rejected.status, rejected.problem["code"]) == (400, "bad_request")
-    rejected = client.ask(snapshot_request(b"POST", fields=b"Content-Length: 0\r\n"))
+    rejected = client.exchange(snapshot_request(b"POST", fields=b"Content-Length: 0\r\n"))
     assert (rejected.status, rejected.headers["allow"]) == (405, "GET, HEAD")
 
 
 def test_a_backup_that_cannot_start_returns_a_problem(client: Client) -> None:
-    client.ask(b"PUT /kv/refuse-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
-    rejected = client.ask(snapshot_request())
+    client.exchange(b"PUT /kv/refuse-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
+    rejected = client.exchange(snapshot_request())
     assert (rejected.status, rejected.problem["code"]) == (503, "overloaded")
-    client.ask(b"DELETE /kv/refuse-backups HTTP/1.1\r\nHost: h\r\n\r\n")
+    client.exchange(b"DELETE /kv/refuse-backups HTTP/1.1\r\nHost: h\r\n\r\n")
 
 
 def test_an_error_truncates_the_response_and_logs_one_line(server: Server) -> None:
     with server.client() as client:
-        client.ask(b"PUT /kv/break-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
+        client.exchange(b"PUT /kv/break-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
         client.send(snapshot_request())
         received = b""
         with suppress(ConnectionResetError):  # a reset also counts as the end
             while chunk := client.sock.recv(1 << 16):
                 received += chunk
-        assert received.count(b"1") >= PIECE_BYTES
+        assert received.count(b"1") >= CHUNK_BYTES
         assert not received.endswith(b"0\r\n\r\n")
     with server.client() as client:
-        client.ask(b"DELETE /kv/break-backups HTTP/1.1\r\nHost: h\r\n\r\n")
+        client.exchange(b"DELETE /kv/break-backups HTTP/1.1\r\nHost: h\r\n\r\n")
     assert eventually(
         lambda: "ERROR a streamed response was aborted: the disk failed" in server.log
     )
@@ -101,7 +101,7 @@ def test_a_stalled_client_is_disconnected() -> None:
         server.client() as slow,
         server.client() as other,
     ):
-        other.ask(b"PUT /kv/endless-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
+        other.exchange(b"PUT /kv/endless-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
         slow.send(snapshot_request())
         slow.sock.recv(1000)
         started_at = time.monotonic()
@@ -111,17 +111,17 @@ def test_a_stalled_client_is_disconnected() -> None:
 
 def test_a_disconnect_releases_the_backup(server: Server) -> None:
     with server.client() as other:
-        other.ask(b"PUT /kv/endless-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
+        other.exchange(b"PUT /kv/endless-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
         with server.client() as client:
             client.send(snapshot_request())
             client.sock.recv(1000)
             assert open_backups(other) == 1
         assert eventually(lambda: open_backups(other) == 0)
-        other.ask(b"DELETE /kv/endless-backups HTTP/1.1\r\nHost: h\r\n\r\n")
+        other.exchange(b"DELETE /kv/endless-backups HTTP/1.1\r\nHost: h\r\n\r\n")
 
 
 def open_backups(client: Client) -> int:
     """Return the number of open backups."""
-    body = client.ask(b"GET /status HTTP/1.1\r\nHost: h\r\n\r\n").body
+    body = client.exchange(b"GET /status HTTP/1.1\r\nHost: h\r\n\r\n").body
     count: int = json.loads(body)["open_backups"]
     return count

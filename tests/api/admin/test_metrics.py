@@ -19,7 +19,7 @@ GET = b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n"
 
 def scrape(client: Client) -> dict[tuple[str, ...], float]:
     """Return all samples, keyed by name and label values."""
-    response = client.ask(GET % b"/metrics")
+    response = client.exchange(GET % b"/metrics")
     assert response.status == 200
     assert response.headers["content-type"].startswith("text/plain; version=0.0.4")
     return {
@@ -56,7 +56,7 @@ def test_responses_are_counted_by_route_and_status(server: Server, client: Clien
     }
     before = scrape(client)
     for request in requests.values():
-        server.ask(request)
+        server.exchange(request)
     after = scrape(client)
     name = "anchor_http_requests_total"
     assert {each: after[name, *each] - before.get((name, *each), 0) for each in requests} == (
@@ -75,7 +75,7 @@ def test_open_connections_and_event_subscribers_are_counted(server: Server, clie
 
 @pytest.mark.system
 def test_promtool_accepts_the_metrics(client: Client) -> None:
-    text = client.ask(GET % b"/metrics").body
+    text = client.exchange(GET % b"/metrics").body
     result = subprocess.run(
         [promtool(), "check", "metrics"], input=text, capture_output=True, check=False
     )

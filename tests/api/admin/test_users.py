@@ -172,11 +172,11 @@ def test_a_cluster_without_an_administrator_warns_once(app: SecuredApp) -> None:
 def test_a_new_admin_token_works_before_the_next_poll(app: SecuredApp) -> None:
     app.authorizer.on_unknown_token = reconciler_for(app, Policy(), b"first").register_if_admin
     assert app.request("other", "GET", "/users").status_code == 401
-    app.store.speaks_history = False
+    app.store.supports_history = False
     app.store.machine.revision = 0
     deferred = app.request("first", "GET", "/users")
     assert (deferred.status_code, deferred.json["code"]) == (503, "upgrade_in_progress")
-    app.store.speaks_history = True
+    app.store.supports_history = True
     assert app.request("first", "GET", "/users").status_code == 200
 
 

@@ -44,7 +44,7 @@ KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
     "submit": lambda store: execute(store, Read(KEY, NEWEST, 1.0)),
     "read_as_of": lambda store: store.read_as_of(KEY, 1, NEWEST, 1.0),
     "get_as_of": lambda store: store.get_as_of(KEY, 1),
-    "deleted_before": lambda store: store.deleted_before(KEY, 1),
+    "deleted_before": lambda store: store.last_deletion(KEY, 1),
     "get_first": lambda store: store.get_first(PREFIX),
     "between": lambda store: store.between(KEY_RANGE, 1, ReadContext()),
     "keys": lambda store: store.keys(ListQuery(PREFIX), 9, NEWEST, 1.0),

@@ -27,7 +27,7 @@ def status_as(
     lines = [f"{request} HTTP/1.1", "Host: h", f"Content-Length: {len(body)}"]
     lines += [f"Authorization: Bearer {user}"] if user else []
     lines += ["TE: trailers"] if via_falcon else []
-    return client.ask("\r\n".join([*lines, "", body]).encode()).status
+    return client.exchange("\r\n".join([*lines, "", body]).encode()).status
 
 
 @pytest.mark.parametrize("via_falcon", [False, True])
@@ -54,7 +54,7 @@ def test_etcd_clients_are_denied_with_etcd_errors_on_both_paths(
         lines = ["POST /v3/kv/range HTTP/1.1", "Host: h", "Content-Length: 2"]
         lines += [f"Authorization: {user}"] if user else []
         lines += ["TE: trailers"] if via_falcon else []
-        response = client.ask("\r\n".join([*lines, "", "{}"]).encode())
+        response = client.exchange("\r\n".join([*lines, "", "{}"]).encode())
         message = f"etcdserver: {text}"
         assert response.problem == {"error": message, "message": message, "code": code}
         assert not [name for name in response.headers if name.startswith("x-")]
@@ -64,7 +64,7 @@ def test_idempotency_keys_are_scoped_to_their_user(client: Client) -> None:
     for user in ("ann", "bob", "eve"):
         fields = f"Host: h\r\nAuthorization: Bearer {user}\r\nIdempotency-Key: same"
         written = f"PUT /kv/{user}/once HTTP/1.1\r\n{fields}\r\nContent-Length: 1\r\n\r\nx".encode()
-        first, again = client.ask(written), client.ask(written)
+        first, again = client.exchange(written), client.exchange(written)
         assert first.status == 200
         assert [each.headers.get("x-replayed") for each in (first, again)] == [None, "true"]
 

@@ -322,7 +322,7 @@ def test_a_request_catches_up_once_for_all_its_sessions(app: TwoApiApp, how: str
     for session in sessions:
         app.request("admin", "DELETE", f"/sessions/{session}")
     puts = [(f"own/{number}", sessions[number % 3]) for number in range(60)]
-    app.store.asked.clear()
+    app.store.calls.clear()
     if how == "lines":
         lines = [json.dumps({"key": key, "value": "x", "session": each}) for key, each in puts]
         response = app.request("writer", "POST", "/kv", "\n".join(lines), **NDJSON_HEADERS)
@@ -330,7 +330,7 @@ def test_a_request_catches_up_once_for_all_its_sessions(app: TwoApiApp, how: str
         operations = [{"put": key, "value": "x", "session": each} for key, each in puts]
         response = app.request("writer", "POST", "/txn", json.dumps({"then": operations}))
     assert response.json["code"] == "key_session_expired"
-    assert [asked[0] for asked in app.store.asked].count("read") == 1
+    assert [asked[0] for asked in app.store.calls].count("read") == 1
 
 
 # ----------------------------------------------------------------- idempotency keys

@@ -222,8 +222,8 @@ def test_no_request_path_bypasses_the_origin_check(
     host = b"" if b"Host" in fields else b"Host: localhost\r\n"
     request = b"%b\r\n%b%bContent-Length: 2\r\n\r\n{}"
     if b"PUT /kv/page HTTP/1.1" in line:
-        assert client.ask(request % (line, host or b"Host: h\r\n", b"")).status == 200
-    response = server.ask(request % (line, host, fields + b"\r\n"))
+        assert client.exchange(request % (line, host or b"Host: h\r\n", b"")).status == 200
+    response = server.exchange(request % (line, host, fields + b"\r\n"))
     assert response.status == 403
     assert response.problem["code"] == "foreign_page"
 
@@ -231,7 +231,7 @@ def test_no_request_path_bypasses_the_origin_check(
 def test_node_js_is_treated_as_a_program(client: Client) -> None:
     """Its ``fetch`` sends some browser headers, but still takes the fast path."""
     fields = "".join(f"{name}: {value}\r\n" for name, value in NODE_JS.items()).encode()
-    response = client.ask(
+    response = client.exchange(
         b"PUT /kv/k HTTP/1.1\r\nHost: a.b\r\n%bContent-Length: 0\r\n\r\n" % fields
     )
     assert response.status == 200

@@ -111,7 +111,7 @@ def test_invalid_listing_parameters_are_rejected(client: TestClient, query: str)
 
 def test_a_listing_honours_the_consistency_header(client: TestClient, store: FakeStore) -> None:
     client.simulate_get("/kv", headers={"X-Consistency": "stale"})
-    assert store.asked[-1][3].value == "stale"  # type: ignore[attr-defined]
+    assert store.calls[-1][3].value == "stale"  # type: ignore[attr-defined]
     response = client.simulate_get("/kv", headers={"X-Consistency": "fresh"})
     assert problem(response) == (400, "bad_request")
 
@@ -199,7 +199,7 @@ def test_lines_are_batched_into_entries_of_bounded_size(
 ) -> None:
     import_lines(client, *(line(f"{i}") for i in range(2 * ENTRY_LINES + 1)))
     import_lines(client, *(line(f"{i}", "v" * (ENTRY_BYTES // 2)) for i in range(2)))
-    counts = [count for method, count, _ in store.asked if method == "write_all"]
+    counts = [count for method, count, _ in store.calls if method == "write_all"]
     assert counts == [ENTRY_LINES, ENTRY_LINES, 1, 1, 1]
 
 

@@ -93,5 +93,5 @@ def test_locks_honour_the_consistency_header() -> None:
     store = FakeStore()
     client = TestClient(create_app(store))
     response = client.simulate_get("/locks", headers={"X-Consistency": "stale"})
-    assert store.asked[-1][3].value == "stale"  # type: ignore[attr-defined]
+    assert store.calls[-1][3].value == "stale"  # type: ignore[attr-defined]
     assert response.headers["x-consistency"] == "stale"

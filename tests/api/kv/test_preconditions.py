@@ -231,12 +231,12 @@ def test_malformed_conditions_are_rejected_before_the_store_is_called(
     conditions: dict[str, str],
     code: str,
 ) -> None:
-    store.asked.clear()
+    store.calls.clear()
     request_headers = {name: value.replace("SID", session) for name, value in conditions.items()}
     response = write(client, method, **request_headers)
     assert problem(response) == (400, code)
     assert not response.json["retryable"]
-    assert not store.asked
+    assert not store.calls
 
 
 def test_the_highest_sequence_number_is_valid(client: TestClient, session: str) -> None:
@@ -408,13 +408,13 @@ def test_conditions_are_rejected_until_all_members_are_upgraded(
     conditions: dict[str, str],
 ) -> None:
     """The error is retryable, and plain writes and conditional reads still work."""
-    store.speaks_sessions = False
-    store.asked.clear()
+    store.supports_sessions = False
+    store.calls.clear()
     request_headers = {name: value.replace("SID", session) for name, value in conditions.items()}
     response = write(client, method, **request_headers)
     assert problem(response) == (503, "upgrade_in_progress")
     assert response.json["retryable"]
-    assert {asked[0] for asked in store.asked} == {"read"}
+    assert {asked[0] for asked in store.calls} == {"read"}
     assert write(client, "PUT").status_code == 200
     read = client.simulate_get(
         "/kv/k", headers={"If-None-Match": "*", "Accept": "application/json"}
@@ -489,7 +489,7 @@ def test_a_malformed_read_condition_is_rejected_before_the_read(
 ) -> None:
     response = client.simulate_get("/kv/k", headers={name: value})
     assert problem(response) == (400, "bad_etag")
-    assert not store.asked
+    assert not store.calls
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])

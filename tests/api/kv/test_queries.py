@@ -17,7 +17,7 @@ from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Stopping
 from tests.api.fakes import FakeStore
-from tests.api.test_two_paths import plain
+from tests.api.test_two_paths import fast_request
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
@@ -113,11 +113,11 @@ def test_a_long_poll_returns_the_current_state_on_timeout(
 ) -> None:
     """That is 304 if the client has the current ETag."""
     with server.client() as client:
-        etag = client.ask(plain("PUT", "wait", b"v")).headers["etag"]
+        etag = client.exchange(fast_request("PUT", "wait", b"v")).headers["etag"]
         known = () if seen is None else (f"If-None-Match: {seen.format(etag=etag)}",)
-        response = client.ask(plain("GET", "wait?wait=100ms", None, *known))
+        response = client.exchange(fast_request("GET", "wait?wait=100ms", None, *known))
         assert response.status == status
-        assert client.ask(plain("GET", "not-there?wait=100ms")).status == 404
+        assert client.exchange(fast_request("GET", "not-there?wait=100ms")).status == 404
 
 
 def test_since_reports_changes_made_before_the_request(client: TestClient) -> None:

@@ -15,7 +15,7 @@ from anchor.api.limits import Limits
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.api.fakes import FakeStore
-from tests.api.test_two_paths import plain
+from tests.api.test_two_paths import fast_request
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
@@ -251,7 +251,7 @@ def test_an_export_omits_expiring_keys(client: TestClient) -> None:
 @pytest.mark.parametrize("where", ["query", "line", "transaction"])
 def test_expiry_is_rejected_until_all_members_are_upgraded(where: str) -> None:
     store = FakeStore()
-    store.speaks_history = False
+    store.supports_history = False
     client = TestClient(create_app(store))
     fields = {"value": "v", "ttl": "15s"}
     if where == "query":
@@ -270,12 +270,14 @@ def test_expiry_is_rejected_until_all_members_are_upgraded(where: str) -> None:
 def test_a_real_server_accepts_a_ttl_between_plain_writes(server: Server) -> None:
     with server.client() as client:
         for target, value in (("k?ttl=15s", b"ends"), ("stays", b"stays")):
-            assert client.ask(plain("PUT", target, value)).status == 200
+            assert client.exchange(fast_request("PUT", target, value)).status == 200
         for name, value in (("k", b"ends"), ("stays", b"stays")):
-            assert client.ask(plain("GET", name)).body == value
-        document = client.ask(plain("GET", "k", None, "Accept: application/json")).problem
+            assert client.exchange(fast_request("GET", name)).body == value
+        document = client.exchange(
+            fast_request("GET", "k", None, "Accept: application/json")
+        ).problem
         assert document["ends"] == {"ttl_seconds": 15, "seconds_left": 15.0}
-        rejected = client.ask(plain("PUT", "k?ttl=5%20minutes", b"no"))
+        rejected = client.exchange(fast_request("PUT", "k?ttl=5%20minutes", b"no"))
         assert (rejected.status, rejected.problem["code"]) == (400, "bad_request")
 
 

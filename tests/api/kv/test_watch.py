@@ -26,7 +26,7 @@ from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NoLeader
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
-from tests.api.test_two_paths import plain
+from tests.api.test_two_paths import fast_request
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -73,7 +73,7 @@ def changes(response: HTTPResponse, count: int) -> list[dict[str, Any]]:
 
 def put(client: Client, key: str, value: bytes = b"v") -> int:
     """Write a key and return the revision."""
-    return int(client.ask(plain("PUT", key, value)).headers["x-revision"])
+    return int(client.exchange(fast_request("PUT", key, value)).headers["x-revision"])
 
 
 def test_changes_are_streamed_live_and_from_an_earlier_revision(server: Server) -> None:
@@ -87,7 +87,7 @@ def test_changes_are_streamed_live_and_from_an_earlier_revision(server: Server) 
         assert watches[0].headers["Content-Type"] == "application/x-ndjson"
         put(client, "other")
         put(client, "app/a", b"2")
-        client.ask(plain("DELETE", "app/a"))
+        client.exchange(fast_request("DELETE", "app/a"))
         put(client, "app/a", b"3")
         for response in watches:
             events = changes(response, 3)
@@ -251,7 +251,7 @@ def test_compacted_revisions_cannot_be_watched(server: Server) -> None:
         for _ in range(40):
             last = put(client, "large", b"x" * (512 << 10))
         body = json.dumps({"revision": last}).encode()
-        response = client.ask(
+        response = client.exchange(
             b"POST /compact HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
         )
         assert response.status == 200
@@ -294,7 +294,7 @@ def test_watches_are_limited_and_a_disconnect_frees_a_slot() -> None:
         watches = [watch(server) for _ in range(6)]
         rejected = watch(server)
         assert (rejected.status, json.loads(rejected.read())["code"]) == (503, "overloaded")
-        assert client.ask(plain("GET", "a?wait=9")).status == 503
+        assert client.exchange(fast_request("GET", "a?wait=9")).status == 503
         put(client, "a")
         for _ in (*watches, rejected):
             hang_up()

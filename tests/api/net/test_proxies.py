@@ -26,16 +26,16 @@ def read_all(client: Client) -> bytes:
 
 def test_a_truncated_http_1_0_export_ends_with_a_reset(client: Client, server: Server) -> None:
     """A normal close would look like a complete response."""
-    client.ask(put("a", b"1"))
+    client.exchange(put("a", b"1"))
     with server.client() as complete:
         complete.send(EXPORT)
         assert b'{"key":"a","value":"1"}\n' in read_all(complete)
-    client.ask(put("break", b"2"))
+    client.exchange(put("break", b"2"))
     with server.client() as broken:
         broken.send(EXPORT)
         with pytest.raises(ConnectionResetError):
             read_all(broken)
-    client.ask(request("DELETE", "/kv/break"))
+    client.exchange(request("DELETE", "/kv/break"))
 
 
 @pytest.mark.parametrize("how", ["kill", "too slow"])
@@ -44,7 +44,7 @@ def test_a_stream_ends_with_a_reset_if_the_node_is_killed_or_times_out(how: str)
         serving(send_timeout=0.4, min_bytes_per_second=1 << 30) as server,
         server.client() as client,
     ):
-        client.ask(put("endless-backups", b""))
+        client.exchange(put("endless-backups", b""))
         client.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         client.send(b"GET /snapshot HTTP/1.0\r\nHost: h\r\n\r\n")
         assert client.sock.recv(100)
@@ -64,7 +64,7 @@ def test_close_is_honoured_anywhere_in_the_connection_header(
     client: Client, lines: list[str]
 ) -> None:
     """RFC 9112 §9.6."""
-    response = client.ask(get("none", *lines))
+    response = client.exchange(get("none", *lines))
     assert response.headers["connection"] == "close"
     assert client.at_end()
 
@@ -72,19 +72,22 @@ def test_close_is_honoured_anywhere_in_the_connection_header(
 def test_raw_and_json_responses_share_an_etag_and_vary_by_accept() -> None:
     """RFC 9110 §12.5.5."""
     with serving() as server, server.client() as client:
-        client.ask(put("k", b"v"))
-        raw, document = client.ask(get()), client.ask(get("k", "Accept: application/json"))
+        client.exchange(put("k", b"v"))
+        raw, document = (
+            client.exchange(get()),
+            client.exchange(get("k", "Accept: application/json")),
+        )
         assert raw.headers["etag"] == document.headers["etag"]
         assert raw.headers["vary"] == document.headers["vary"] == "Accept"
-        assert client.ask(get("k", f"If-None-Match: {raw.headers['etag']}")).headers["vary"]
+        assert client.exchange(get("k", f"If-None-Match: {raw.headers['etag']}")).headers["vary"]
 
 
 def test_idle_connections_are_closed_early_near_the_connection_limit() -> None:
     with serving(max_connections=8, crowded_idle_timeout=0.2) as server:
         idle = [server.client() for _ in range(8)]
-        assert {client.ask(get("none")).status for client in idle} == {404}
-        assert server.ask(get("none")).status == 503
-        assert eventually(lambda: server.ask(get("none")).status == 404)
+        assert {client.exchange(get("none")).status for client in idle} == {404}
+        assert server.exchange(get("none")).status == 503
+        assert eventually(lambda: server.exchange(get("none")).status == 404)
         for client in idle:
             client.sock.close()
 
@@ -99,13 +102,13 @@ def test_running_out_of_file_descriptors_logs_one_line() -> None:
         warning = "WARNING cannot accept connections: Too many open files"
         assert eventually(lambda: any(line.startswith(warning) for line in server.log))
         first.sock.close()
-        assert last.ask(get("none")).status in {404, 503}
+        assert last.exchange(get("none")).status in {404, 503}
         assert sum("Too many open files" in line for line in server.log) == 1
         assert not any("Traceback" in line for line in server.log)
 
 
 def test_the_index_page_has_commands_that_can_be_copied(client: Client) -> None:
-    response = client.ask(request("GET", "/"))
+    response = client.exchange(request("GET", "/"))
     assert response.status == 200
     assert response.headers["content-type"].startswith("text/plain")
     assert b"curl -X PUT http://h/kv/greeting -d hello" in response.body

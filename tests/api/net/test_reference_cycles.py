@@ -42,8 +42,8 @@ def test_a_request_and_its_connection_leave_no_cyclic_garbage(server, client, na
             other.send(REQUESTS[name])
             assert other.sock.recv(1 << 16)
         metrics = request("GET", "/metrics")
-        assert eventually(lambda: b"\nanchor_http_connections 1.0" in client.ask(metrics).body)
-        return json.loads(client.ask(request("GET", "/status")).body)
+        assert eventually(lambda: b"\nanchor_http_connections 1.0" in client.exchange(metrics).body)
+        return json.loads(client.exchange(request("GET", "/status")).body)
 
     garbage_after_request()  # the first request imports modules and fills caches
     assert garbage_after_request() == {}

@@ -18,15 +18,15 @@ def test_a_stalled_client_loses_its_response_to_one_that_waits(query: str) -> No
     """The budget covers one response."""
     with serving(max_responses_bytes=1) as server, server.client(START_SECONDS) as healthy:
         head = f"PUT /kv/k HTTP/1.1\r\nHost: h\r\nContent-Length: {len(VALUE)}\r\n\r\n"
-        assert healthy.ask(head.encode() + VALUE).status == 200
-        healthy.ask(b"GET /kv/k?wait=0 HTTP/1.1\r\nHost: h\r\n\r\n")  # This enables revisions.
-        revision = healthy.ask(head.encode() + VALUE).headers["x-revision"]
+        assert healthy.exchange(head.encode() + VALUE).status == 200
+        healthy.exchange(b"GET /kv/k?wait=0 HTTP/1.1\r\nHost: h\r\n\r\n")  # This enables revisions.
+        revision = healthy.exchange(head.encode() + VALUE).headers["x-revision"]
         get = f"GET /kv/k?{query.format(revision=revision)} HTTP/1.1\r\nHost: h\r\n\r\n".encode()
         with server.client(START_SECONDS) as stalled:
             stalled.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
             stalled.send(get * PIPELINED)
             for _ in range(PIPELINED):
-                assert healthy.ask(get).body == VALUE
+                assert healthy.exchange(get).body == VALUE
             received = 0
             with suppress(EOFError, ConnectionResetError):
                 while received < PIPELINED:

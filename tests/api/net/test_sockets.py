@@ -35,8 +35,8 @@ def request(method: str, target: str, *lines: str) -> bytes:
 
 
 def test_a_value_is_written_and_read_on_one_connection(client: Client) -> None:
-    assert client.ask(put("k", b"v\r\n\0")).body == b"OK"
-    response = client.ask(get())
+    assert client.exchange(put("k", b"v\r\n\0")).body == b"OK"
+    response = client.exchange(get())
     assert (response.status, response.body) == (200, b"v\r\n\0")
     assert "connection" not in response.headers
 
@@ -44,7 +44,7 @@ def test_a_value_is_written_and_read_on_one_connection(client: Client) -> None:
 def test_head_and_body_are_sent_in_one_segment(server: Server) -> None:
     """Two small sends would be delayed by Nagle's algorithm."""
     with server.client() as client:
-        client.ask(put("k", b"value"))
+        client.exchange(put("k", b"value"))
         client.send(get())
         assert client.sock.recv(1 << 16).endswith(b"\r\n\r\nvalue")
 
@@ -63,7 +63,7 @@ def test_pipelined_requests_get_responses_in_order(client: Client) -> None:
 
 def test_a_thousand_pipelined_requests_all_get_responses(client: Client) -> None:
     """Yielding between them loses none."""
-    client.ask(put("k", b"v"))
+    client.exchange(put("k", b"v"))
     client.send(get() * 1000)
     assert all(client.read().body == b"v" for _ in range(1000))
 
@@ -80,34 +80,34 @@ def test_a_request_may_be_split_anywhere(client: Client, cut: int) -> None:
 
 def test_a_large_value_is_accepted_with_a_length_and_chunked(client: Client) -> None:
     value = bytes(range(256)) * (MIB // 256)
-    assert client.ask(put("big", value)).status == 200
-    assert client.ask(get("big")).body == value
+    assert client.exchange(put("big", value)).status == 200
+    assert client.exchange(get("big")).body == value
     chunked = request("PUT", "/kv/big", "Transfer-Encoding: chunked")
-    assert client.ask(chunked + b"%x\r\n%s\r\n0\r\n\r\n" % (MIB, value[::-1])).status == 200
-    assert client.ask(get("big")).body == value[::-1]
+    assert client.exchange(chunked + b"%x\r\n%s\r\n0\r\n\r\n" % (MIB, value[::-1])).status == 200
+    assert client.exchange(get("big")).body == value[::-1]
 
 
 def test_head_has_the_content_length_of_get_but_no_body(client: Client) -> None:
-    client.ask(put("k", b"value"))
-    response = client.ask(request("HEAD", "/kv/k"), head=True)
+    client.exchange(put("k", b"value"))
+    response = client.exchange(request("HEAD", "/kv/k"), head=True)
     assert response.headers["content-length"] == "5"
-    assert client.ask(request("HEAD", "/status"), head=True).status == 200
-    assert client.ask(request("HEAD", "/kv/none"), head=True).status == 404
-    assert client.ask(get()).body == b"value"
+    assert client.exchange(request("HEAD", "/status"), head=True).status == 200
+    assert client.exchange(request("HEAD", "/kv/none"), head=True).status == 404
+    assert client.exchange(get()).body == b"value"
 
 
 def test_http_1_0_is_served_without_host_and_then_closed(client: Client) -> None:
-    client.ask(put("k", b"value"))
-    response = client.ask(b"GET /kv/k HTTP/1.0\r\n\r\n")
+    client.exchange(put("k", b"value"))
+    response = client.exchange(b"GET /kv/k HTTP/1.0\r\n\r\n")
     assert (response.status, response.body) == (200, b"value")
     assert client.at_end()
 
 
 def test_a_later_http_1_version_is_treated_as_1_1(client: Client) -> None:
     """RFC 9110 §6.2."""
-    response = client.ask(b"GET /kv/none HTTP/1.5\r\nHost: h\r\n\r\n")
+    response = client.exchange(b"GET /kv/none HTTP/1.5\r\nHost: h\r\n\r\n")
     assert response.head.startswith(b"HTTP/1.1 404 ")
-    assert client.ask(b"GET /kv/none HTTP/1.9\r\n\r\n").status == 400
+    assert client.exchange(b"GET /kv/none HTTP/1.9\r\n\r\n").status == 400
 
 
 def test_input_after_connection_close_does_not_reset_the_response(server: Server) -> None:
@@ -121,29 +121,29 @@ def test_input_after_connection_close_does_not_reset_the_response(server: Server
 
 
 def test_connection_close_is_honoured_and_echoed(client: Client) -> None:
-    response = client.ask(get("k", "Connection: close"))
+    response = client.exchange(get("k", "Connection: close"))
     assert response.headers["connection"] == "close"
     assert client.at_end()
 
 
 def test_the_body_of_a_get_is_discarded(client: Client) -> None:
     """It must not be parsed as the next request."""
-    client.ask(put("k", b"value"))
+    client.exchange(put("k", b"value"))
     with_body = get("k", "Content-Length: 60") + get("smuggled").ljust(60, b"x")
-    assert client.ask(with_body).body == b"value"
-    assert client.ask(get()).body == b"value"
+    assert client.exchange(with_body).body == b"value"
+    assert client.exchange(get()).body == b"value"
 
 
 def test_a_large_body_on_a_get_closes_the_connection(client: Client) -> None:
-    response = client.ask(get("k", "Content-Length: 10000000"))
+    response = client.exchange(get("k", "Content-Length: 10000000"))
     assert response.headers["connection"] == "close"
     assert client.at_end()
 
 
 def test_absolute_targets_are_understood(client: Client) -> None:
     """RFC 9112 §3.2.2: a server must accept the absolute form."""
-    client.ask(put("k", b"value"))
-    assert client.ask(request("GET", "http://h/kv/k")).body == b"value"
+    client.exchange(put("k", b"value"))
+    assert client.exchange(request("GET", "http://h/kv/k")).body == b"value"
 
 
 # --------------------------------------------------------------------------- invalid requests
@@ -203,11 +203,11 @@ def test_absolute_targets_are_understood(client: Client) -> None:
 def test_a_malformed_request_gets_a_problem_and_does_not_affect_the_next(
     server: Server, payload: bytes, status: int
 ) -> None:
-    response = server.ask(payload)
+    response = server.exchange(payload)
     assert response.status == status, response
     assert response.headers["content-type"] == "application/problem+json"
     assert response.problem["status"] == status
-    assert server.ask(get("nothing-was-smuggled")).status == 404
+    assert server.exchange(get("nothing-was-smuggled")).status == 404
 
 
 @pytest.mark.parametrize("form", [b"/kv/%s", b"http://h/kv/%s"])
@@ -215,14 +215,14 @@ def test_a_malformed_request_gets_a_problem_and_does_not_affect_the_next(
 def test_an_oversized_key_gets_key_too_large_even_beyond_the_head_limit(
     server: Server, length: int, form: bytes
 ) -> None:
-    response = server.ask(b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n" % (form % (b"k" * length)))
+    response = server.exchange(b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n" % (form % (b"k" * length)))
     assert (response.status, response.problem["code"]) == (400, "key_too_large")
 
 
 def test_forwarding_headers_are_ignored(server: Server) -> None:
     """By default, Gunicorn lets a local proxy change the root of all paths."""
     for line in ("SCRIPT_NAME: /kv", "SCRIPT-NAME: /kv", "PATH_INFO: /x", "X-Forwarded-Proto: x"):
-        assert server.ask(request("GET", "/status", line)).status == 200
+        assert server.exchange(request("GET", "/status", line)).status == 200
 
 
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
@@ -233,9 +233,9 @@ def test_an_oversized_idempotency_key_gets_its_own_error(
     """This holds on both paths and beyond Gunicorn's header limit. A read only gets 431."""
     key = f"Idempotency-Key: {'k' * size}"
     for method in ("PUT", "POST", "DELETE"):
-        response = server.ask(request(method, "/kv/never", line, key))
+        response = server.exchange(request(method, "/kv/never", line, key))
         assert (response.status, response.problem["code"]) == (400, "bad_idempotency_key")
-    response = server.ask(request("GET", "/kv/never", line, key))
+    response = server.exchange(request("GET", "/kv/never", line, key))
     assert response.status == (404 if size <= 8000 else 431)
 
 
@@ -243,7 +243,7 @@ def test_an_oversized_idempotency_key_gets_its_own_error(
 
 
 def test_a_declared_length_over_the_limit_is_rejected_unread(client: Client) -> None:
-    response = client.ask(request("PUT", "/kv/k", f"Content-Length: {MAX_VALUE_BYTES + 1}"))
+    response = client.exchange(request("PUT", "/kv/k", f"Content-Length: {MAX_VALUE_BYTES + 1}"))
     assert (response.status, response.problem["code"]) == (413, "value_too_large")
     assert response.headers["connection"] == "close"
     assert client.at_end()
@@ -266,49 +266,49 @@ def test_the_response_is_readable_while_the_client_is_still_sending(client: Clie
 
 def test_continue_is_sent_only_if_the_body_will_be_read(client: Client) -> None:
     expecting = request("PUT", "/kv/k", "Content-Length: 5", "Expect: 100-continue")
-    assert client.ask(expecting).status == 100
-    assert client.ask(b"value").status == 200
+    assert client.exchange(expecting).status == 100
+    assert client.exchange(b"value").status == 200
     too_large = request(
         "PUT", "/kv/k", f"Content-Length: {MAX_VALUE_BYTES + 1}", "Expect: 100-continue"
     )
-    assert client.ask(too_large).status == 413
+    assert client.exchange(too_large).status == 413
     assert client.at_end()
 
 
 def test_invalid_headers_are_rejected_before_continue(client: Client) -> None:
     conditions = ("X-Session: x", "X-Sequence: 1", "Expect: 100-continue")
-    response = client.ask(request("PUT", "/kv/k", "Content-Length: 5", *conditions))
+    response = client.exchange(request("PUT", "/kv/k", "Content-Length: 5", *conditions))
     assert (response.status, response.problem["code"]) == (400, "bad_session")
     assert client.at_end()
 
 
 def test_a_session_is_opened_used_and_closed_on_one_connection(client: Client) -> None:
     opening = request("POST", "/sessions", "Content-Length: 20") + b'{"ttl_seconds": 9.5}'
-    response = client.ask(opening)
+    response = client.exchange(opening)
     assert (response.status, response.problem["ttl_seconds"]) == (201, 9.5)
     session = response.problem["session"]
     first = put("in-session", b"1", f"X-Session: {session}", "X-Sequence: 1")
-    etag = client.ask(first).headers["etag"]
-    assert client.ask(first).headers["x-replayed"] == "true"
+    etag = client.exchange(first).headers["etag"]
+    assert client.exchange(first).headers["x-replayed"] == "true"
     second = request(
         "PUT", "/kv/in-session", f"X-Session: {session}", "X-Sequence: 2", "X-Acked: 1",
         f"If-Match: {etag}", "Transfer-Encoding: chunked",
     )  # fmt: skip
-    assert client.ask(second + b"1\r\n2\r\n0\r\n\r\n").status == 200
-    assert client.ask(first).problem["code"] == "sequence_forgotten"
-    assert client.ask(get("in-session")).body == b"2"
+    assert client.exchange(second + b"1\r\n2\r\n0\r\n\r\n").status == 200
+    assert client.exchange(first).problem["code"] == "sequence_forgotten"
+    assert client.exchange(get("in-session")).body == b"2"
     keeping = request("POST", f"/sessions/{session}/keepalive")
-    assert client.ask(keeping).problem == {"session": session, "ttl_seconds": 9.5}
+    assert client.exchange(keeping).problem == {"session": session, "ttl_seconds": 9.5}
     closing = request("DELETE", f"/sessions/{session}")
-    assert [client.ask(closing).body for _ in range(2)] == [b"OK", b"OK"]
-    assert client.ask(keeping).problem["code"] == "session_expired"
-    assert client.ask(first).status == 410
+    assert [client.exchange(closing).body for _ in range(2)] == [b"OK", b"OK"]
+    assert client.exchange(keeping).problem["code"] == "session_expired"
+    assert client.exchange(first).status == 410
 
 
 def test_rejecting_a_request_with_expect_closes_the_connection(client: Client) -> None:
     """The client may or may not send the body."""
     expecting = request("PUT", "/kv/%zz", "Content-Length: 20", "Expect: 100-continue")
-    response = client.ask(expecting)
+    response = client.exchange(expecting)
     assert (response.status, response.headers["connection"]) == (400, "close")
     assert client.at_end()
 
@@ -341,7 +341,7 @@ def test_a_trickled_body_gets_408_and_is_not_stored(
         time.sleep(0.05)
     reader.join()
     assert statuses[-1] == 408
-    assert impatient_server.ask(get("slow")).status == 404
+    assert impatient_server.exchange(get("slow")).status == 404
 
 
 def test_a_slow_chunked_body_gets_408(hurried_client: Client) -> None:
@@ -355,7 +355,7 @@ def test_a_slow_chunked_body_gets_408(hurried_client: Client) -> None:
 )
 def test_a_slow_head_gets_408(hurried_client: Client, payload: bytes) -> None:
     """The timeout starts at its first byte."""
-    assert hurried_client.ask(payload).status == 408
+    assert hurried_client.exchange(payload).status == 408
     assert hurried_client.at_end()
 
 
@@ -367,7 +367,7 @@ def test_a_slow_pipelined_request_gets_408(hurried_client: Client) -> None:
 
 def test_an_idle_connection_is_closed_without_a_response(hurried_client: Client) -> None:
     """A client that sees the close may safely resend its request."""
-    hurried_client.ask(get())
+    hurried_client.exchange(get())
     assert hurried_client.at_end()
 
 
@@ -375,8 +375,8 @@ def test_an_idle_connection_is_closed_without_a_response(hurried_client: Client)
 def test_store_latency_does_not_count_against_the_body_deadline(
     hurried_client: Client, line: str
 ) -> None:
-    assert hurried_client.ask(put("sleep-1.5", b"value", line)).status == 200
-    assert hurried_client.ask(get("none")).status == 404
+    assert hurried_client.exchange(put("sleep-1.5", b"value", line)).status == 200
+    assert hurried_client.exchange(get("none")).status == 404
 
 
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
@@ -398,7 +398,7 @@ def test_a_truncated_body_is_not_stored(server: Server) -> None:
             client.send(request("PUT", "/kv/torn", head) + b"a\r\n0123")
             client.sock.shutdown(socket.SHUT_WR)
             client.sock.recv(1 << 16)
-    assert server.ask(get("torn")).status == 404
+    assert server.exchange(get("torn")).status == 404
 
 
 def test_slow_and_idle_clients_do_not_delay_others(server: Server) -> None:
@@ -407,7 +407,7 @@ def test_slow_and_idle_clients_do_not_delay_others(server: Server) -> None:
         client.send([b"", b"GET /k", request("PUT", "/kv/k", "Content-Length: 9")][number % 3])
     with Stopwatch() as watch:
         for _ in range(20):
-            assert server.ask(put("busy", b"v")).status == 200
+            assert server.exchange(put("busy", b"v")).status == 200
     assert watch.seconds < 2
     for client in crowd:
         client.sock.close()
@@ -418,7 +418,7 @@ def test_a_client_that_does_not_read_is_disconnected() -> None:
         serving(send_timeout=0.3, min_bytes_per_second=100 * MIB) as server,
         server.client() as client,
     ):
-        client.ask(put("big", b"x" * MIB))
+        client.exchange(put("big", b"x" * MIB))
         client.send(get("big") * 50)
         time.sleep(1)
         received = 0
@@ -431,14 +431,14 @@ def test_a_client_that_does_not_read_is_disconnected() -> None:
 def test_connections_over_the_limit_are_rejected_and_existing_ones_continue() -> None:
     with serving(max_connections=3) as server:
         crowd = [server.client() for _ in range(3)]
-        assert all(client.ask(get("none")).status == 404 for client in crowd)
+        assert all(client.exchange(get("none")).status == 404 for client in crowd)
         with server.client() as one_more:
             response = one_more.read()
             assert (response.status, response.problem["code"]) == (503, "overloaded")
             assert one_more.at_end()
-        assert crowd[0].ask(get("none")).status == 404
+        assert crowd[0].exchange(get("none")).status == 404
         crowd[1].sock.close()
-        assert eventually(lambda: server.ask(get("none")).status == 404)
+        assert eventually(lambda: server.exchange(get("none")).status == 404)
         for client in crowd:
             client.sock.close()
 
@@ -447,16 +447,16 @@ def test_connections_over_the_limit_are_rejected_and_existing_ones_continue() ->
 def test_large_bodies_wait_for_the_memory_budget_and_small_ones_do_not(head: str) -> None:
     with serving(max_bodies_bytes=MIB, request_timeout=0.5) as server, server.client() as first:
         first.send(request("PUT", "/kv/a", "Content-Length: 900000") + b"x" * 500_000)
-        assert server.ask(get("none")).status == 404  # ensures that the first request was read
+        assert server.exchange(get("none")).status == 404  # ensures that the first request was read
         with server.client() as second:
             chunk = b"927c0\r\n" if "chunked" in head else b""
-            response = second.ask(request("PUT", "/kv/b", head) + chunk + b"x" * 500_000)
+            response = second.exchange(request("PUT", "/kv/b", head) + chunk + b"x" * 500_000)
             assert (response.status, response.problem["code"]) == (503, "overloaded")
             assert response.headers["connection"] == "close"
-        assert server.ask(put("c", b"small")).status == 200
+        assert server.exchange(put("c", b"small")).status == 200
         with server.client() as third:
             third.send(put("b", b"x" * 900_000))
-            assert first.ask(b"x" * 400_000).status == 200
+            assert first.exchange(b"x" * 400_000).status == 200
             assert third.read().status == 200
 
 
@@ -471,7 +471,7 @@ def test_a_truncated_import_applies_its_complete_lines_and_reports_them(client: 
 
 def test_an_internal_error_gets_500_without_details(server: Server) -> None:
     for extra in ((), ("Expect: 100-continue",)):
-        response = server.ask(get("bug", *extra))
+        response = server.exchange(get("bug", *extra))
         assert (response.status, response.problem["code"]) == (500, "internal")
         assert b"secret" not in response.body
         assert b"ZeroDivision" not in response.body

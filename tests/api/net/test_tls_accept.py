@@ -15,7 +15,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS
-from tests.api.serving import Client, Server, say_no_more, serving
+from tests.api.serving import Client, Server, serving, shut_down_writing
 from tests.debian import require_packages
 from tests.security.pki import create_pki
 
@@ -54,7 +54,7 @@ def connect(server: Server, context: ssl.SSLContext) -> Client:
 
 def test_the_index_page_shows_https_urls(server: Server, directory: Path) -> None:
     with connect(server, client_context(directory)) as client:
-        page = client.ask(b"GET / HTTP/1.1\r\nHost: localhost:1\r\n\r\n")
+        page = client.exchange(b"GET / HTTP/1.1\r\nHost: localhost:1\r\n\r\n")
     assert b"curl https://localhost:1/kv/greeting" in page.body
 
 
@@ -67,14 +67,14 @@ def test_fast_path_and_gunicorn_requests_share_a_tls_connection(
     value = bytes(range(256)) * 4000
     with connect(server, context) as client:
         put = b"PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%b"
-        assert client.ask(put % (len(value), value)).status == 200
-        assert client.ask(GET).body == value
+        assert client.exchange(put % (len(value), value)).status == 200
+        assert client.exchange(GET).body == value
         chunked = b"PUT /kv/a HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
         client.send(chunked)
-        assert client.ask(b"5\r\nhello\r\n0\r\n\r\n").status == 200
-        assert client.ask(GET + GET).body == b"hello"
+        assert client.exchange(b"5\r\nhello\r\n0\r\n\r\n").status == 200
+        assert client.exchange(GET + GET).body == b"hello"
         assert client.read().body == b"hello"
-        assert client.ask(b"GET /livez HTTP/1.0\r\n\r\n").status == 200
+        assert client.exchange(b"GET /livez HTTP/1.0\r\n\r\n").status == 200
         assert client.at_end()
 
 
@@ -95,7 +95,7 @@ def test_a_request_pipelined_behind_a_long_poll_is_served(
 
 def test_plain_http_gets_the_https_url_and_is_closed(server: Server) -> None:
     with server.client() as client:
-        rejected = client.ask(GET)
+        rejected = client.exchange(GET)
         assert rejected.status == 400
         assert rejected.body == b"this port speaks TLS: https://a.example:1\n"
         assert client.at_end()
@@ -108,7 +108,7 @@ def test_a_tls_client_on_a_plain_port_gets_an_http_error() -> None:
     with pytest.raises(ssl.SSLWantReadError):
         tls_client.do_handshake()
     with serving() as server, server.client() as client:
-        rejected = client.ask(hello.read())
+        rejected = client.exchange(hello.read())
         assert rejected.status == 400
         assert "serves plain HTTP" in str(rejected.problem["detail"])
         assert client.at_end()
@@ -174,22 +174,22 @@ def test_a_client_certificate_is_optional_but_must_be_from_the_ca(
     context = client_context(directory)
     context.load_cert_chain(directory / "user-bob/client.crt", directory / "user-bob/client.key")
     with connect(server, context) as client:
-        assert client.ask(PUT).status == 200
-        assert client.ask(GET).status == 200
+        assert client.exchange(PUT).status == 200
+        assert client.exchange(GET).status == 200
     untrusted = create_pki(tmp_path / "other", "node1", users=("bob",)) / "user-bob"
     context = client_context(directory)
     context.load_cert_chain(untrusted / "client.crt", untrusted / "client.key")
     with pytest.raises(OSError), connect(server, context) as client:  # noqa: PT011 - TLS 1.3 reports it after the handshake
-        client.ask(GET)
+        client.exchange(GET)
 
 
 def test_a_permissive_port_accepts_tls_and_plain_http(directory: Path) -> None:
     environ = {"TEST_SECURE": str(directory / "node1"), "TEST_PERMISSIVE": "1"}
     with serving(environ) as server:
         with connect(server, client_context(directory)) as client:
-            assert client.ask(GET).status == 404
+            assert client.exchange(GET).status == 404
         with server.client() as client:
-            assert client.ask(GET).status == 404
+            assert client.exchange(GET).status == 404
 
 
 def test_garbage_during_or_after_a_handshake_does_not_affect_others(
@@ -200,7 +200,7 @@ def test_garbage_during_or_after_a_handshake_does_not_affect_others(
         for _ in range(100):
             with server.client() as client:
                 client.send(b"\x16" + rng.randbytes(rng.choice([1, 5, 200, 3000])))
-                say_no_more(client.sock)
+                shut_down_writing(client.sock)
                 with contextlib.suppress(ConnectionResetError):
                     while client.sock.recv(1 << 16):
                         pass
@@ -208,7 +208,7 @@ def test_garbage_during_or_after_a_handshake_does_not_affect_others(
                 raw = socket.socket(fileno=client.sock.detach())
                 with raw, contextlib.suppress(OSError):
                     raw.sendall(b"\x17\x03\x03\x00\x30" + rng.randbytes(rng.choice([20, 48, 200])))
-        assert healthy.ask(GET).status
+        assert healthy.exchange(GET).status
     assert not [line for line in server.log if "unexpected" in line]
 
 
@@ -220,10 +220,10 @@ def test_stalled_handshakes_time_out_and_do_not_affect_others(
         silent = [stack.enter_context(server.client(timeout_seconds=30)) for _ in range(200)]
         for client in silent[::2]:
             client.send(b"\x16\x03\x01\x02\x00\x01")
-        assert healthy.ask(GET).status
+        assert healthy.exchange(GET).status
         for client in silent:
             with contextlib.suppress(ConnectionResetError):
                 assert client.at_end()
         assert time.monotonic() - started_at >= 4  # not at once: the link may be slow
-        assert healthy.ask(GET).status
+        assert healthy.exchange(GET).status
         assert isinstance(healthy.sock, socket.socket)

@@ -16,7 +16,7 @@ from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, encode_response, parse
 from anchor.etcd.methods import METHODS
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
-from tests.api.test_two_paths import SAME_ON_BOTH, comparable, is_short
+from tests.api.test_two_paths import SAME_ON_BOTH, comparable, is_fast_path
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
 from tests.etcd.grpc.fake_server import FakeGrpcServer
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from tests.api.serving import Client, Server
-    from tests.api.test_two_paths import Detour
+    from tests.api.test_two_paths import Rewrite
 
 HEADER = pb.ResponseHeader(cluster_id=2**64 - 1, member_id=1, revision=2**53 + 1, raft_term=3)
 HEADER_TEXT = (
@@ -417,7 +417,7 @@ def test_watch_ended_by_the_node_reveals_no_internal_details(
 def test_watch_that_fails_immediately_has_an_error_status(
     server: Server, body: str, status: int
 ) -> None:
-    response = server.ask(http_post("/v3/watch", body))
+    response = server.exchange(http_post("/v3/watch", body))
     assert response.status == status
     assert json.loads(response.body)["error"]["http_code"] == status
 
@@ -425,7 +425,7 @@ def test_watch_that_fails_immediately_has_an_error_status(
 def test_watcher_that_does_not_read_is_disconnected(server: Server) -> None:
     with server.client() as client:
         client.send(http_post("/v3/watch", create(b"flood")))
-        assert server.ask(http_post("/v3/kv/put", "")).status == 200
+        assert server.exchange(http_post("/v3/kv/put", "")).status == 200
         assert eventually(lambda: server.log.count(f"INFO {WATCH_ENDED}: flood") == 1, 20)
 
 
@@ -440,7 +440,7 @@ def test_response_without_memory_is_an_unknown_outcome() -> None:
         greedy.sock.settimeout(60)  # encoding 32 MiB is slow on a busy machine
         greedy.send(range_request(32 << 20))
         greedy.sock.recv(1)  # the rest of the response now holds the memory
-        rejected = crowded.ask(range_request(100_000))
+        rejected = crowded.exchange(range_request(100_000))
     assert rejected.status == 503
     text = "etcdserver: request timed out"
     assert rejected.problem == {"error": text, "message": text, "code": 14}
@@ -448,7 +448,7 @@ def test_response_without_memory_is_an_unknown_outcome() -> None:
 
 def test_large_request_is_accepted(server: Server) -> None:
     value = "QUFB" * 690_000
-    assert server.ask(http_post("/v3/kv/put", json.dumps({"value": value}))).status == 200
+    assert server.exchange(http_post("/v3/kv/put", json.dumps({"value": value}))).status == 200
 
 
 # --- The fast path ---
@@ -459,14 +459,14 @@ def test_large_request_is_accepted(server: Server) -> None:
     "body", ["", "{}", '{"key":"YQ=="}', '{"key":5}', "x", '{"key":"YQ=="} and more']
 )
 def test_kv_methods_get_the_same_response_on_the_fast_path(
-    server: Server, detour: Detour, body: str
+    server: Server, detour: Rewrite, body: str
 ) -> None:
     for path in ("kv/range", "kv/put", "kv/txn", "kv/deleterange"):
         request = http_post(f"/v3/{path}", body)
         with server.client() as client:
-            fast, general = client.ask(request), client.ask(detour(request))
-        assert is_short(fast)
-        assert not is_short(general)
+            fast, general = client.exchange(request), client.exchange(detour(request))
+        assert is_fast_path(fast)
+        assert not is_fast_path(general)
         assert comparable(fast) == comparable(general)
 
 
@@ -481,4 +481,4 @@ def test_kv_methods_get_the_same_response_on_the_fast_path(
     ],
 )
 def test_rare_requests_do_not_take_the_fast_path(server: Server, request_bytes: bytes) -> None:
-    assert not is_short(server.ask(request_bytes))
+    assert not is_fast_path(server.exchange(request_bytes))

@@ -169,7 +169,7 @@ def test_deadline_ends_the_call_but_not_its_handler(
         get(channel, "sleep-0.6", timeout=0.2)
     assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
     assert get(channel, "k").count == 1
-    assert server.says(DONE)
+    assert server.wait_for_log(DONE)
 
 
 def test_bidirectional_stream_alternates_requests_and_responses(channel: grpc.Channel) -> None:
@@ -202,7 +202,7 @@ def test_stream_stays_open_after_half_close_until_cancelled(
     assert [next(stream).watch_id for _ in range(3)] == [0, 1, -1]
     server.log.clear()
     stream.cancel()
-    assert server.says(KILLED)
+    assert server.wait_for_log(KILLED)
 
 
 def test_stream_reports_an_error_after_its_responses(channel: grpc.Channel) -> None:
@@ -226,14 +226,14 @@ def test_unread_watches_do_not_block_other_calls_on_the_connection(
     server.log.clear()
     for stream in slow:
         stream.cancel()
-    assert server.says(KILLED)
+    assert server.wait_for_log(KILLED)
 
 
 def test_closed_connection_ends_its_streams(server: FakeGrpcServer) -> None:
     with connected(server) as channel:
         assert next(open_watch(channel)).created
         server.log.clear()
-    assert server.says(KILLED)
+    assert server.wait_for_log(KILLED)
 
 
 def test_hundreds_of_streams_share_a_connection(channel: grpc.Channel) -> None:
@@ -248,7 +248,7 @@ def test_stop_completes_unary_calls_and_ends_streams_as_unavailable() -> None:
         assert next(stream).created
         with ThreadPoolExecutor(1) as pool:
             response = pool.submit(get, channel, "sleep-0.3")
-            assert server.says(SLEEPS)
+            assert server.wait_for_log(SLEEPS)
             server.process.terminate()
             assert response.result().count == 1
         with pytest.raises(grpc.RpcError):

@@ -127,15 +127,15 @@ def test_watch_from_now_first_catches_up_with_the_leader(
     """Otherwise it could receive writes that another node acknowledged before it was created."""
     with open_watch_stream(watch_service) as client:
         for start, reads_index in ((0, True), (1, False), (node.revision + 1, False), (99, True)):
-            node.asked.clear()
+            node.calls.clear()
             client.create(b"a", start_revision=start)
             client.created()
-            assert bool(node.asked) == reads_index
+            assert bool(node.calls) == reads_index
         node.leader_id = None
-        node.asked.clear()
+        node.calls.clear()
         client.create(b"a")
         client.created()
-        assert not node.asked
+        assert not node.calls
 
 
 def test_filters_omit_puts_or_deletes(node: MemoryNode, watch_service: WatchService) -> None:

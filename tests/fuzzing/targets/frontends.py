@@ -9,8 +9,8 @@ from __future__ import annotations
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
-from tests.api.serving import FRONTS, serving
-from tests.api.test_two_paths import plain, request
+from tests.api.serving import FRONTEND_ENVIRON, serving
+from tests.api.test_two_paths import fast_request, request
 from tests.fuzzing.target import Target
 from tests.fuzzing.targets.grpc_api import FullStatusServer
 from tests.fuzzing.targets.requests import SEEDS, TOKENS, ServerPair
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-KEYS = plain("PUT", "k", b"value") + plain("GET", "k")
+KEYS = fast_request("PUT", "k", b"value") + fast_request("GET", "k")
 OTHER = request("GET", "/livez")
 
 
@@ -29,5 +29,5 @@ def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     moving = [KEYS + OTHER, OTHER + KEYS, OTHER + KEYS * 6 + OTHER + KEYS, KEYS * 20]
     with ExitStack() as servers:
         without_frontends = servers.enter_context(serving(kind=FullStatusServer))
-        with_frontends = servers.enter_context(serving(FRONTS, FullStatusServer))
+        with_frontends = servers.enter_context(serving(FRONTEND_ENVIRON, FullStatusServer))
         yield Target(ServerPair(without_frontends, with_frontends).fuzz, [*SEEDS, *moving], TOKENS)

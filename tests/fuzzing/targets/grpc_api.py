@@ -15,7 +15,7 @@ from hpack import Decoder, Encoder, HPACKError
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import METHODS
 from tests.api.serving import Server
-from tests.api.test_two_paths import plain
+from tests.api.test_two_paths import fast_request
 from tests.etcd.compatibility.random_requests import RequestGenerator
 from tests.etcd.grpc.raw_client import (
     DATA,
@@ -103,7 +103,7 @@ class Client:
         """Send one connection's bytes. Declared: gRPC statuses, and GOAWAY (RFC 9113 §7)."""
         server = self._current_server()
         received = exchange(server, PREFACE + data)
-        alive = server.ask(plain("GET", "none")).status
+        alive = server.exchange(fast_request("GET", "none")).status
         require(alive in {200, 404}, "the next client is not served", alive)
         fresh = server.log[self._logged :]
         self._logged += len(fresh)

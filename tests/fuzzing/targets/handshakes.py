@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from anchor.security.credentials import Credentials
 from anchor.transport import TransportOptions
 from anchor.transport.mtls import PeerTls
-from tests.api.serving import Server, say_no_more, serving
-from tests.api.test_two_paths import plain
+from tests.api.serving import Server, serving, shut_down_writing
+from tests.api.test_two_paths import fast_request
 from tests.etcd.grpc.raw_client import PREFACE, SETTINGS, frame
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
@@ -53,7 +53,7 @@ class Ports:
             suppress(ConnectionError),  # the server may close early
         ):
             sock.sendall(data[1:])
-            say_no_more(sock)
+            shut_down_writing(sock)
             while more := sock.recv(1 << 16):
                 received += more
         self._collector.check()
@@ -66,7 +66,8 @@ class Ports:
     def _check_server(self, number: int) -> None:
         server = self._servers[number]
         require(
-            server.ask(plain("GET", "none")).status in {400, 404}, "the next client is not served"
+            server.exchange(fast_request("GET", "none")).status in {400, 404},
+            "the next client is not served",
         )
         fresh = server.log[self._logged[number] :]
         self._logged[number] += len(fresh)
@@ -97,7 +98,13 @@ def open_target(_recorded: Path | None = None) -> Iterator[Target]:
 
 
 def _seeds() -> list[bytes]:
-    openings = [plain("GET", "k"), PREFACE + frame(SETTINGS, 0, 0), b"\x16", b"P", PREFACE[:9]]
+    openings = [
+        fast_request("GET", "k"),
+        PREFACE + frame(SETTINGS, 0, 0),
+        b"\x16",
+        b"P",
+        PREFACE[:9],
+    ]
     openings += [hello_of("prime256v1", version) for version in (ssl.TLSVersion.TLSv1_2, LATEST)]
     openings.append(openings[-1] + openings[-1])
     return [bytes((number,)) + each for each in openings for number in range(4)]

@@ -18,7 +18,7 @@ from anchor.http2.grpc_status import Status
 from anchor.transport import TransportOptions, codec
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.rpc import CallFailed
-from tests.api.serving import say_no_more
+from tests.api.serving import shut_down_writing
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
@@ -72,7 +72,7 @@ class FakePeer:
         with socket.create_connection(("127.0.0.1", self._port), TIMEOUT_SECONDS) as sock:
             try:
                 sock.sendall(PREFACE + frames)
-                say_no_more(sock)
+                shut_down_writing(sock)
                 while more := sock.recv(1 << 16):
                     received += more
             except ConnectionError:

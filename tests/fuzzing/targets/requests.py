@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from tests.api.serving import Client, Server, serving
 from tests.api.test_plain import FIELDS, LINES
-from tests.api.test_two_paths import SAME_ON_BOTH, plain, request
+from tests.api.test_two_paths import SAME_ON_BOTH, fast_request, request
 from tests.fuzzing.support.http_responses import Response, parse_responses
 from tests.fuzzing.target import Target, require
 
@@ -36,9 +36,9 @@ CHUNKED = (
 )
 SEEDS = [
     *(payload for payload in SAME_ON_BOTH if b"/bug" not in payload),
-    plain("PUT", "k", b"value") + plain("GET", "k") + request("GET", "/status"),
-    plain("DELETE", "k") + plain("GET", "k"),
-    CHUNKED + plain("GET", "k", None, "Connection: close") + plain("GET", "k"),
+    fast_request("PUT", "k", b"value") + fast_request("GET", "k") + request("GET", "/status"),
+    fast_request("DELETE", "k") + fast_request("GET", "k"),
+    CHUNKED + fast_request("GET", "k", None, "Connection: close") + fast_request("GET", "k"),
     request("PUT", "/kv/k", "Expect: 100-continue", "Content-Length: 3") + b"abc",
     *(_with_body("POST", path, MEMBER) for path in ("/join", "/remove", "/members/n2/promote")),
     _with_body("POST", "/members", b'{"members": [' + MEMBER + b'], "force": true}'),
@@ -77,9 +77,12 @@ class ServerPair:
 
     def _send_to(self, number: int, data: bytes) -> list[Response]:
         server = self._servers[number]
-        server.ask(plain("PUT", "k", b"value"))
+        server.exchange(fast_request("PUT", "k", b"value"))
         received = exchange(server, data)
-        require(server.ask(plain("GET", "none")).status == 404, "the next client is not served")
+        require(
+            server.exchange(fast_request("GET", "none")).status == 404,
+            "the next client is not served",
+        )
         fresh = server.log[self._logged[number] :]
         self._logged[number] += len(fresh)
         require(

@@ -50,7 +50,7 @@ AUTHORIZATION = (
         "api/auth/authorizer.py",
         "        if requirement is None:\n            raise Forbidden",
         "        if requirement is None:\n            return\n            raise Forbidden",
-        Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
+        Tested("tests/api/test_admission.py::test_every_route_has_a_requirement"),
     ),
     Mutant(
         "route-without-a-rule",
@@ -59,7 +59,7 @@ AUTHORIZATION = (
         'app.add_route("/livez", HealthResource(liveness_checks))',
         'app.add_route("/livez", HealthResource(liveness_checks)); app.add_route("/new", '
         "VersionResource())",
-        Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
+        Tested("tests/api/test_admission.py::test_every_route_has_a_requirement"),
     ),
     Mutant(
         "method-without-a-rule",
@@ -67,7 +67,7 @@ AUTHORIZATION = (
         "api/kv/single_key.py",
         'METHODS = "GET, HEAD, PUT, POST, DELETE"',
         'METHODS = "GET, HEAD, PUT, POST, DELETE, PATCH"',
-        Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
+        Tested("tests/api/test_admission.py::test_every_route_has_a_requirement"),
     ),
     Mutant(
         "call-without-a-rule",
@@ -108,8 +108,7 @@ AUTHORIZATION = (
         "elif not isinstance(command, OpenSession | CloseSession | KeepAlive):",
         "elif isinstance(command, Compact):",
         Tested(
-            "tests/api/test_admission.py"
-            "::test_a_command_that_nobody_has_thought_of_is_for_administrators",
+            "tests/api/test_admission.py::test_other_commands_require_an_administrator",
             "DID NOT RAISE",
         ),
     ),
@@ -127,8 +126,8 @@ AUTHORIZATION = (
         "store-method-unauthorized",
         "a store method reveals other users' keys to any authenticated user",
         "api/auth/authorized_store.py",
-        "check_reads(single_key_range(key))\n        return self._store.deleted_before",
-        "permissions()\n        return self._store.deleted_before",
+        "check_reads(single_key_range(key))\n        return self._store.last_deletion",
+        "permissions()\n        return self._store.last_deletion",
         Tested(
             "tests/api/auth/test_authorized_store.py"
             "::test_every_key_operation_is_denied_without_permission[deleted_before]",
@@ -141,9 +140,7 @@ AUTHORIZATION = (
         "api/auth/authorized_store.py",
         "if condition is not None:",
         "if False:",
-        Tested(
-            "tests/api/test_admission.py::test_who_may_not_read_a_key_writes_it_on_no_condition"
-        ),
+        Tested("tests/api/test_admission.py::test_a_conditional_write_needs_read_permission"),
     ),
     Mutant(
         "keep-value-without-read-permission",
@@ -163,7 +160,7 @@ AUTHORIZATION = (
         "if False:",
         Tested(
             "tests/api/test_admission.py"
-            "::test_who_may_not_read_a_key_is_not_told_whether_it_was_there",
+            "::test_a_write_only_user_does_not_learn_whether_a_key_existed",
         ),
     ),
     Mutant(
@@ -174,7 +171,7 @@ AUTHORIZATION = (
         "if problem.status == 401:",
         Tested(
             "tests/api/test_admission.py"
-            "::test_who_is_not_known_is_not_told_why_a_node_does_not_serve",
+            "::test_an_unknown_client_does_not_learn_why_a_node_is_unready",
         ),
     ),
     Mutant(
@@ -185,7 +182,7 @@ AUTHORIZATION = (
         "if True:\n            return checks",
         Tested(
             "tests/api/test_admission.py"
-            "::test_who_is_not_known_is_not_told_why_a_node_does_not_serve",
+            "::test_an_unknown_client_does_not_learn_why_a_node_is_unready",
         ),
     ),
     Mutant(

@@ -86,7 +86,7 @@ def test_the_quota_rejects_every_kind_of_write_and_splits_groups(node: Node) -> 
     assert [type(wait_for(node, write)) for write in WRITES] == [QuotaExceeded] * len(WRITES)
     assert wait_for(node, GROUP) is None
     assert isinstance(node.write(encode_delete(b"k"), b"k", TIMEOUT), Result)
-    assert node.vitals.requests.failed_writes == {QuotaExceeded.code: len(WRITES)}
+    assert node.stats.requests.failed_writes == {QuotaExceeded.code: len(WRITES)}
 
 
 def test_a_stalled_node_serves_no_write_and_no_linearizable_read(node: Node) -> None:

@@ -108,7 +108,7 @@ class NodeStore:
         machine = self._machine = node.replica.machine
         self.member_id = node.id
         self.watches = node.watches
-        self.remembers, self.get_as_of = machine.can_read, machine.get_as_of
+        self.can_read, self.get_as_of = machine.can_read, machine.get_as_of
         self.replaced_at, self.keys_of_session = machine.replaced_at, machine.keys_of_session
         self.session, self.sessions = machine.session, machine.sessions
         ticks = node.raft.options.election_timeout_ticks
@@ -125,7 +125,7 @@ class NodeStore:
         return self._node.raft.term
 
     @property
-    def speaks_history(self) -> bool:
+    def supports_history(self) -> bool:
         return self._node.raft.cluster_supports(HISTORY_PROTOCOL)
 
     @property
