@@ -37,7 +37,7 @@ from anchor.etcd.gateway import (
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
-from anchor.system.requester import spawn_with_context
+from anchor.system.request_context import spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -21,7 +21,7 @@ from anchor.node.reads import context
 from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS
 from anchor.node.reads.stream import CHUNK_BYTES
 from anchor.system import yielding
-from anchor.system.requester import current_requester
+from anchor.system.request_context import current_requester
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, materialize, running_node
 
 if TYPE_CHECKING:

@@ -24,7 +24,7 @@ from anchor.api.kv.single_key import to_problem
 from anchor.api.kv.ttl import attach_error
 from anchor.fsm import lifetime_of_write
 from anchor.replica.errors import CommitUnknown, PartialBatchError
-from anchor.system.requester import spawn_with_context
+from anchor.system.request_context import spawn_with_context
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:

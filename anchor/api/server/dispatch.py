@@ -51,7 +51,7 @@ from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.request_counters import NO_ROUTE
 from anchor.api.net.response_budget import try_reserve
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
-from anchor.system.requester import current_requester
+from anchor.system.request_context import current_requester
 from anchor.system.yielding import yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:

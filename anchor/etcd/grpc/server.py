@@ -23,7 +23,7 @@ from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import serialize
 from anchor.http2.frames import NO_ERROR, rst_stream
 from anchor.system import aligned_timers
-from anchor.system.requester import current_requester
+from anchor.system.request_context import current_requester
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -36,7 +36,7 @@ from anchor.fsm import (
 )
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
-from anchor.system.requester import spawn_with_context
+from anchor.system.request_context import spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -30,7 +30,7 @@ from anchor.etcd.watch.watcher import Watcher
 from anchor.node.consistency import Consistency
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, Forbidden, NodeError, NoLeader, Unauthenticated
-from anchor.system.requester import spawn_with_context
+from anchor.system.request_context import spawn_with_context
 from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.replica.errors import RequestTimeout
 from anchor.system.budget import Budget
-from anchor.system.requester import current_requester
+from anchor.system.request_context import current_requester
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.node.reads.snapshot import ReadSnapshot
-    from anchor.system.requester import Requester
+    from anchor.system.request_context import Requester
 
 INLINE_BYTES = 64 << 10
 """A response with at most this many bytes of records is built at once, outside of any budget."""

@@ -32,7 +32,7 @@ from anchor.node.snapshots.backups import BackupStream, Downloads
 from anchor.replica.errors import Compacted, FutureRevision
 from anchor.storage import StorageError
 from anchor.storage.backup.writer import StateView
-from anchor.system.requester import current_requester
+from anchor.system.request_context import current_requester
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

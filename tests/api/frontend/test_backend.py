@@ -11,7 +11,7 @@ from anchor.fsm import Result, encode_delete, encode_put
 from anchor.node.requests.request import Write
 from anchor.replica.errors import CommitUnknown, DiskFull, PermissionsChanged
 from tests.api.fakes import FakeStore
-from tests.api.test_front_store import PUT_DONE, RecordingChannel
+from tests.api.frontend.test_remote_store import PUT_DONE, RecordingChannel
 
 if TYPE_CHECKING:
     from anchor.api.ipc.channel import Channel

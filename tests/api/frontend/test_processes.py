@@ -19,8 +19,8 @@ from anchor.api.frontend.balancing import (
     MANY_CLIENTS,
     MAX_MAIN_TLS_CONNECTIONS,
 )
-from tests.api import test_lifecycle as lifecycle
 from tests.api.net.test_tls_accept import client_context, connect
+from tests.api.server import test_lifecycle as lifecycle
 from tests.api.serving import FRONTEND_ENVIRON, SLEEPS, Server, eventually, serving
 from tests.cluster.processes import children_of
 from tests.security.pki import create_pki

@@ -15,7 +15,7 @@ from anchor.api.limits import Limits
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.api.fakes import FakeStore
-from tests.api.test_two_paths import fast_request
+from tests.api.server.test_both_parsers import fast_request
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response

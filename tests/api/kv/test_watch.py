@@ -25,8 +25,8 @@ from anchor.node.watch import unsynced
 from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NoLeader
 from tests.api.fakes import FakeStore
+from tests.api.server.test_both_parsers import fast_request
 from tests.api.serving import eventually, serving
-from tests.api.test_two_paths import fast_request
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,8 +15,8 @@ from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, encode_response, parse_request
 from anchor.etcd.methods import METHODS
 from tests.api.fakes import FakeStore
+from tests.api.server.test_both_parsers import SAME_ON_BOTH, comparable, is_fast_path
 from tests.api.serving import eventually, serving
-from tests.api.test_two_paths import SAME_ON_BOTH, comparable, is_fast_path
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
 from tests.etcd.grpc.fake_server import FakeGrpcServer
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+    from tests.api.server.test_both_parsers import Rewrite
     from tests.api.serving import Client, Server
-    from tests.api.test_two_paths import Rewrite
 
 HEADER = pb.ResponseHeader(cluster_id=2**64 - 1, member_id=1, revision=2**53 + 1, raft_term=3)
 HEADER_TEXT = (

@@ -9,8 +9,8 @@ from __future__ import annotations
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
+from tests.api.server.test_both_parsers import fast_request, request
 from tests.api.serving import FRONTEND_ENVIRON, serving
-from tests.api.test_two_paths import fast_request, request
 from tests.fuzzing.target import Target
 from tests.fuzzing.targets.grpc_api import FullStatusServer
 from tests.fuzzing.targets.requests import SEEDS, TOKENS, ServerPair

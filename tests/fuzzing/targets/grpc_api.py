@@ -14,8 +14,8 @@ from hpack import Decoder, Encoder, HPACKError
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import METHODS
+from tests.api.server.test_both_parsers import fast_request
 from tests.api.serving import Server
-from tests.api.test_two_paths import fast_request
 from tests.etcd.compatibility.random_requests import RequestGenerator
 from tests.etcd.grpc.raw_client import (
     DATA,

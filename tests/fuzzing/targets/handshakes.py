@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from anchor.security.credentials import Credentials
 from anchor.transport import TransportOptions
 from anchor.transport.mtls import PeerTls
+from tests.api.server.test_both_parsers import fast_request
 from tests.api.serving import Server, serving, shut_down_writing
-from tests.api.test_two_paths import fast_request
 from tests.etcd.grpc.raw_client import PREFACE, SETTINGS, frame
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks

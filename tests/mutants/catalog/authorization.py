@@ -50,7 +50,7 @@ AUTHORIZATION = (
         "api/auth/authorizer.py",
         "        if requirement is None:\n            raise Forbidden",
         "        if requirement is None:\n            return\n            raise Forbidden",
-        Tested("tests/api/test_admission.py::test_every_route_has_a_requirement"),
+        Tested("tests/api/auth/test_routes.py::test_every_route_has_a_requirement"),
     ),
     Mutant(
         "route-without-a-rule",
@@ -59,7 +59,7 @@ AUTHORIZATION = (
         'app.add_route("/livez", HealthResource(liveness_checks))',
         'app.add_route("/livez", HealthResource(liveness_checks)); app.add_route("/new", '
         "VersionResource())",
-        Tested("tests/api/test_admission.py::test_every_route_has_a_requirement"),
+        Tested("tests/api/auth/test_routes.py::test_every_route_has_a_requirement"),
     ),
     Mutant(
         "method-without-a-rule",
@@ -67,7 +67,7 @@ AUTHORIZATION = (
         "api/kv/single_key.py",
         'METHODS = "GET, HEAD, PUT, POST, DELETE"',
         'METHODS = "GET, HEAD, PUT, POST, DELETE, PATCH"',
-        Tested("tests/api/test_admission.py::test_every_route_has_a_requirement"),
+        Tested("tests/api/auth/test_routes.py::test_every_route_has_a_requirement"),
     ),
     Mutant(
         "call-without-a-rule",
@@ -108,7 +108,7 @@ AUTHORIZATION = (
         "elif not isinstance(command, OpenSession | CloseSession | KeepAlive):",
         "elif isinstance(command, Compact):",
         Tested(
-            "tests/api/test_admission.py::test_other_commands_require_an_administrator",
+            "tests/api/auth/test_routes.py::test_other_commands_require_an_administrator",
             "DID NOT RAISE",
         ),
     ),
@@ -140,7 +140,7 @@ AUTHORIZATION = (
         "api/auth/authorized_store.py",
         "if condition is not None:",
         "if False:",
-        Tested("tests/api/test_admission.py::test_a_conditional_write_needs_read_permission"),
+        Tested("tests/api/auth/test_routes.py::test_a_conditional_write_needs_read_permission"),
     ),
     Mutant(
         "keep-value-without-read-permission",
@@ -159,7 +159,7 @@ AUTHORIZATION = (
         "if isinstance(store, AuthorizedStore) and not store.authorizer.may_read(operation.key):",
         "if False:",
         Tested(
-            "tests/api/test_admission.py"
+            "tests/api/auth/test_routes.py"
             "::test_a_write_only_user_does_not_learn_whether_a_key_existed",
         ),
     ),
@@ -170,7 +170,7 @@ AUTHORIZATION = (
         "if self._authorizer is not None and self._authorizer.permissions() is None:",
         "if problem.status == 401:",
         Tested(
-            "tests/api/test_admission.py"
+            "tests/api/auth/test_routes.py"
             "::test_an_unknown_client_does_not_learn_why_a_node_is_unready",
         ),
     ),
@@ -181,7 +181,7 @@ AUTHORIZATION = (
         "if self._authorizer.permissions() is not None:\n            return checks",
         "if True:\n            return checks",
         Tested(
-            "tests/api/test_admission.py"
+            "tests/api/auth/test_routes.py"
             "::test_an_unknown_client_does_not_learn_why_a_node_is_unready",
         ),
     ),
@@ -224,7 +224,7 @@ AUTHORIZATION = (
         "has_changed = version != self._records.access_version",
         "has_changed = False",
         Tested(
-            "tests/api/test_dispatch.py::test_a_permission_revoked_while_a_read_waits_is_enforced",
+            "tests/api/server/test_dispatch.py::test_a_permission_revoked_while_a_read_waits_is_enforced",
             "== 401",
         ),
     ),

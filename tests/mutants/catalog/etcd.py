@@ -70,7 +70,8 @@ ETCD = (
         "self._replica.read(pending, lease=consistency is _LEASE)",
         "pending.resolve(None)",
         Tested(
-            "tests/etcd/test_single_keys.py::test_node_errors_become_etcd_errors", "DID NOT RAISE"
+            "tests/etcd/services/test_single_key.py::test_node_errors_become_etcd_errors",
+            "DID NOT RAISE",
         ),
     ),
 )

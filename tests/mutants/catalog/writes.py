@@ -46,7 +46,9 @@ WRITES = (
         "node/requests/forwarding.py",
         "                    return\n                part, size_bytes",
         "                part, size_bytes",
-        Tested("tests/node/test_forwarding.py::test_no_batch_overtakes_one_that_could_not_be_sent"),
+        Tested(
+            "tests/node/requests/test_forwarding.py::test_no_batch_overtakes_one_that_could_not_be_sent"
+        ),
     ),
     Mutant(
         "write-in-snapshot-retried",
