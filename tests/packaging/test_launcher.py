@@ -49,7 +49,7 @@ def small_archive(tmp_path: Path) -> Path:
 
 def provide(archive: Path, root: Path, *, temporary: bool = False) -> Path:
     """Unpack below ``root`` and return the path of the unpacked module."""
-    launcher.provide(str(archive), str(root), NAME, temporary=temporary)
+    launcher.ensure_unpacked(str(archive), str(root), NAME, temporary=temporary)
     return root / NAME / "site-packages" / "anchor" / "__init__.py"
 
 

@@ -50,66 +50,62 @@ def machine(booted: Machine) -> Iterator[Machine]:
     yield booted
     print(booted.run("journalctl", "--unit=anchor", "--output=cat").stdout)
     if booted.run("test", "-e", "/usr/local/bin/anchor.pyz").returncode == 0:
-        run_checked(booted, "anchor.pyz", "uninstall")
-    run_checked(booted, "rm", "-rf", "/var/lib/anchor")
+        run(booted, "anchor.pyz", "uninstall")
+    run(booted, "rm", "-rf", "/var/lib/anchor")
 
 
-def run_checked(machine: Machine, *command: str | Path) -> str:
+def run(machine: Machine, *command: str | Path) -> str:
     """Run a command in the machine, which must succeed, and return its output."""
     done = machine.run(*command)
     assert done.returncode == 0, (command, done.stdout, done.stderr)
     return done.stdout
 
 
-def service_property(machine: Machine, name: str) -> str:
+def unit_value(machine: Machine, name: str) -> str:
     """Return a property of the service."""
-    return run_checked(
-        machine, "systemctl", "show", "--value", f"--property={name}", "anchor"
-    ).strip()
+    return run(machine, "systemctl", "show", "--value", f"--property={name}", "anchor").strip()
 
 
 def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
     """The data survives an uninstall, and the next installation uses it."""
-    output = run_checked(machine, PYTHON, pyz, "install", "--id", "node1")
+    output = run(machine, PYTHON, pyz, "install", "--id", "node1")
     assert "started anchor.service" in output
-    assert service_property(machine, "ActiveState") == "active"
-    run_checked(machine, "anchor.pyz", "ready", "--wait=60")
-    run_checked(machine, "anchor.pyz", "put", "k", "kept")
+    assert unit_value(machine, "ActiveState") == "active"
+    run(machine, "anchor.pyz", "ready", "--wait=60")
+    run(machine, "anchor.pyz", "put", "k", "kept")
 
-    main = service_property(machine, "MainPID")
-    assert "nothing to do" in run_checked(machine, "anchor.pyz", "install")
-    assert service_property(machine, "MainPID") == main
-    output = run_checked(machine, "anchor.pyz", "install", "--http-port=443")
+    main = unit_value(machine, "MainPID")
+    assert "nothing to do" in run(machine, "anchor.pyz", "install")
+    assert unit_value(machine, "MainPID") == main
+    output = run(machine, "anchor.pyz", "install", "--http-port=443")
     assert "http-port = 443\nrestarted anchor.service" in output
     endpoint = "--endpoints=localhost:443"
-    run_checked(machine, "anchor.pyz", "ready", "--wait=60", endpoint)
-    assert run_checked(machine, "anchor.pyz", "get", "k", endpoint) == "kept"
+    run(machine, "anchor.pyz", "ready", "--wait=60", endpoint)
+    assert run(machine, "anchor.pyz", "get", "k", endpoint) == "kept"
     rejected = machine.run("anchor.pyz", "install", "--dir=/srv/anchor")
-    assert f"the service has its data in {DATA}" in rejected.stderr
+    assert f"the service has data in {DATA}" in rejected.stderr
     rejected = machine.run("setpriv", "--reuid=65534", "anchor.pyz", "uninstall")
     assert (
         rejected.stderr
-        == "anchor: uninstall: needs root: sudo /usr/local/bin/anchor.pyz uninstall\n"
+        == "anchor: uninstall: requires root: sudo /usr/local/bin/anchor.pyz uninstall\n"
     )
     failed = machine.run("anchor.pyz", "install", "--id=node2")
     assert "failed to start and will keep retrying: " in failed.stderr
     assert "node1" in failed.stderr  # the owner of the data
-    run_checked(machine, "anchor.pyz", "install", "--id=node1")
+    run(machine, "anchor.pyz", "install", "--id=node1")
 
-    warned = run_checked(
-        machine, "journalctl", "--unit=anchor", "--priority=warning", "--output=cat"
-    )
-    everything = run_checked(machine, "journalctl", "--unit=anchor", "--output=cat")
+    warned = run(machine, "journalctl", "--unit=anchor", "--priority=warning", "--output=cat")
+    everything = run(machine, "journalctl", "--unit=anchor", "--output=cat")
     assert "became leader" in everything
     assert "became leader" not in warned
 
-    assert DATA in run_checked(machine, "anchor.pyz", "uninstall")
+    assert DATA in run(machine, "anchor.pyz", "uninstall")
     assert machine.run("systemctl", "cat", "anchor").returncode != 0
     assert machine.run("id", "anchor").returncode != 0
-    assert run_checked(machine, "stat", "--format=%U", DATA).strip() == "root"
-    run_checked(machine, PYTHON, pyz, "install", "--id", "node1")
-    run_checked(machine, "anchor.pyz", "ready", "--wait=60")
-    assert run_checked(machine, "anchor.pyz", "get", "k") == "kept"
+    assert run(machine, "stat", "--format=%U", DATA).strip() == "root"
+    run(machine, PYTHON, pyz, "install", "--id", "node1")
+    run(machine, "anchor.pyz", "ready", "--wait=60")
+    assert run(machine, "anchor.pyz", "get", "k") == "kept"
 
 
 def test_install_ignores_ports_held_by_its_own_starting_service(
@@ -117,76 +113,65 @@ def test_install_ignores_ports_held_by_its_own_starting_service(
 ) -> None:
     """A starting service holds its ports, and so does one in a restart loop."""
     drop_in = "/run/systemd/system/anchor.service.d"
-    run_checked(machine, PYTHON, pyz, "install", "--id=node1")
-    run_checked(machine, "systemctl", "stop", "anchor")
-    run_checked(machine, "mkdir", drop_in)
-    run_checked(
-        machine, "sh", "-c", f"printf '[Service]\\nExecStartPost=sleep 900\\n' >{drop_in}/a.conf"
-    )
-    run_checked(machine, "systemctl", "daemon-reload")
-    run_checked(machine, "systemctl", "start", "--no-block", "anchor")
-    eventually("it has its ports", lambda: service_property(machine, "SubState") == "start-post")
-    run_checked(machine, "rm", "-r", drop_in)
-    assert "started anchor.service" in run_checked(machine, "anchor.pyz", "install")
-    assert service_property(machine, "ActiveState") == "active"
+    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, "systemctl", "stop", "anchor")
+    run(machine, "mkdir", drop_in)
+    run(machine, "sh", "-c", f"printf '[Service]\\nExecStartPost=sleep 900\\n' >{drop_in}/a.conf")
+    run(machine, "systemctl", "daemon-reload")
+    run(machine, "systemctl", "start", "--no-block", "anchor")
+    eventually("it has its ports", lambda: unit_value(machine, "SubState") == "start-post")
+    run(machine, "rm", "-r", drop_in)
+    assert "started anchor.service" in run(machine, "anchor.pyz", "install")
+    assert unit_value(machine, "ActiveState") == "active"
 
 
 def test_the_watchdog_restarts_a_hung_node(machine: Machine, pyz: Path) -> None:
     """The parent process stays healthy meanwhile. Also checks that the keys are private."""
-    run_checked(
-        machine, PYTHON, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost"
-    )
-    run_checked(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/certificates/node1")
-    keys = run_checked(machine, "find", "/etc/anchor/secure", "-perm", "600", "-user", "anchor")
+    run(machine, PYTHON, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost")
+    run(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/certificates/node1")
+    keys = run(machine, "find", "/etc/anchor/secure", "-perm", "600", "-user", "anchor")
     assert sorted(keys.split()) == [
         f"/etc/anchor/secure/{name}" for name in ("admin.hash", "node.crt", "node.key")
     ]
-    main = service_property(machine, "MainPID")
-    run_checked(machine, "anchor.pyz", "secure", "renew", "/srv/certificates")
-    output = run_checked(machine, "anchor.pyz", "install", "--secure=/srv/certificates/node1")
+    main = unit_value(machine, "MainPID")
+    run(machine, "anchor.pyz", "secure", "renew", "/srv/certificates")
+    output = run(machine, "anchor.pyz", "install", "--secure=/srv/certificates/node1")
     assert output.startswith("copied the certificates to /etc/anchor/secure\n\n")
-    assert (
-        service_property(machine, "MainPID") == main
-    )  # certificates are reloaded without a restart
+    assert unit_value(machine, "MainPID") == main  # reloaded without a restart
 
-    run_checked(machine, "mkdir", "/run/systemd/system/anchor.service.d")
+    run(machine, "mkdir", "/run/systemd/system/anchor.service.d")
     short_watchdog = (
         "printf '[Service]\\nWatchdogSec=3\\n' >/run/systemd/system/anchor.service.d/a.conf"
     )
-    run_checked(machine, "sh", "-c", short_watchdog)
-    run_checked(machine, "systemctl", "daemon-reload")
-    run_checked(machine, "systemctl", "restart", "anchor")
-    main = service_property(machine, "MainPID")
-    (child,) = run_checked(machine, "cat", f"/proc/{main}/task/{main}/children").split()
-    run_checked(machine, "kill", "-STOP", child)
-    eventually("it runs again", lambda: service_property(machine, "NRestarts") != "0")
-    run_checked(machine, "rm", "-r", "/run/systemd/system/anchor.service.d")
-    run_checked(machine, "systemctl", "daemon-reload")
-    run_checked(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
+    run(machine, "sh", "-c", short_watchdog)
+    run(machine, "systemctl", "daemon-reload")
+    run(machine, "systemctl", "restart", "anchor")
+    main = unit_value(machine, "MainPID")
+    (child,) = run(machine, "cat", f"/proc/{main}/task/{main}/children").split()
+    run(machine, "kill", "-STOP", child)
+    eventually("it runs again", lambda: unit_value(machine, "NRestarts") != "0")
+    run(machine, "rm", "-r", "/run/systemd/system/anchor.service.d")
+    run(machine, "systemctl", "daemon-reload")
+    run(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
 
 
 def test_install_migrates_a_dynamic_user_service(machine: Machine, pyz: Path) -> None:
     """The earlier example unit used DynamicUser, for which systemd stores data elsewhere."""
-    run_checked(machine, "install", pyz, "/usr/local/bin/anchor.pyz")
+    run(machine, "install", pyz, "/usr/local/bin/anchor.pyz")
     write = 'printf "$0" >/etc/systemd/system/anchor.service'
-    run_checked(machine, "sh", "-c", write, OLD_UNIT)
-    run_checked(machine, "systemctl", "enable", "--now", "anchor")
-    run_checked(machine, "anchor.pyz", "ready", "--wait=60")
-    run_checked(machine, "anchor.pyz", "put", "k", "kept")
-    run_checked(machine, "anchor.pyz", "install", "--id=node1")
-    run_checked(machine, "anchor.pyz", "ready", "--wait=60")
-    assert run_checked(machine, "anchor.pyz", "get", "k") == "kept"
-    assert (
-        run_checked(machine, "stat", "--format=%U %F", "/var/lib/anchor").strip()
-        == "anchor directory"
-    )
+    run(machine, "sh", "-c", write, OLD_UNIT)
+    run(machine, "systemctl", "enable", "--now", "anchor")
+    run(machine, "anchor.pyz", "ready", "--wait=60")
+    run(machine, "anchor.pyz", "put", "k", "kept")
+    run(machine, "anchor.pyz", "install", "--id=node1")
+    run(machine, "anchor.pyz", "ready", "--wait=60")
+    assert run(machine, "anchor.pyz", "get", "k") == "kept"
+    assert run(machine, "stat", "--format=%U %F", "/var/lib/anchor").strip() == "anchor directory"
 
-    run_checked(machine, "anchor.pyz", "install", "--replace", "--peers=localhost:1")
-    environment = run_checked(
-        machine, "cat", f"/proc/{service_property(machine, 'MainPID')}/environ"
-    )
+    run(machine, "anchor.pyz", "install", "--replace", "--peers=localhost:1")
+    environment = run(machine, "cat", f"/proc/{unit_value(machine, 'MainPID')}/environ")
     assert "\0ANCHOR_REPLACE=yes\0" in environment
-    run_checked(machine, "systemctl", "restart", "anchor")  # as after a reboot
-    assert "ANCHOR_REPLACE" not in run_checked(
-        machine, "cat", f"/proc/{service_property(machine, 'MainPID')}/environ"
+    run(machine, "systemctl", "restart", "anchor")  # as after a reboot
+    assert "ANCHOR_REPLACE" not in run(
+        machine, "cat", f"/proc/{unit_value(machine, 'MainPID')}/environ"
     )

@@ -10,6 +10,7 @@ from base64 import b64encode
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+from tests.cluster.processes import eventually
 from tests.released.transcripts import Step
 
 if TYPE_CHECKING:
@@ -62,6 +63,8 @@ def write_history(routes: RouteRecorder, node: NodeProcess) -> str:
 
 def read_history(routes: RouteRecorder, node: NodeProcess, token: str) -> None:
     """Read back what :func:`write_history` stored, without changing anything."""
+    # A node that has just started leads before it reports that it has caught up.
+    eventually("the node is ready", lambda: node.request("GET", "/readyz")[0] == 200)
     for target in (
         "/kv/h/a?revision=2", "/kv/h/a?revision=3", "/kv/h/a?revision=999", "/kv/h/c",
         "/kv?prefix=h/&revision=5", "/kv/t/a?wait=1m&since=3",
