@@ -41,7 +41,7 @@ def test_an_unwritable_output_is_rejected_before_building(
     (tmp_path / "file").touch()
     for output in (tmp_path, tmp_path / "file" / "a.pyz", tmp_path / "nowhere" / "a.pyz"):
         assert build_zipapp.main(["--output", str(output)]) == 1
-        message = f"build_zipapp.py: cannot write {output}: give another --output\n"
+        message = f"build_zipapp.py: cannot write {output}: choose another --output\n"
         assert capsys.readouterr() == ("", message)
 
 

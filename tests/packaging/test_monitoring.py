@@ -8,17 +8,11 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from falcon.testing import TestClient
-from prometheus_client.parser import text_string_to_metric_families
+from prometheus_client import ProcessCollector
 
-from anchor.api.app import create_app
-from anchor.api.auth.certificate_monitor import CertificateMonitor
-from anchor.security.credentials import Credentials
-from tests.api.fakes import FakeStore
-from tests.node.monitoring.fake_node import FakeNode
+from anchor.node.monitoring.catalog import SECTIONS
 from tests.packaging.conftest import ROOT
 from tests.prometheus import promtool
-from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -55,20 +49,16 @@ def dashboard_queries() -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def series(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
-    """The names of all series that a leader with TLS exports."""
-    node, store = FakeNode(), FakeStore()
-    files = files_in(create_pki(tmp_path_factory.mktemp("secure"), "n1") / "n1")
-    certificate = CertificateMonitor(Credentials(files, "n1"), store.events)
-    metrics = [*node.metrics(), *certificate.metrics()]
-    store.metrics = lambda: metrics  # type: ignore[method-assign]  # use a real node's metrics
-    text = TestClient(create_app(store)).simulate_get("/metrics", headers={"Host": "h"}).text
-    suffixes = {"counter": ["_total"], "histogram": ["_bucket", "_count", "_sum"]}
-    return {
-        family.name + suffix
-        for family in text_string_to_metric_families(text)
-        for suffix in suffixes.get(family.type, [""])
+def series() -> set[str]:
+    """The names of all series that a node can export."""
+    names = {
+        metric.name + suffix
+        for metrics in SECTIONS.values()
+        for metric in metrics
+        for suffix in (("_bucket", "_count", "_sum") if metric.kind == "histogram" else ("",))
     }
+    process_families = ProcessCollector(registry=None).collect()
+    return names | {sample.name for family in process_families for sample in family.samples}
 
 
 @pytest.mark.parametrize("example", ["alerts.yml", "grafana-dashboard.json"])

@@ -118,7 +118,8 @@ def replace(node: NodeProcess, sources: Path | None) -> None:
     node._flags = (*FLAGS, "--replace")
     node.start()
     node._flags = FLAGS
-    eventually("it has got a snapshot", lambda: "has the state as of" in node.log_path.read_text())
+    message = "has the state as of" if sources else "installed a snapshot from"
+    eventually("the node has installed a snapshot", lambda: message in node.log_path.read_text())
 
 
 def protocols(cluster: Cluster) -> set[int]:

@@ -77,7 +77,7 @@ JOBS = {
     "moments": _etcd_comparison("--runs 3 --cases none --moments"),
     "etcd-puts": _etcd_comparison("--runs 4 --cases put:1,put:64,put:256,grant:64"),
     "etcd-ranges": _etcd_comparison("--runs 4 --cases range:1,range:64,range:256,watch:16"),
-    "fronts": Job("tests.benchmarks.frontends"),
+    "frontends": Job("tests.benchmarks.frontends"),
     "far-writes": _wan("write"),
     "far-reads": _wan("read"),
     **{f"growth-{name}": _growth(name) for name in ROWS},

@@ -85,7 +85,7 @@ def frontend_cpu(results: Mapping[str, Result]) -> str:
 
 
 def _throughputs(results: Mapping[str, Result]) -> Iterator[tuple[str, list[Throughput]]]:
-    for case, nodes in results["fronts"].data.items():
+    for case, nodes in results["frontends"].data.items():
         yield case, [Throughput(*each) for each in nodes]
 
 
