@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 import falcon
 
 from anchor.api.admin.backup import BackupResource
+from anchor.api.admin.compaction import CompactResource
 from anchor.api.admin.events import EventsResource
 from anchor.api.admin.health import (
     EtcdHealthResource,
@@ -22,13 +22,11 @@ from anchor.api.admin.health import (
 )
 from anchor.api.admin.index import IndexResource
 from anchor.api.admin.membership import (
-    AddMember,
-    MembershipChange,
-    PromoteMember,
-    RemoveMember,
-    ReplaceMembers,
-    TransferLeadership,
-    describe_leader,
+    JoinResource,
+    LeaderResource,
+    MembersResource,
+    PromoteResource,
+    RemoveResource,
 )
 from anchor.api.admin.metrics import MetricsResource
 from anchor.api.admin.users import TokenResource, UserResource, UsersResource, UserTokensResource
@@ -57,7 +55,7 @@ from anchor.api.kv.collection import KeysResource
 from anchor.api.kv.locks import LocksResource
 from anchor.api.kv.queries import KeyQueries
 from anchor.api.kv.single_key import METHODS, SingleKeyHandler, value_too_large
-from anchor.api.kv.transactions import CompactResource, TransactionResource
+from anchor.api.kv.transactions import TransactionResource
 from anchor.api.kv.watch import WatchResource
 from anchor.api.limits import Limits
 from anchor.api.net.request_counters import RequestCounters
@@ -121,16 +119,11 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     events = EventsResource(store)
     app.add_route("/events", events)
     app.add_route("/metrics", MetricsResource(store, counters, events.subscribers, audit.denials))
-    membership = store.membership
-    app.add_route("/join", MembershipChangeResource(AddMember(membership, limits), limits))
-    app.add_route("/remove", MembershipChangeResource(RemoveMember(membership, limits), limits))
-    replacement = ReplaceMembers(membership, limits)
-    app.add_route("/members", MembershipResource(membership.members, replacement, limits))
-    app.add_route(
-        "/members/{member_id}/promote", PromoteResource(PromoteMember(membership, limits), limits)
-    )
-    transfer = TransferLeadership(membership, limits)
-    app.add_route("/leader", MembershipResource(partial(describe_leader, store), transfer, limits))
+    app.add_route("/join", JoinResource(store, limits))
+    app.add_route("/remove", RemoveResource(store, limits))
+    app.add_route("/members", MembersResource(store, limits))
+    app.add_route("/members/{member_id}/promote", PromoteResource(store, limits))
+    app.add_route("/leader", LeaderResource(store, limits))
     app.add_route("/snapshot", BackupResource(store, limits))
     sessions = Sessions(store, limits)
     app.add_route("/sessions", SessionsResource(sessions, limits))
@@ -366,41 +359,6 @@ class KeyResource:
             lambda: read_request_body(req, value_too_large(self._limit), self._limit),
         )
         send(response, resp)
-
-
-class MembershipChangeResource:
-    """``/join`` and ``/remove``: responds once the change has taken effect."""
-
-    def __init__(self, change: MembershipChange, limits: Limits) -> None:
-        self._change = change
-        self._limit = limits.max_json_bytes
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        send(self._change(read_json_body(req, self._limit)), resp)
-
-
-class MembershipResource(MembershipChangeResource):
-    """``/members`` and ``/leader``: ``GET`` shows them, ``POST`` changes them."""
-
-    def __init__(
-        self, view: Callable[[], Mapping[str, object]], change: MembershipChange, limits: Limits
-    ) -> None:
-        super().__init__(change, limits)
-        self._view = view
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        send(json_response(self._view()), resp)
-
-
-class PromoteResource:
-    """``/members/{member_id}/promote``."""
-
-    def __init__(self, promotion: PromoteMember, limits: Limits) -> None:
-        self._promotion = promotion
-        self._limit = limits.max_json_bytes
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response, member_id: str) -> None:
-        send(self._promotion(member_id, read_json_body(req, self._limit)), resp)
 
 
 class SessionsResource:

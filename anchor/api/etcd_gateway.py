@@ -13,6 +13,7 @@ from contextlib import closing
 from itertools import chain
 from typing import TYPE_CHECKING
 
+from gevent import GreenletExit
 from gevent.event import Event
 
 from anchor.api.auth.authorizer import denial_to_etcd_error
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 
     import falcon
 
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
     from anchor.api.net.watch_limit import WatchLimit
     from anchor.etcd.gateway import AnyMessage
     from anchor.etcd.methods import Service
@@ -253,8 +254,8 @@ class WatchStream:
             handler(requests, self._send, as_json=True)
         except EtcdError as error:
             self._error = error
-        except OSError:
-            pass  # the client has disconnected
+        except (OSError, GreenletExit):
+            pass  # the client has disconnected; a stored GreenletExit would form a reference cycle
         except Exception as error:  # noqa: BLE001 - the client gets an error
             _log.error("a watch failed unexpectedly: %r", error, exc_info=error)
             self._error = EtcdError(Code.INTERNAL, "internal error; see the node's log")

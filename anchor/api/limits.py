@@ -20,7 +20,6 @@ class Limits:
     # Generous, so that a body nested 100,000 deep gets an error about nesting rather than size.
     max_json_bytes: int = 1 << 20
     max_head_bytes: int = 64 << 10
-    max_header_fields: int = 100
     max_connections: int = 20_000
     # Per cluster. Above it, the least recently used session is evicted.
     max_sessions: int = 10_000

@@ -166,9 +166,9 @@ def _with_authorization(node: Node, settings: Settings, credentials: Credentials
     """Wrap the node in an authorizing store, and start the background tasks that it needs."""
     import gevent
 
+    from anchor.api.auth.access_reconciler import AccessReconciler
     from anchor.api.auth.authorized_store import with_authorization
     from anchor.api.auth.certificate_monitor import CertificateMonitor
-    from anchor.api.auth.user_admin import AccessReconciler
     from anchor.security.access_policy import Policy
 
     policy = Policy(settings.is_permissive)

@@ -1,111 +1,102 @@
 """Handlers for membership changes and leadership transfer.
 
-Each handler parses a JSON body, waits for the change, and raises Problem or NodeError on failure.
+Each POST parses a JSON body, waits for the change, and raises Problem or NodeError on failure.
 """
 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Protocol
+from functools import partial
+from typing import TYPE_CHECKING
 
 from anchor.api.http.body import check_object, parse_json, parse_object
-from anchor.api.http.responses import Response, bad_request, json_response, ok
+from anchor.api.http.responses import bad_request, json_response, ok, send
+from anchor.api.http.wsgi import read_json_body
 from anchor.replica.errors import WrongCluster
 from anchor.transport import TargetMember
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Membership, Store
+    from anchor.api.store import Store
 
 _MEMBER_FIELDS = {"id": str, "addr": str, "http_addr": str, "voter": bool}
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _ADDRESS = re.compile(r"(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.%]{2,64}\]):([0-9]{1,5})")
 
 
-class MembershipChange(Protocol):
-    """A handler that takes a request body."""
-
-    def __call__(self, body: bytes) -> Response:
-        """Apply the change that the body describes."""
-
-
-class _Handler:
-    def __init__(self, membership: Membership, limits: Limits) -> None:
-        self._membership = membership
+class _Resource:
+    def __init__(self, store: Store, limits: Limits) -> None:
+        self._store = store
+        self._membership = store.membership
         self._timeout = limits.membership_timeout
+        self._read_body = partial(read_json_body, limit=limits.max_json_bytes)
 
 
-class AddMember(_Handler):
-    """Adds a node to the cluster."""
+class JoinResource(_Resource):
+    """``/join``: adds a node to the cluster."""
 
-    def __call__(self, body: bytes) -> Response:
-        member = _parse_member(parse_object(body, _MEMBER_FIELDS))
+    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
+        member = _parse_member(parse_object(self._read_body(req), _MEMBER_FIELDS))
+        addresses = member.address, member.http_address
         self._membership.add_member(
-            member.id,
-            member.address,
-            member.http_address,
-            voter=member.voter,
-            timeout_seconds=self._timeout,
+            member.id, *addresses, voter=member.voter, timeout_seconds=self._timeout
         )
-        return ok()
+        send(ok(), resp)
 
 
-class RemoveMember(_Handler):
-    """Removes a member."""
+class RemoveResource(_Resource):
+    """``/remove``: removes a member."""
 
-    def __call__(self, body: bytes) -> Response:
-        fields = parse_object(body, {"id": str})
+    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
+        fields = parse_object(self._read_body(req), {"id": str})
         self._membership.remove_member(_parse_member_id(fields), self._timeout)
-        return ok()
+        send(ok(), resp)
 
 
-class ReplaceMembers(_Handler):
-    """Replaces the member list with ``[{…}, …]`` or ``{"members": […], "force": …}``."""
+class MembersResource(_Resource):
+    """``/members``."""
 
-    def __call__(self, body: bytes) -> Response:
-        parsed = parse_json(body)
+    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
+        send(json_response(self._membership.members()), resp)
+
+    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
+        """Replace the member list with ``[{…}, …]`` or ``{"members": […], "force": …}``."""
+        parsed = parse_json(self._read_body(req))
         if isinstance(parsed, list):
             parsed = {"members": parsed}
         fields = check_object(parsed, {"members": list, "force": bool}, "the body")
-        members = fields.get("members")
+        members, force = fields.get("members"), bool(fields.get("force"))
         targets = _parse_members(members if isinstance(members, list) else [])
-        self._membership.replace_members(
-            targets,
-            force=bool(fields.get("force", False)),
-            timeout_seconds=self._timeout,
-        )
-        return ok()
+        self._membership.replace_members(targets, force=force, timeout_seconds=self._timeout)
+        send(ok(), resp)
 
 
-class PromoteMember(_Handler):
-    """Promotes a learner to a voter."""
+class PromoteResource(_Resource):
+    """``/members/{member_id}/promote``: makes a learner a voter. The body is empty or ``{}``."""
 
-    def __call__(self, member_id: str, body: bytes) -> Response:
-        """Promote the member. The body must be empty or ``{}``."""
-        if body:
-            parse_object(body, {})
+    def on_post(self, req: falcon.Request, resp: falcon.Response, member_id: str) -> None:
+        parse_object(self._read_body(req) or b"{}", {})
         self._membership.promote(_parse_member_id({"id": member_id}), self._timeout)
-        return ok()
+        send(ok(), resp)
 
 
-class TransferLeadership(_Handler):
-    """Transfers leadership to another member."""
+class LeaderResource(_Resource):
+    """``/leader``."""
 
-    def __call__(self, body: bytes) -> Response:
+    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
+        """Describe the leader; raises NodeError if there is none or this is the wrong cluster."""
+        if reason := self._store.status().get("wrong_cluster"):
+            raise WrongCluster(str(reason))
+        send(json_response(self._membership.leader()), resp)
+
+    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Transfer leadership and return the new leader."""
-        fields = parse_object(body, {"id": str}) if body else {}
+        fields = parse_object(self._read_body(req) or b"{}", {"id": str})
         member_id = _parse_member_id(fields) if fields else ""
         self._membership.transfer_leadership(member_id, self._timeout)
-        return json_response(self._membership.leader())
-
-
-def describe_leader(store: Store) -> Mapping[str, object]:
-    """Describe the leader; raises NodeError if there is none or this is the wrong cluster."""
-    if reason := store.status().get("wrong_cluster"):
-        raise WrongCluster(str(reason))
-    return store.membership.leader()
+        send(json_response(self._membership.leader()), resp)
 
 
 def _parse_members(items: list[object]) -> list[TargetMember]:

@@ -1,7 +1,7 @@
 """A store wrapper that authorizes every call, whichever API it came through.
 
 It sits between all handlers and the node, so no handler can bypass it. The caller is
-:data:`anchor.security.access_policy.current`.
+:data:`anchor.security.access_policy.current_caller`.
 
 - A read is authorized before it waits for the latest state, and again afterwards if permissions
   changed in the meantime.
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from gevent import get_hub, spawn_raw
 
-from anchor.api.auth.authorized_watches import AuthorizedWatches
+from anchor.api.auth.authorized_watches import AuthorizedWatches, delegate
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.ownership import SessionOwnership, failed_on_missing_session
 from anchor.api.auth.user_admin import UserAdmin, member_ids
@@ -55,23 +55,21 @@ if TYPE_CHECKING:
 
     from anchor.api.auth.certificate_monitor import CertificateMonitor
     from anchor.api.auth.ownership import RequestCheck
-    from anchor.api.store import Backup, Entries, Membership, Store
+    from anchor.api.store import Backup, Entries, Store
     from anchor.etcd.store import Watches
     from anchor.fsm import (
-        Expiry,
         KeyRange,
         KeyValue,
         ListQuery,
         SessionInfo,
     )
     from anchor.node.consistency import Consistency
-    from anchor.node.events import Events
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.listing import KeyPage, LockPage
     from anchor.node.requests.request import OnDone, Request
-    from anchor.security.access_policy import AccessRecords, Policy
+    from anchor.security.access_policy import Policy
 
     _T = TypeVar("_T")
 
@@ -346,9 +344,6 @@ class AuthorizedStore(BlockingCalls):
 
     # ----------------------------------------------------------------- sessions, watches
 
-    def session(self, number: int) -> SessionInfo | None:
-        return self._store.session(number)
-
     def sessions(self) -> list[SessionInfo]:
         return [item for item in self._store.sessions() if self._ownership.is_visible(item)]
 
@@ -363,23 +358,10 @@ class AuthorizedStore(BlockingCalls):
     def watches(self) -> Watches:
         return self._authorized_watches
 
-    @property
-    def access_records(self) -> AccessRecords:
-        return self._store.access_records
-
-    @property
-    def access_change_callbacks(self) -> list[Callable[[], None]]:
-        return self._store.access_change_callbacks
-
     # ----------------------------------------------------------------- authorized per route
 
-    @property
-    def membership(self) -> Membership:
-        return self._store.membership
-
-    @property
-    def events(self) -> Events:
-        return self._store.events
+    membership = delegate("_store")
+    events = delegate("_store")
 
     def status(self) -> Mapping[str, object]:
         extra = {} if self._certificate is None else self._certificate.status()
@@ -399,53 +381,21 @@ class AuthorizedStore(BlockingCalls):
         extra = () if self._certificate is None else self._certificate.metrics()
         return [*self._store.metrics(), *extra]
 
-    def stop(self, grace_seconds: float) -> None:
-        self._store.stop(grace_seconds)
-
     # ----------------------------------------------------------------- unrestricted
 
-    @property
-    def member_id(self) -> str:
-        return self._store.member_id
-
-    @property
-    def cluster_id(self) -> str:
-        return self._store.cluster_id
-
-    @property
-    def leader_id(self) -> str | None:
-        return self._store.leader_id
-
-    @property
-    def term(self) -> int:
-        return self._store.term
-
-    @property
-    def applied_index(self) -> int:
-        return self._store.applied_index
-
-    @property
-    def revision(self) -> int:
-        return self._store.revision
-
-    @property
-    def compacted(self) -> int:
-        return self._store.compacted
-
-    @property
-    def supports_history(self) -> bool:
-        return self._store.supports_history
-
-    @property
-    def supports_sessions(self) -> bool:
-        return self._store.supports_sessions
-
-    @property
-    def election_timeout_seconds(self) -> float:
-        return self._store.election_timeout_seconds
-
-    def can_read(self, revision: int) -> bool:
-        return self._store.can_read(revision)
-
-    def seconds_left(self, expiry: Expiry) -> float:
-        return self._store.seconds_left(expiry)
+    session = delegate("_store")
+    access_records = delegate("_store")
+    access_change_callbacks = delegate("_store")
+    stop = delegate("_store")
+    member_id = delegate("_store")
+    cluster_id = delegate("_store")
+    leader_id = delegate("_store")
+    term = delegate("_store")
+    applied_index = delegate("_store")
+    revision = delegate("_store")
+    compacted = delegate("_store")
+    supports_history = delegate("_store")
+    supports_sessions = delegate("_store")
+    election_timeout_seconds = delegate("_store")
+    can_read = delegate("_store")
+    seconds_left = delegate("_store")

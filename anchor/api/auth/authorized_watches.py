@@ -23,9 +23,17 @@ if TYPE_CHECKING:
     from anchor.security.access_policy import Caller
 
 
-def delegate(path: str) -> Any:  # noqa: ANN401 - the type of the wrapped attribute
-    """Return a property that exposes an attribute of the wrapped object without any check."""
-    return property(attrgetter(path))
+class _Delegate:
+    def __init__(self, target: str) -> None:
+        self._target = target
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        setattr(owner, name, property(attrgetter(f"{self._target}.{name}")))
+
+
+def delegate(target: str) -> Any:  # noqa: ANN401 - the type of the wrapped attribute
+    """Declare a property that returns the same-named attribute of ``target``, unchecked."""
+    return _Delegate(target)
 
 
 class AuthorizedWatches:
@@ -33,15 +41,15 @@ class AuthorizedWatches:
 
     checks_permissions = True
 
-    revision = delegate("_watches.revision")
-    is_delivering = delegate("_watches.is_delivering")
-    dispatch = delegate("_watches.dispatch")
-    check = delegate("_watches.check")
-    has_changes_after = delegate("_watches.has_changes_after")
-    call_at = delegate("_watches.call_at")
-    cancel_call = delegate("_watches.cancel_call")
-    cancel_one = delegate("_watches.cancel_one")
-    cancel_all = delegate("_watches.cancel_all")
+    revision = delegate("_watches")
+    is_delivering = delegate("_watches")
+    dispatch = delegate("_watches")
+    check = delegate("_watches")
+    has_changes_after = delegate("_watches")
+    call_at = delegate("_watches")
+    cancel_call = delegate("_watches")
+    cancel_one = delegate("_watches")
+    cancel_all = delegate("_watches")
 
     def __init__(self, store: Store, authorizer: Authorizer) -> None:
         self._watches = store.watches

@@ -9,7 +9,7 @@ from anchor.api.frontend import balancing
 from anchor.api.http.fast_parser import GATEWAY_PREFIX
 from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.ipc.tls_relay import Relays
-from anchor.api.net.connections import NEVER, Connection
+from anchor.api.net.connection import NEVER, Connection
 from anchor.api.server.dispatch import Dispatcher
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.ipc.fd_passing import HandoffSocket, send_files
 from anchor.api.ipc.process_table import ORPHANED_STATUS
 from anchor.api.kv.single_key import SingleKeyHandler
-from anchor.api.net.connections import SWEEP_SECONDS
+from anchor.api.net.connection_context import SWEEP_SECONDS
 from anchor.api.net.request_counters import RequestCounters
 from anchor.api.net.shared_counters import SharedConnections
 from anchor.api.server.context import ServerContext

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.net.connections import SWEEP_SECONDS
+from anchor.api.net.connection_context import SWEEP_SECONDS
 from anchor.api.net.shared_counters import SharedConnections
 from anchor.api.server.worker import NodeWorker
 from anchor.system import aligned_timers

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from anchor.api.http.body import read_body
 from anchor.api.http.key_json import wants_json
 from anchor.api.http.request_headers import CONDITION_HEADER_NAMES, ConditionHeaders, RequestHeaders
-from anchor.api.http.responses import Problem
+from anchor.api.http.responses import Problem, bad_request
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -52,3 +52,9 @@ def read_json_body(req: falcon.Request, limit: int) -> bytes:
     too_large = Problem(413, "body_too_large", f"the body may have at most {limit} bytes")
     body = req.env[JSON_BODY] = read_request_body(req, too_large, limit)
     return body
+
+
+def reject_query(req: falcon.Request) -> None:
+    """Raise Problem if there is a query string, because ignoring it would mislead the client."""
+    if req.env["QUERY_STRING"]:
+        raise bad_request("this path takes no parameters; nothing was done")

@@ -17,7 +17,7 @@ from gevent.lock import BoundedSemaphore
 from gevent.socket import wait_write
 
 if TYPE_CHECKING:
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
 
 _INLINE_BYTES = 32 << 10
 _MESSAGE_BYTES = 64 << 10

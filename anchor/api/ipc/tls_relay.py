@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.net.connections import NEVER
+from anchor.api.net.connection import NEVER
 from anchor.api.net.grpc_socket import enable_tcp_keepalive
 
 if TYPE_CHECKING:
     from anchor.api.ipc.fd_passing import HandoffSocket
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
 
 _CHUNK_BYTES = 64 << 10
 

@@ -6,18 +6,16 @@ import json
 import re
 from functools import partial
 from typing import TYPE_CHECKING
-from urllib.parse import unquote_to_bytes
 
 from anchor.api.http.key_json import bytes_to_text
-from anchor.api.http.key_path import BAD_ESCAPE
-from anchor.api.http.query import parse_revision
+from anchor.api.http.query import parse_query, parse_revision
 from anchor.api.http.responses import Response, bad_request
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.kv.ttl import describe_current_expiry, describe_expiry
 from anchor.fsm import ListedKey, ListQuery
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
     from anchor.api.limits import Limits
     from anchor.api.store import Store
@@ -95,20 +93,3 @@ def parse_limit(parameters: dict[str, bytes]) -> int:
     if not _LIMIT.fullmatch(text) or int(text) > MAX_PAGE_SIZE:
         raise bad_request(f"limit is not a whole number from 1 to {MAX_PAGE_SIZE}")
     return int(text)
-
-
-def parse_query(query: bytes, known: Sequence[str]) -> dict[str, bytes]:
-    """Parse a form-encoded query, in which a plus is a space; raises Problem."""
-    parameters: dict[str, bytes] = {}
-    for field in filter(None, query.split(b"&")):
-        encoded_name, _, value = field.partition(b"=")
-        name = encoded_name.decode("latin-1")
-        if name not in known:
-            detail = f"there is no parameter {name[:40]!r}; there are {', '.join(known)}"
-            raise bad_request(f"{detail}; a ? in a key is written %3F")
-        if name in parameters:
-            raise bad_request(f"the parameter {name} appears twice")
-        if BAD_ESCAPE.search(value):
-            raise bad_request(f"a % in {name} is not followed by two hexadecimal digits")
-        parameters[name] = unquote_to_bytes(value.replace(b"+", b" "))
-    return parameters

@@ -11,10 +11,10 @@ from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.http.etags import parse_read_conditions
 from anchor.api.http.key_json import encode_key_json
 from anchor.api.http.key_path import parse_key
+from anchor.api.http.query import parse_query
 from anchor.api.http.request_headers import make_named_tuple
 from anchor.api.http.responses import Problem, Response, bad_request, method_not_allowed, not_found
 from anchor.api.http.revision_header import require_revisions, revision_header
-from anchor.api.kv.listing import parse_query
 from anchor.api.kv.preconditions import (
     REPLAYED_HEADER,
     parse_write_conditions,

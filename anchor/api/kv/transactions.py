@@ -1,11 +1,11 @@
-"""``POST /txn``, ``POST /compact`` and ``DELETE /kv?prefix=``."""
+"""``POST /txn`` and ``DELETE /kv?prefix=``."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from anchor.api.auth.authorized_store import AuthorizedStore
-from anchor.api.http.body import parse_json, parse_object
+from anchor.api.http.body import parse_json
 from anchor.api.http.key_json import bytes_field, bytes_to_text
 from anchor.api.http.responses import (
     Problem,
@@ -16,7 +16,7 @@ from anchor.api.http.responses import (
     send,
 )
 from anchor.api.http.revision_header import require_revisions, revision_header
-from anchor.api.http.wsgi import read_json_body, read_request_body, request_headers
+from anchor.api.http.wsgi import read_request_body, reject_query, request_headers
 from anchor.api.kv.preconditions import REPLAYED_HEADER, parse_write_conditions, result_to_problem
 from anchor.api.kv.transaction_gets import LargeGet, get_result, stream_results
 from anchor.api.kv.transaction_parser import TransactionParser
@@ -24,7 +24,6 @@ from anchor.api.kv.ttl import attach_error
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
     AbortReason,
-    Compact,
     DeleteRange,
     IdempotencyKey,
     Put,
@@ -111,37 +110,6 @@ class PrefixDeleter:
             "next_encoding": next_key and next_key[1],
         }
         return _build_response(content, result)
-
-
-class CompactResource:
-    """``/compact``: discards the history before a revision."""
-
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._limits = limits
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Compact on all members; raises Problem or NodeError."""
-        reject_query(req)
-        fields = parse_object(read_json_body(req, self._limits.max_json_bytes), {"revision": float})
-        revision = fields.get("revision")
-        if not isinstance(revision, int) or revision < 1:
-            raise bad_request('the field "revision" is not a positive integer')
-        store, timeout = self._store, self._limits.request_timeout
-        require_revisions(store, timeout)
-        if revision > store.revision:
-            # This node may be behind. An empty compaction makes it catch up.
-            store.write(encode_command(Compact()), None, timeout)
-        if revision > store.revision:
-            raise FutureRevision(f"the newest revision is {store.revision}")
-        store.write(encode_command(Compact(revision)), None, timeout)
-        send(json_response({"oldest_revision": store.compacted}), resp)
-
-
-def reject_query(req: falcon.Request) -> None:
-    """Raise Problem if there is a query string, because ignoring it would mislead the client."""
-    if req.env["QUERY_STRING"]:
-        raise bad_request("this path takes no parameters; nothing was done")
 
 
 def transact(

@@ -7,10 +7,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from gevent import get_hub
 
-from anchor.api.http.query import parse_revision
+from anchor.api.http.query import parse_query, parse_revision
 from anchor.api.http.responses import bad_request
 from anchor.api.http.revision_header import require_revisions
-from anchor.api.kv.listing import parse_query
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.net.streaming import StreamHandoff
 from anchor.fsm import KEY_PREFIX
@@ -23,7 +22,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
     from anchor.api.net.watch_limit import WatchLimit
     from anchor.api.store import Store
 

@@ -12,7 +12,7 @@ from anchor.api.http.body import check_length
 from anchor.api.http.key_path import KEY_PREFIX
 from anchor.api.http.responses import Problem, bad_idempotency_key, bad_request
 from anchor.api.net.chunked import ChunkedBody
-from anchor.api.net.connections import NEVER
+from anchor.api.net.connection import NEVER
 from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from gunicorn.http.message import Request
 
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
     from anchor.api.net.streaming import ResponseStreamer
 
 _DISCARD_BYTES = 64 << 10

@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from anchor.api.net.connections import NEVER
+from anchor.api.net.connection import NEVER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
 
 _log = logging.getLogger("anchor.api")
 

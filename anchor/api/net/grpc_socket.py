@@ -6,10 +6,10 @@ import socket
 from typing import TYPE_CHECKING
 
 from anchor.api.http.responses import Problem
-from anchor.api.net.connections import NEVER
+from anchor.api.net.connection import NEVER
 
 if TYPE_CHECKING:
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
 
 HTTP2_PREFIX = b"PRI *"  # RFC 9113 §3.4 and §11.6: no HTTP/1.1 request starts like this
 

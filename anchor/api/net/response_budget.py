@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.responses import Problem
 from anchor.api.http.wsgi import CONNECTION, RERUN
-from anchor.api.net.connections import NEVER, SMALL_BYTES
+from anchor.api.net.connection import NEVER, SMALL_BYTES
 from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     import falcon
 
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
 
 _CHUNK_BYTES = 32 << 10
 

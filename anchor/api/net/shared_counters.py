@@ -13,7 +13,7 @@ from anchor.api.net.connections import Connections
 
 if TYPE_CHECKING:
     from anchor.api.limits import Limits
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
 
 _STATUSES = 600  # one counter per HTTP status code
 _CELLS = _STATUSES + 7

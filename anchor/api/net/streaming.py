@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
 
 
 class ResponseStreamer(Protocol):

@@ -19,7 +19,7 @@ from anchor.security.names import user_in
 from anchor.security.tls import RECORD_BYTES
 
 if TYPE_CHECKING:
-    from anchor.api.net.connections import Connection
+    from anchor.api.net.connection import Connection
     from anchor.security.credentials import Credentials
 
 _log = logging.getLogger("anchor.api")

@@ -39,14 +39,7 @@ from anchor.api.http.responses import (
 )
 from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.net.chunked import ChunkedBody
-from anchor.api.net.connections import (
-    NEVER,
-    RECEIVE_BYTES,
-    SMALL_BYTES,
-    Connection,
-    Connections,
-    client_address,
-)
+from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection, client_address
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.request_counters import NO_ROUTE
 from anchor.api.net.response_budget import try_reserve
@@ -60,6 +53,7 @@ if TYPE_CHECKING:
 
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.kv.single_key import Encoder
+    from anchor.api.net.connections import Connections
     from anchor.api.server.context import ServerContext
     from anchor.etcd.grpc import GrpcServer
 

@@ -9,10 +9,7 @@ from gunicorn.http.parser import RequestParser
 
 from anchor.api.http.wsgi import CERT_USER, CONNECTION
 from anchor.api.net.body_limits import LimitedBody, ParserSource, parse_error_to_problem
-from anchor.api.net.connections import (
-    NEVER,
-    Connection,
-)
+from anchor.api.net.connection import NEVER, Connection
 from anchor.api.net.response_budget import charge_body
 from anchor.api.net.streaming import StreamHandoff, streaming_head
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.api.auth.user_admin import AccessReconciler
+from anchor.api.auth.access_reconciler import AccessReconciler
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.users import OPEN, USER, hash_token
 from tests.api.auth.secured_app import SecuredApp

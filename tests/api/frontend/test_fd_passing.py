@@ -10,7 +10,8 @@ from gevent import socket
 
 from anchor.api.ipc.fd_passing import HandoffSocket
 from anchor.api.limits import Limits
-from anchor.api.net.connections import Connection, Connections
+from anchor.api.net.connection import Connection
+from anchor.api.net.connections import Connections
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -5,7 +5,8 @@ from __future__ import annotations
 import socket
 
 from anchor.api.limits import Limits
-from anchor.api.net.connections import Connection, Connections
+from anchor.api.net.connection import Connection
+from anchor.api.net.connections import Connections
 
 
 def test_a_half_closed_connection_is_cancelled_only_if_others_wait() -> None:

@@ -13,14 +13,9 @@ from gevent import socket as green
 
 from anchor.api.http.responses import Problem
 from anchor.api.limits import Limits
-from anchor.api.net.connections import (
-    EXPIRY_BATCH_SIZE,
-    LINGER_SECONDS,
-    SWEEP_SECONDS,
-    Connection,
-    Connections,
-    RequestTimeout,
-)
+from anchor.api.net.connection import LINGER_SECONDS, Connection, RequestTimeout
+from anchor.api.net.connection_context import SWEEP_SECONDS
+from anchor.api.net.connections import EXPIRY_BATCH_SIZE, Connections
 
 
 @pytest.fixture

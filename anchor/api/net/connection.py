@@ -1,0 +1,443 @@
+"""One client connection: reads and sends with a deadline, on its greenlet or from the hub."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import select
+import socket
+import struct
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, cast
+
+import gevent
+from gevent import get_hub, getcurrent
+from gevent.hub import Waiter
+from gevent.monkey import get_original
+
+from anchor.api.http.responses import Problem
+from anchor.api.net.connection_context import SWEEP_SECONDS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from greenlet import greenlet
+
+    from anchor.api.http.responses import Response
+    from anchor.api.net.connection_context import ConnectionContext
+    from anchor.security.tls import TlsStream
+
+RECEIVE_BYTES = 64 << 10
+LINGER_SECONDS = 2.0
+LINGER_PAUSE_SECONDS = 0.005
+NEVER = math.inf
+SMALL_BYTES = 64 << 10  # Bodies and responses up to this size need no reservation.
+_READ = 1  # the event loop's flag for "readable"
+_PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Only Linux has it.
+_LINGER = struct.Struct("ii")  # struct linger: enabled, seconds
+
+
+client_address: ContextVar[str] = ContextVar("place", default="")
+"""The IP address of the client whose request is being served."""
+
+
+class RequestTimeout(Problem):
+    """The client did not send its request in time."""
+
+    def __init__(self, awaited: str) -> None:
+        super().__init__(408, "request_timeout", f"{awaited} did not arrive in time")
+
+
+class Connection:
+    """One client connection. ``serving`` is True from the start of a request to its response."""
+
+    __slots__ = (
+        "_background_send",
+        "_handler",
+        "_readable",
+        "_reader",
+        "_reset_on_close",
+        "_sleeper",
+        "_unsent",
+        "_woken",
+        "address",
+        "awaited",
+        "body_bytes",
+        "connections",
+        "deadline",
+        "expired",
+        "in_callback",
+        "is_tls",
+        "large_response",
+        "last_sent_at",
+        "raw",
+        "request_count",
+        "reserved_bytes",
+        "sending",
+        "serving",
+        "sock",
+        "swept_request_count",
+        "user",
+    )
+
+    def __init__(
+        self, sock: socket.socket, address: object, connections: ConnectionContext
+    ) -> None:
+        self.sock = sock
+        self.address = address
+        self.user = ""  # the user named in the client certificate
+        self.connections = connections
+        self.awaited = "the request"
+        self.deadline = NEVER
+        self.expired = False
+        self.serving = False
+        self.sending = False
+        self.body_bytes = 0  # reserved for a large request body
+        self.reserved_bytes = 0  # reserved for a large response
+        self.last_sent_at = NEVER  # when the client last accepted part of a large response
+        self.request_count = self.swept_request_count = 0  # now, and at the last sweep
+        self.is_tls = False
+        self.in_callback = False  # a callback is serving the request while the greenlet sleeps
+        self.large_response: Response | None = None  # that a callback left to the greenlet
+        self._handler: Callable[[Connection, bytes], bool] | None = None
+        self._reader: greenlet | None = None
+        self._readable: Any = None
+        # gevent's socket blocks, which the hub must not; the underlying one is non-blocking.
+        self.raw: socket.socket = getattr(sock, "_sock", sock)
+        self._unsent = b""  # a response waiting for the next flush
+        self._background_send: gevent.Greenlet[[bytes], bool] | None = None  # sends the rest of it
+        self._reset_on_close = False  # whether closing sends a TCP reset
+        self._sleeper: Waiter[bool] | None = None
+        self._woken = False
+
+    @property
+    def host(self) -> str:
+        """The client's IP address, or "" on a Unix socket."""
+        return str(self.address[0]) if isinstance(self.address, tuple) else ""
+
+    @property
+    def connection_id(self) -> int:
+        """A number that no other open connection has."""
+        return id(self)
+
+    def has_cancelled(self, *, others_wait: bool) -> bool:
+        """Return whether the client has closed the connection. This reads nothing from it.
+
+        A client that has closed only its sending half looks the same and may still want the
+        response, so the end of its stream counts only if other requests wait. A reset always does.
+        """
+        if self.sock.fileno() < 0:
+            return True
+        poll = get_original("select", "poll")()
+        poll.register(self.sock.fileno(), _PEER_CLOSED if others_wait else 0)
+        return bool(poll.poll(0))
+
+    def start_tls(self, stream: TlsStream) -> None:
+        """Send and receive through this TLS stream from now on."""
+        self.sock._sock = stream  # type: ignore[attr-defined]  # noqa: SLF001 - gevent waits on it
+        self.raw = cast("socket.socket", stream)
+        self.is_tls = True
+
+    def close(self) -> None:
+        self.flush()
+        if self._background_send is not None:
+            self._background_send.kill(block=False)
+        if self._readable is not None:
+            self._readable.stop()
+            self._readable.close()
+        self.sock.close()
+
+    def recv_next(self, handler: Callable[[Connection, bytes], bool] | None = None) -> bytes:
+        """Wait for the next request and return its first bytes.
+
+        This waits before it reads, because a failed read costs a system call and an exception.
+        ``handler`` runs on the hub for each read. If it returns True, it has accepted the request
+        and will call ``finish_request``, and this method continues to wait.
+        """
+        hub, received = get_hub(), None
+        if self._readable is None:
+            self._readable = hub.loop.io(self.sock.fileno(), _READ)
+        if handler is None:
+            hub.wait(self._readable)
+        else:
+            received = self._listen(handler)
+        if self._unsent:  # under load, the hub polls for input before it has flushed everything
+            self.flush()
+        if self._background_send is not None:
+            background_send, self._background_send = self._background_send, None
+            if not background_send.get():
+                raise ConnectionAbortedError("the client did not read its response")
+            self.sending = received == b""  # the client may still be reading its last response
+        if received is not None:
+            return received
+        if not self.expired:
+            try:
+                return self.raw.recv(RECEIVE_BYTES)
+            except BlockingIOError:  # for example, after half a TLS record
+                pass
+        return self.recv(RECEIVE_BYTES)
+
+    def _listen(self, handler: Callable[[Connection, bytes], bool]) -> bytes | None:
+        """Return the first bytes that the handler declines, or None if the caller should read."""
+        self._handler, self._reader = handler, getcurrent()
+        self._readable.start(self._on_readable)
+        try:
+            received: bytes | None = get_hub().switch()
+            return received
+        finally:
+            self._readable.stop()
+            self._handler = self._reader = None
+            self.in_callback = False
+
+    def _on_readable(self) -> None:
+        if self.in_callback:  # respond to the current request first
+            self._readable.stop()
+            return
+        if self._unsent:
+            self.flush()
+        if self._background_send is not None or self.expired:
+            self.resume(None)
+            return
+        try:
+            received = self.raw.recv(RECEIVE_BYTES)
+        except BlockingIOError:
+            return
+        except OSError:
+            received = b""  # the client is gone
+        if received and self._offer(received):
+            self.in_callback = self.serving = True
+            self.request_count += 1
+            self.deadline = NEVER
+        else:
+            self.resume(received)
+
+    def _offer(self, received: bytes) -> bool:
+        """Offer bytes to the handler. If it raises, the greenlet serves them and reports errors."""
+        try:
+            return self._handler is not None and self._handler(self, received)
+        except Exception:  # noqa: BLE001 - nothing could report it on the hub
+            return False
+
+    def resume(self, received: bytes | None) -> None:
+        """From the hub, make ``recv_next`` return these bytes, or read the socket if None."""
+        if self._reader is not None:
+            self._reader.switch(received)
+
+    def retry_on_greenlet(self, received: bytes) -> None:
+        """From the hub, leave a request that the handler has accepted to the greenlet after all."""
+        self.request_count -= 1
+        self.resume(received)
+
+    def finish_request(self, payload: bytes, *, close: bool) -> None:
+        """From the hub, send the response to an accepted request, then listen again or close."""
+        if self._reader is None or not self.in_callback:
+            return  # the connection has closed, or its greenlet has taken over
+        self.in_callback = self.serving = False
+        self.deadline = self.connections.now + self.connections.limits.idle_timeout
+        self.send_soon(payload)
+        if close:
+            self.sending = True
+            self.resume(b"")
+        elif not self._readable.active:
+            self._readable.start(self._on_readable)
+
+    def sleep(self) -> bool:
+        """Sleep until ``wake``, discarding any input. Return False if the client disconnects."""
+        hub = get_hub()
+        if self._readable is None:
+            self._readable = hub.loop.io(self.sock.fileno(), _READ)
+        while not self._woken:
+            sleeper: Waiter[bool] = Waiter()
+            self._sleeper = sleeper
+            self._readable.start(sleeper.switch, True)
+            try:
+                readable = sleeper.get()
+            finally:
+                self._readable.stop()
+                self._sleeper = None
+            if readable:
+                try:
+                    if not self.raw.recv(SMALL_BYTES, socket.MSG_DONTWAIT):
+                        return False
+                except BlockingIOError:
+                    continue
+        self._woken = False
+        return True
+
+    def wake(self) -> None:
+        """End the current ``sleep``, or the next one."""
+        if not self._woken:
+            self._woken = True
+            if self._sleeper is not None:
+                get_hub().loop.run_callback(self._sleeper.switch, False)
+
+    def set_timeout(self, seconds: float) -> None:
+        """Set the deadline to this many seconds from now."""
+        self.deadline = self.connections.now + seconds
+
+    def recv(self, size: int) -> bytes:
+        """Receive like ``socket.recv``; raises RequestTimeout after the deadline."""
+        try:
+            received = self.sock.recv(size)
+        except OSError:
+            if self.expired:
+                raise RequestTimeout(self.awaited) from None
+            raise
+        if self.expired:
+            raise RequestTimeout(self.awaited)
+        return received
+
+    def reserve_body(self, size: int) -> None:
+        """Wait for memory for a request body of this size; raises Problem."""
+        if size > SMALL_BYTES:
+            self.deadline = NEVER
+            self.connections.request_budget.acquire(size, self.connections.limits.request_timeout)
+            self.body_bytes = size
+
+    def release_body(self) -> None:
+        """Release the memory reserved for the request body."""
+        if self.body_bytes:
+            self.connections.request_budget.release(self.body_bytes)
+            self.body_bytes = 0
+
+    def reserve_response(self, size: int, *, wait: bool = False) -> None:
+        """Reserve memory for the large response that is sent next; raises a Problem."""
+        timeout_seconds = self.connections.limits.send_timeout if wait else 0.0
+        self.connections.response_budget.acquire(size, timeout_seconds)
+        self.reserved_bytes = size
+
+    def release_response(self) -> None:
+        """Return what ``reserve_response`` reserved, if anything."""
+        size, self.reserved_bytes, self.last_sent_at = self.reserved_bytes, 0, NEVER
+        if size:
+            self.connections.response_budget.release(size)
+
+    def send(self, payload: bytes) -> None:
+        """Send a whole response. Raises Problem, with nothing sent, if the budget is exhausted."""
+        size = len(payload)
+        if size <= SMALL_BYTES:
+            self._send(payload)
+            return
+        if not self.reserved_bytes:
+            self.reserve_response(size)
+        try:
+            self.set_send_deadline(size)
+            unsent = memoryview(payload)
+            while unsent:
+                self.last_sent_at = self.connections.now
+                unsent = unsent[self.sock.send(unsent) :]
+            self.deadline = NEVER
+        finally:
+            self.release_response()
+
+    def send_now(self, payload: bytes | memoryview) -> int:
+        """Send without blocking and return the number of bytes sent. Never raises."""
+        try:
+            return self.raw.send(payload, socket.MSG_DONTWAIT)
+        except OSError:  # ``sleep`` detects a disconnected client
+            return 0
+
+    def send_stream(self, payload: bytes | memoryview) -> None:
+        """Send the whole payload, with the long timeout of a watch stream."""
+        self.sending = True
+        self.deadline = self.connections.now + self.connections.limits.stall_timeout
+        self.sock.sendall(payload)
+        self.deadline = NEVER
+
+    def send_soon(self, payload: bytes) -> None:
+        """Queue a response for the next batched flush. Never blocks or raises.
+
+        Nothing else may be sent until ``recv_next`` has returned.
+        """
+        self._unsent = payload
+        self.connections.flush_soon(self)
+
+    def flush(self) -> None:
+        """Send the response that ``send_soon`` queued."""
+        payload, self._unsent = self._unsent, b""
+        if not payload:
+            return
+        try:
+            sent = self.raw.send(payload, socket.MSG_DONTWAIT)
+        except BlockingIOError:
+            sent = 0
+        except OSError:
+            return  # the client is gone, which the next read detects
+        if sent < len(payload):
+            self._background_send = gevent.spawn(self._send_remainder, payload[sent:])
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether part of the response queued by ``send_soon`` is still unsent."""
+        return bool(self._unsent) or (
+            self._background_send is not None and not self._background_send.dead
+        )
+
+    def _send_remainder(self, payload: bytes) -> bool:
+        """Send what ``flush`` could not; return whether the client accepted it."""
+        try:
+            self._send(payload)
+        except OSError:
+            return False
+        self.sending = False
+        self.set_timeout(self.connections.limits.idle_timeout)
+        return True
+
+    def _send(self, payload: bytes) -> None:
+        self.set_send_deadline(len(payload))
+        sent = self.sock.send(payload)
+        if sent < len(payload):
+            self.sock.sendall(memoryview(payload)[sent:])
+        self.deadline = NEVER
+
+    def set_send_deadline(self, size: int) -> None:
+        """Set the deadline for sending this many bytes."""
+        limits = self.connections.limits
+        self.sending = True
+        self.deadline = self.connections.now + limits.send_timeout
+        if size > SMALL_BYTES:
+            self.deadline += size / limits.min_bytes_per_second
+
+    def set_reset_on_close(self, enabled: bool) -> None:  # noqa: FBT001 - a setter
+        """Set whether closing the connection, for any reason, sends a TCP reset."""
+        self._reset_on_close = enabled
+        with contextlib.suppress(OSError):
+            self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER.pack(enabled, 0))
+
+    def expire(self) -> None:
+        """Interrupt the current wait. After an interrupted read, one last response may be sent."""
+        how = socket.SHUT_RDWR if self.expired or self.sending else socket.SHUT_RD
+        self.expired = True
+        self.set_timeout(LINGER_SECONDS)
+        with contextlib.suppress(OSError):
+            if self._reset_on_close:
+                self.sock.close()  # shutdown would look like a normal end
+            else:
+                self.sock.shutdown(how)
+
+    def is_idle_for(self, seconds: float) -> bool:
+        """Return whether there has been no request or response for this many seconds."""
+        idle_timeout = self.connections.limits.idle_timeout
+        return (
+            not (self.serving or self.sending)
+            and self.deadline - self.connections.now <= idle_timeout - seconds
+        )
+
+    def linger(self) -> None:
+        """Let the client read its response; closing with unread input would reset the connection.
+
+        RFC 9112 §9.6: close the sending half, read for a while, then close.
+        """
+        self.serving = self.sending = False
+        until = self.connections.now + LINGER_SECONDS
+        self.deadline = until
+        with contextlib.suppress(OSError):
+            self.sock.shutdown(socket.SHUT_WR)
+            while self.connections.now < until:
+                if not self.sock.recv(SMALL_BYTES):
+                    if not self.expired:
+                        return
+                    # After SHUT_RD the client's close is not visible, so poll.
+                    gevent.sleep(SWEEP_SECONDS)
+                # Yield, or a client that keeps sending would starve even the sweeper.
+                gevent.sleep(LINGER_PAUSE_SECONDS)

@@ -1,0 +1,44 @@
+"""What the connections of a process share: limits, a clock, memory budgets and a flush batch.
+
+Small responses are flushed together at the end of a loop iteration. Waking the client is the most
+expensive part of a send, and a client woken by the first response is still awake for the next.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from gevent import get_hub
+
+from anchor.api.net.body_budget import BodyBudget
+
+if TYPE_CHECKING:
+    from anchor.api.limits import Limits
+    from anchor.etcd.grpc.socket_protocol import Flushable
+
+SWEEP_SECONDS = 0.2
+_MAX_FLUSH_BATCH = 16  # responses; clients process these while the next ones are built
+
+
+class ConnectionContext:
+    """``now`` is the clock for deadlines, which a subclass advances every ``SWEEP_SECONDS``."""
+
+    def __init__(self, limits: Limits) -> None:
+        self.limits = limits
+        self.now = 0.0
+        self.request_budget = BodyBudget(limits.max_bodies_bytes, lambda: self.now)
+        self.response_budget = BodyBudget(limits.max_responses_bytes, lambda: self.now)
+        self._unflushed: list[Flushable] = []  # connections with a buffered response
+
+    def flush_soon(self, connection: Flushable) -> None:
+        """Flush a connection at the end of this loop iteration, together with others."""
+        if not self._unflushed:
+            get_hub().loop.run_callback(self._flush)
+        self._unflushed.append(connection)
+        if len(self._unflushed) >= _MAX_FLUSH_BATCH:
+            self._flush()
+
+    def _flush(self) -> None:
+        unflushed, self._unflushed = self._unflushed, []
+        for connection in unflushed:
+            connection.flush()
