@@ -63,7 +63,7 @@ Use it: any node accepts any request
   {program} get mykey
 
 Subcommands (each has its own --help)
-{verbs}
+{subcommands}
 
 {exit_codes}
 
@@ -96,12 +96,16 @@ def program_name(argv0: str) -> str:
 
 def overview(program: str) -> str:
     """Return the top-level ``--help`` text."""
-    verbs = _format_columns(
+    subcommands = _format_columns(
         (subcommand.synopsis, subcommand.summary)
         for subcommand in (*SUBCOMMANDS.values(), DASHBOARD, *OFFLINE_SUBCOMMANDS.values())
     )
     pages = _format_columns(manual.pages().items())
-    parts = [_OVERVIEW.format(program=program, verbs=verbs, exit_codes=_EXIT_CODES, pages=pages)]
+    parts = [
+        _OVERVIEW.format(
+            program=program, subcommands=subcommands, exit_codes=_EXIT_CODES, pages=pages
+        )
+    ]
     all_options = (*NODE_OPTIONS, *DASHBOARD_OPTIONS, *SUBCOMMAND_OPTIONS)
     for group in dict.fromkeys(option.group for option in all_options):
         options = [option for option in all_options if option.group == group]

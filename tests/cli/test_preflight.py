@@ -223,13 +223,13 @@ class _Restarted(Exception):  # noqa: N818 - the expected outcome
     """Raised in place of ``os.execv``."""
 
 
-@pytest.mark.parametrize("looks", [[1 << 50], [0, 0, 1 << 50]])
+@pytest.mark.parametrize("free_readings", [[1 << 50], [0, 0, 1 << 50]])
 def test_restart_after_disk_full_waits_even_if_space_appears_free(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, looks: list[int]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_readings: list[int]
 ) -> None:
     """An exceeded user quota does not show as low free space, and would cause a tight loop."""
     slept: list[float] = []
-    free = iter(looks)
+    free = iter(free_readings)
 
     def start(*_: object) -> None:
         raise _Restarted
@@ -240,5 +240,5 @@ def test_restart_after_disk_full_waits_even_if_space_appears_free(
     monkeypatch.setattr(DiskSpace, "free_bytes", lambda _room: next(free))
     with pytest.raises(_Restarted):
         run_node._restart_when_space_is_free(Settings("n", 7001, tmp_path), ServiceManager({}))
-    assert len(slept) == len(looks)
+    assert len(slept) == len(free_readings)
     assert min(slept) >= 1

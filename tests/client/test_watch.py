@@ -12,7 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from anchor.client import Change, Client, ClientError, Compacted, Entry, Refused, Unreachable
-from anchor.client.core import watch_resume as watching_module
+from anchor.client.core import watch_resume
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
 
 NUMBERS = {
@@ -171,7 +171,7 @@ def test_initial_rejection_is_raised_immediately() -> None:
 def test_silent_node_is_abandoned_and_the_silence_limit_doubles(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(watching_module, "MAX_SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(watch_resume, "MAX_SILENCE_SECONDS", 0.1)
     silent = [Act.FALL_SILENT] * 2
     with (
         FakeNode([*silent, watch_reply(put(4, "k"))]) as node,
@@ -184,7 +184,7 @@ def test_silent_node_is_abandoned_and_the_silence_limit_doubles(
 
 def test_another_node_is_tried_after_a_silence(monkeypatch: pytest.MonkeyPatch) -> None:
     """The silent nodes still accept connections and report their status."""
-    monkeypatch.setattr(watching_module, "MAX_SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(watch_resume, "MAX_SILENCE_SECONDS", 0.1)
     with (
         FakeNode(Act.FALL_SILENT) as one,
         FakeNode(Act.FALL_SILENT, cluster=one.cluster, node_id="n2") as other,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, CommitUnknown, NoLeader, PreconditionFailed, Refused, Unreachable
-from anchor.client.core import retry as retrying_module
+from anchor.client.core import retry
 from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
 from tests.stopwatch import Stopwatch
 
@@ -453,7 +453,7 @@ def test_each_write_without_sessions_has_its_own_idempotency_key() -> None:
 def test_write_is_not_retried_once_its_idempotency_key_may_have_expired(
     short_sleep: RecordedSleep, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retrying_module, "KEY_RETRY_SECONDS", 0.2)
+    monkeypatch.setattr(retry, "KEY_RETRY_SECONDS", 0.2)
     with (
         FakeNode(UNKNOWN) as node,
         Client(node.endpoint, sleep=short_sleep, sessions=False, timeout=30) as client,

@@ -9,18 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from anchor.system import fsync as durable
+from anchor.system import fsync
 
 
 @pytest.fixture
 def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The paths passed to fsync, in order."""
     paths: list[str] = []
-    fsync = os.fsync
+    original = os.fsync
 
     def recording_fsync(file: int) -> None:
         paths.append(str(Path(f"/proc/self/fd/{file}").readlink()))
-        fsync(file)
+        original(file)
 
     monkeypatch.setattr(os, "fsync", recording_fsync)
     return paths
@@ -32,7 +32,7 @@ def test_sync_ancestors_syncs_every_physical_parent(tmp_path: Path, synced: list
     (tmp_path / "link").symlink_to(directory)
     device = tmp_path.stat().st_dev
     above = [str(parent) for parent in directory.parents if parent.stat().st_dev == device]
-    durable.sync_ancestors(tmp_path / "link")
+    fsync.sync_ancestors(tmp_path / "link")
     assert synced == [parent for parent in above if os.access(parent, os.W_OK)]
     assert synced[:3] == [str(tmp_path / "a" / "b"), str(tmp_path / "a"), str(tmp_path)]
 
@@ -43,18 +43,18 @@ def test_sync_ancestors_skips_unwritable_directories(
     directory = tmp_path / "a" / "b"
     directory.mkdir(parents=True)
     monkeypatch.setattr(os, "access", lambda path, _: path.samefile(tmp_path / "a"))
-    durable.sync_ancestors(directory)
+    fsync.sync_ancestors(directory)
     assert synced == [str(tmp_path / "a")]
 
 
 def test_atomic_write_syncs_before_renaming_and_cleans_up_on_failure(
     tmp_path: Path, synced: list[str]
 ) -> None:
-    with durable.atomic_write(tmp_path / "f") as file:
+    with fsync.atomic_write(tmp_path / "f") as file:
         file.write(b"all")
         assert not (tmp_path / "f").exists()
     assert synced == [str(tmp_path / f".f.{os.getpid()}.part"), str(tmp_path)]
-    with pytest.raises(TypeError), durable.atomic_write(tmp_path / "f") as file:
+    with pytest.raises(TypeError), fsync.atomic_write(tmp_path / "f") as file:
         file.write("half")  # type: ignore[call-overload]
     assert [found.name for found in tmp_path.iterdir()] == ["f"]
     assert (tmp_path / "f").read_bytes() == b"all"
@@ -78,13 +78,13 @@ def test_full_fsync_falls_back_only_if_unsupported(
         if fails_with:
             raise OSError(fails_with, "x")
 
-    monkeypatch.setattr(durable, "_FULL_SYNC", 51)
+    monkeypatch.setattr(fsync, "_FULL_SYNC", 51)
     monkeypatch.setattr(fcntl, "fcntl", control)
     (tmp_path / "f").touch()
     if fails_with == errno.EIO:
         with pytest.raises(OSError, match="x"):
-            durable.complete_sync(tmp_path / "f")
+            fsync.complete_sync(tmp_path / "f")
     else:
-        durable.complete_sync(tmp_path / "f")
+        fsync.complete_sync(tmp_path / "f")
     assert commands == [51]
     assert bool(synced) == synced_too

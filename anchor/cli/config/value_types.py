@@ -110,7 +110,7 @@ def advertised(text: str) -> str:
 def addresses(text: str) -> tuple[str, ...]:
     """Parse comma-separated addresses, keeping their order and dropping duplicates."""
     unique: dict[str, None] = {}
-    for part in filter(None, (piece.strip() for piece in text.split(","))):
+    for part in filter(None, (item.strip() for item in text.split(","))):
         try:
             unique[address(part)] = None
         except ValueError as error:
@@ -121,9 +121,9 @@ def addresses(text: str) -> tuple[str, ...]:
 def endpoints(text: str) -> tuple[str, ...]:
     """Parse one or more comma-separated ``host:port`` addresses or HTTP(S) URLs."""
     unique: dict[str, None] = {}
-    for piece in filter(None, map(str.strip, text.split(","))):
-        scheme = next((each for each in ("http://", "https://") if piece.startswith(each)), "")
-        bare = piece.removeprefix(scheme).removesuffix("/")
+    for item in filter(None, map(str.strip, text.split(","))):
+        scheme = next((each for each in ("http://", "https://") if item.startswith(each)), "")
+        bare = item.removeprefix(scheme).removesuffix("/")
         if "://" in bare:
             raise ValueError("only http and https are supported; use HOST:PORT")
         unique |= dict.fromkeys(scheme + each for each in addresses(bare))
@@ -134,9 +134,7 @@ def endpoints(text: str) -> tuple[str, ...]:
 
 def origins(text: str) -> tuple[str, ...]:
     """Parse comma-separated web origins into the form that browsers send (RFC 6454 §6.2)."""
-    return tuple(
-        dict.fromkeys(_origin(piece.strip()) for piece in text.split(",") if piece.strip())
-    )
+    return tuple(dict.fromkeys(_origin(item.strip()) for item in text.split(",") if item.strip()))
 
 
 def _origin(text: str) -> str:
@@ -159,7 +157,7 @@ def members(text: str) -> dict[str, str]:
     """Parse comma-separated ``id=host:port`` into addresses by ID, reporting all errors at once."""
     addresses_by_id: dict[str, str] = {}
     errors: list[str] = []
-    for part in filter(None, (piece.strip() for piece in text.split(","))):
+    for part in filter(None, (item.strip() for item in text.split(","))):
         name, separator, member_address = part.partition("=")
         shown = printable(part, 80)
         if not separator:
@@ -182,7 +180,7 @@ def nodes_and_hosts(text: str) -> dict[str, tuple[str, ...]]:
     """Parse comma-separated ``id=host``. A host without an ID belongs to the preceding node."""
     hosts_by_id: dict[str, list[str]] = {}
     hosts: list[str] | None = None
-    for part in filter(None, (piece.strip() for piece in text.split(","))):
+    for part in filter(None, (item.strip() for item in text.split(","))):
         name, separator, host_name = part.rpartition("=")
         if separator:
             if name in hosts_by_id:
@@ -198,7 +196,7 @@ def nodes_and_hosts(text: str) -> dict[str, tuple[str, ...]]:
 
 def certificate_hosts(text: str) -> tuple[str, ...]:
     """Parse comma-separated host names for a certificate, allowing ``*.`` wildcards."""
-    hosts = [piece.strip() for piece in text.split(",") if piece.strip()]
+    hosts = [item.strip() for item in text.split(",") if item.strip()]
     for host_name in hosts:
         if re.fullmatch(r".*[^:]:[0-9]+", host_name):
             raise ValueError("a certificate is valid for all ports; remove the port")
@@ -207,7 +205,7 @@ def certificate_hosts(text: str) -> tuple[str, ...]:
 
 def user_names(text: str) -> tuple[str, ...]:
     """Parse comma-separated user names."""
-    return tuple(node_id(piece.strip()) for piece in text.split(",") if piece.strip())
+    return tuple(node_id(item.strip()) for item in text.split(",") if item.strip())
 
 
 def keys(text: str) -> tuple[str, ...]:
