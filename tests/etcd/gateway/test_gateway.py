@@ -15,7 +15,7 @@ from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, encode_response, parse_request
 from anchor.etcd.methods import METHODS
 from tests.api.fakes import FakeStore
-from tests.api.server.test_both_parsers import SAME_ON_BOTH, comparable, is_fast_path
+from tests.api.server.test_both_parsers import REWRITES, comparable, is_fast_path
 from tests.api.serving import eventually, serving
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
@@ -454,7 +454,7 @@ def test_large_request_is_accepted(server: Server) -> None:
 # --- The fast path ---
 
 
-@pytest.mark.parametrize("detour", SAME_ON_BOTH)
+@pytest.mark.parametrize("detour", REWRITES)
 @pytest.mark.parametrize(
     "body", ["", "{}", '{"key":"YQ=="}', '{"key":5}', "x", '{"key":"YQ=="} and more']
 )
