@@ -56,12 +56,12 @@ class RemoteStore(BlockingCalls):
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self.access_records = AccessRecordsCopy()
-        self.when_rights_change: list[Callable[[], None]] = []
+        self.access_change_callbacks: list[Callable[[], None]] = []
         self.events = self.watches = None  # no request served here needs them
         self.cluster_id = self.member_id = ""
         self.leader_id: str | None = None
         self.term = self.applied_index = self.revision = self.compacted = 0
-        self.speaks_sessions = self.speaks_history = False
+        self.supports_sessions = self.supports_history = False
         self.authorizes = False
         self.on_state: Callable[[], None] = lambda: None  # called after each state message
         self._last_number = 0
@@ -141,7 +141,7 @@ class RemoteStore(BlockingCalls):
     def _on_state(self, *state: Any) -> None:  # noqa: ANN401 - see backend.py
         (
             self.applied_index, self.revision, self.leader_id, self.term, self.compacted,
-            self.speaks_sessions, self.speaks_history, self.cluster_id, self.member_id,
+            self.supports_sessions, self.supports_history, self.cluster_id, self.member_id,
             self.authorizes,
         ) = state  # fmt: skip
         self.on_state()

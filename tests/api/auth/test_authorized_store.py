@@ -44,7 +44,7 @@ KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
     "submit": lambda store: execute(store, Read(KEY, NEWEST, 1.0)),
     "read_as_of": lambda store: store.read_as_of(KEY, 1, NEWEST, 1.0),
     "get_as_of": lambda store: store.get_as_of(KEY, 1),
-    "deleted_before": lambda store: store.last_deletion(KEY, 1),
+    "last_deletion": lambda store: store.last_deletion(KEY, 1),
     "get_first": lambda store: store.get_first(PREFIX),
     "between": lambda store: store.between(KEY_RANGE, 1, ReadContext()),
     "keys": lambda store: store.keys(ListQuery(PREFIX), 9, NEWEST, 1.0),
@@ -65,7 +65,7 @@ AUTHORIZED_ELSEWHERE = {
     "watches",  # has its own wrapper
     # These are authorized per route.
     "events",
-    "figures",
+    "metrics",
     "health",
     "membership",
     "status",
@@ -78,16 +78,16 @@ UNRESTRICTED = {
     "election_timeout_seconds",
     "leader_id",
     "member_id",
-    "remembers",
+    "can_read",
     "revision",
     "seconds_left",
     "session",
     "sessions",
-    "speaks_history",
-    "speaks_sessions",
+    "supports_history",
+    "supports_sessions",
     "stop",
     "term",
-    "when_rights_change",
+    "access_change_callbacks",
 }
 
 

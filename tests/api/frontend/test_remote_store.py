@@ -22,6 +22,7 @@ from anchor.api.frontend.remote_store import (
 )
 from anchor.api.ipc.channel import Channel
 from anchor.api.ipc.errors import NeedsMainProcess
+from anchor.api.store import Store
 from anchor.fsm import Result, SessionSequence, encode_dedup, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.blocking import execute
@@ -234,3 +235,9 @@ def test_messages_of_any_size_arrive_whole_and_in_order() -> None:
     channel.close()
     listening.join()
     far.close()
+
+
+def test_the_copied_state_has_the_names_of_the_store_interface(store: RemoteStore) -> None:
+    """A misspelled attribute would silently hand every request that uses it to the main process."""
+    copied = {name for name in vars(store) if not name.startswith("_")}
+    assert copied - set(dir(Store)) == {"authorizes", "on_state"}
