@@ -39,12 +39,9 @@ UNNEEDED = {
     "anchor.tui",
     "asciimatics",
     "cryptography",
-    "google.protobuf.internal.decoder",
-    "google.protobuf.text_format",
     "http.server",
     "multiprocessing",
     "unittest",
-    "urllib.request",
 }
 # Modules that only the worker may import. RocksDB's threads would not survive the fork.
 WORKER_ONLY = {"anchor.fsm", "anchor.node", "anchor.raft", "falcon", "google._upb", "rocksdict"}

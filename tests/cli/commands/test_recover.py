@@ -108,10 +108,10 @@ def test_members_that_conflict_with_the_directory_are_usage_errors(directory: Pa
     result = run("recover", "--dir", str(directory), "--members", "node2=h:1,node8=h:2", "--yes")
     assert result.returncode == 2
     assert result.stderr.decode().splitlines() == [
-        f"anchor: recover: --members: node1 itself is missing: {directory} is its directory",
+        f"anchor: recover: --members: node1 must be in the list: {directory} is its directory",
         (
-            "anchor: recover: --members: node8 is no member of this cluster: let it join when "
-            "node1 runs again"
+            "anchor: recover: --members: node8 is not a member of this cluster: let it join "
+            "when node1 runs again"
         ),
     ]
 
