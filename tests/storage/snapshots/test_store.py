@@ -375,7 +375,7 @@ def test_snapshot_of_another_cluster_or_entry_is_not_installed(
 @pytest.mark.parametrize(
     ("key", "record", "message"),
     [
-        (b"mapplied", b"\x09" + bytes(32), "of format 9"),
+        (b"mapplied", b"\x09" + bytes(32), "unknown format 9"),
         (CONFIGURATION_KEY, encode_configuration(1, b'{"members" []}'), "members cannot be read"),
     ],
     ids=["another version", "no members"],
