@@ -114,7 +114,9 @@ class CrashCampaign:
         assert victim.process is not None
         code, victim.process = victim.process.returncode, None
         log_tail = victim.log_path.read_text()[-2000:]
-        assert "ended by SIGKILL" in log_tail, f"{victim.node_id} ended with {code}: {log_tail}"
+        assert "terminated by SIGKILL" in log_tail, (
+            f"{victim.node_id} ended with {code}: {log_tail}"
+        )
         return role
 
     def _restart_leader(self, victim: NodeProcess) -> bool:

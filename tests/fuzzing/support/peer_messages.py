@@ -90,7 +90,7 @@ def _encoded(header: codec.Header, message: Message) -> tuple[str, bytes]:
         return "decode_snapshot_manifest", wire
     if isinstance(message, InstallSnapshotResponse):
         response = codec.SnapshotResult(message, SnapshotPosition(2, 0))
-        return "decode_snapshot_answer", codec.encode_snapshot_result(header, response)
+        return "decode_snapshot_result", codec.encode_snapshot_result(header, response)
     name = NAMES[type(message)]
     return f"decode_{name}", getattr(codec, f"encode_{name}")(header, message)
 
@@ -114,9 +114,9 @@ def _membership_messages(header: codec.Header) -> Iterable[tuple[str, bytes]]:
     yield "join", codec.encode_join(header, JoinRequest("n4", "h:1", "h:2", 9, voter=True))
     for admin_request in ADMIN_REQUESTS:
         request = AdminRequest(admin_request, forwarded=True)
-        yield "order", codec.encode_admin_request(header, request)
+        yield "admin_request", codec.encode_admin_request(header, request)
         yield "join", codec.encode_admin_request_as_join(header, request)
-    yield "order_response", codec.encode_admin_response(AdminResponse("not_a_member", "no"))
+    yield "admin_response", codec.encode_admin_response(AdminResponse("not_a_member", "no"))
     yield (
         "join_response",
         codec.encode_join_response(JoinResponse("", "", "c1u57e4", "n1", "h:1", True)),

@@ -38,7 +38,7 @@ METHODS = {
     "decode_timeout_now": channels.TIMEOUT_NOW,
     "decode_join": channels.JOIN,
     "decode_remove": channels.REMOVE,
-    "decode_order": channels.ADMIN,
+    "decode_admin_request": channels.ADMIN,
     "decode_identify": channels.IDENTIFY,
     "decode_compare_digest": channels.COMPARE_DIGEST,
     "decode_forward": channels.FORWARD_STREAM,
