@@ -200,8 +200,8 @@ AUTHORIZATION = (
         "etcd-rejection-in-wrong-format",
         "etcd clients get a rejection in a format that they cannot parse",
         "api/server/dispatch.py",
-        "                if is_gateway\n",
-        "                if False\n",
+        "return self._gateway.auth_error_response(error, token)",
+        "pass",
         Tested(
             "tests/api/auth/test_connections.py"
             "::test_etcd_clients_are_denied_with_etcd_errors_on_both_paths[False]",
