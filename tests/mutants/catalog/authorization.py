@@ -130,7 +130,7 @@ AUTHORIZATION = (
         "permissions()\n        return self._store.last_deletion",
         Tested(
             "tests/api/auth/test_authorized_store.py"
-            "::test_every_key_operation_is_denied_without_permission[deleted_before]",
+            "::test_every_key_operation_is_denied_without_permission[last_deletion]",
             "DID NOT RAISE",
         ),
     ),
