@@ -184,7 +184,7 @@ def test_an_unknown_client_does_not_learn_why_a_node_is_unready(app: SecuredApp)
 def test_a_denial_names_the_prefix_but_not_its_keys(app: SecuredApp) -> None:
     response = app.request("stranger", "GET", "/kv?prefix=app/")
     assert (response.status_code, response.json["code"]) == (403, "forbidden")
-    assert "what begins with app/" in response.json["detail"]
+    assert "the prefix app/" in response.json["detail"]
     assert "app/k" not in response.text
 
 
@@ -204,8 +204,10 @@ def test_a_conditional_write_needs_read_permission(
     for key in ("app/k", "app/none"):
         response = app.request("sender", method, f"/kv/{key}{query}", "x", **fields)
         assert (response.status_code, "etag" in response.headers) == (403, False)
-        reason = f"the user sender has no right to read the key {key}, as its condition does"
-        assert response.json["detail"] == f"{reason}; nothing was done"
+        denial = f"the user sender has no permission to read the key {key}"
+        assert (
+            response.json["detail"] == f"{denial}, which its condition requires; nothing was done"
+        )
     assert app.store.content() == before
 
 
