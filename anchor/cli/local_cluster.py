@@ -89,9 +89,14 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         "quota-bytes": f"{node.quota_bytes}B",
         "history": f"{node.history_ms}ms",
         "history-bytes": f"{node.history_bytes}B",
+        "stay-at-protocol": node.stay_at_protocol,
         "log-level": node.log_level,
         "log-format": "json" if node.log_format == "json" else "text",
     }
+    if node.allow_origins:
+        flags["allow-origin"] = ",".join(node.allow_origins)
+    if node.remove_dead_after_ms:
+        flags["remove-dead-after"] = f"{node.remove_dead_after_ms}ms"
     if node.backup_to is not None:
         flags |= {
             "backup-to": node.backup_to,

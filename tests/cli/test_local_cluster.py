@@ -19,6 +19,7 @@ import pytest
 from anchor.cli.local_cluster import node_arguments, not_ready_reason
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
+from anchor.cli.parse.node import _COMMON_SETTINGS
 from tests.cli.processes import ROOT, environment
 from tests.ports import consecutive_ports
 
@@ -389,14 +390,15 @@ def planned(*arguments: str) -> RunCluster:
 def test_child_flags_reproduce_the_planned_settings() -> None:
     parsed = planned(
         "--heartbeat=50", "--max-value-bytes=2MiB", "--max-sessions=7", "--host=::",
-        "--workers=2",
-        "--log-format=text", "--secure=s",
+        "--workers=2", "--allow-origin=https://a.example,http://b.example:8080",
+        "--remove-dead-after=2h", "--stay-at-protocol=4", "--log-format=text", "--secure=s",
         "--backup-to=b", "--backup-every=1h", "--backup-keep=2", "--backup-then=cp -t 'a b'",
     )  # fmt: skip
     node = parsed.nodes[1]
     reparsed = parse_command_line(node_arguments(node, []), {}, "anchor")
     assert isinstance(reparsed, RunNode)
     assert reparsed.settings == node
+    assert {flag[2:].partition("=")[0] for flag in node_arguments(node, [])} >= {*_COMMON_SETTINGS}
 
 
 def test_children_log_text_unless_json_is_requested() -> None:

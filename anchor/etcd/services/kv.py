@@ -98,7 +98,7 @@ class KvService:
             elif (single := self._get(request.key, consistency)) is not None:
                 return single
             else:
-                yield_fairly()  # Many reads of a large value may have waited for the same read index.
+                yield_fairly()  # Many reads of a large value may share one read index.
                 revision = self._store.revision
             with ReadContext() as context:
                 while True:

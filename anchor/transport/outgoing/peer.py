@@ -5,7 +5,7 @@ Theory of operation
 
 The *runner* greenlet owns the stream. It waits for an append, opens a stream, waits until that
 breaks, backs off, and repeats. Messages do not pass through it: an item in the outbox is sent by
-whoever adds it, or when the stream becomes writable. Each stream has its own outbox, because the
+its producer, or when the stream becomes writable. Each stream has its own outbox, because the
 messages of a broken stream belong to an old replication epoch.
 
 On a slow link one entry may block the stream for longer than an election timeout. Heartbeats are
