@@ -14,10 +14,10 @@ import pytest
 
 from tests.cluster.processes import eventually
 from tests.docs.test_documents import README
-from tests.etcd.real import program
+from tests.etcd.servers import program
 from tests.packaging.conftest import pyz
 from tests.packaging.containers import OFFLINE
-from tests.tui.terminal import Terminal
+from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,12 +9,16 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from tests.cli.process.test_pid1 import NAMESPACE, needs_namespaces
+import pytest
+
+from tests.cli.process.test_pid1 import NAMESPACE, _namespaces
 from tests.cluster.processes import children_of, eventually
 from tests.packaging.conftest import PYTHON
 
+__all__ = ["_namespaces"]
 
-@needs_namespaces
+
+@pytest.mark.usefixtures("_namespaces")
 def test_sigterm_stops_the_launcher_while_it_unpacks(
     pyz: Path, bare_environment: dict[str, str]
 ) -> None:

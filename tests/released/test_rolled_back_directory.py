@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from tests.cluster.members.test_changes import post
-from tests.cluster.members.test_rollback import refuses_to_start, rolled_back, write
+from tests.cluster.members.test_rollback import fails_to_start, rolled_back, write
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
 from tests.released.conftest import only_oldest
 from tests.released.test_upgrade import restart
@@ -64,7 +64,7 @@ def test_a_rolled_back_directory_cannot_rejoin_by_downgrading(
             cluster.wait_until_healthy()
             write(leader, b"new")
             cluster.wait_until_caught_up()
-        assert "was rolled back to an older copy" in refuses_to_start(victim)
+        assert "was rolled back to an older copy" in fails_to_start(victim)
         victim.sources = sources
         victim.start()
         eventually(
