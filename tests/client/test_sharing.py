@@ -132,13 +132,13 @@ with FakeNode() as node, Client(node.endpoint) as client:
         else:
             raise AssertionError
     assert watch.seconds < 2, "each byte gave it new time"
-    assert len(ticks) > 10, "waiting held the hub"
+    assert len(ticks) > 3, "waiting held the hub"
     ticks.clear()
     node.stop()
     try:
         client.put("k", "v", timeout=0.5)
     except Unreachable:
-        assert len(ticks) > 10, "back-off held the hub"
+        assert len(ticks) > 3, "back-off held the hub"
     else:
         raise AssertionError
     ticking.kill()

@@ -1,6 +1,6 @@
 """Serves a client connection, one request after another. The request decides which parser is used.
 
-- A request that the fast parser accepts (``http/fast_parser.py``) is decoded here. If it is for a
+- A request that the fast parser accepts (:mod:`anchor.api.http.fast_parser`) is decoded here. If it is for a
   single key and has arrived whole, the event loop submits it and sends the response while the
   connection's greenlet sleeps, which saves two greenlet switches. Otherwise that greenlet reads the
   rest and waits for the outcome. Both use the same decoder, ``submit`` and encoder.

@@ -31,7 +31,6 @@ class Site:
         members = {i: Member(i, "here:1", "here:2") for i in voters} if distances_ms else {}
         configuration = Configuration(members, voters if distances_ms else frozenset())
         self.raft = SimpleNamespace(id="n1", leader_id=leader_id, configuration=configuration)
-        self.let_overlap = self._set_max_rounds
         self.max_rounds = 0
         self.policy = IntervalPolicy(ImmediatePolicy(), lambda: None)
         transport = SimpleNamespace(min_rtt_seconds=lambda i: distances_ms[i] / 1000)
@@ -39,7 +38,7 @@ class Site:
         self.pipelining = WanPipelining(replica, cast("Transport", transport), [self.policy])
         self.pipelining.update()
 
-    def _set_max_rounds(self, max_rounds: int) -> None:
+    def set_max_rounds(self, max_rounds: int) -> None:
         self.max_rounds = max_rounds
 
     @property
