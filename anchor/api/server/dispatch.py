@@ -1,9 +1,9 @@
 """Serves a client connection, one request after another. The request decides which parser is used.
 
-- A request that the fast parser accepts (:mod:`anchor.api.http.fast_parser`) is decoded here. If it is for a
-  single key and has arrived whole, the event loop submits it and sends the response while the
-  connection's greenlet sleeps, which saves two greenlet switches. Otherwise that greenlet reads the
-  rest and waits for the outcome. Both use the same decoder, ``submit`` and encoder.
+- A request that the fast parser accepts (:mod:`anchor.api.http.fast_parser`) is decoded here. If it
+  is for a single key and has arrived whole, the event loop submits it and sends the response while
+  the connection's greenlet sleeps, which saves two greenlet switches. Otherwise that greenlet reads
+  the rest and waits for the outcome. Both use the same decoder, ``submit`` and encoder.
 - Any other HTTP/1 request goes, unconsumed, to Gunicorn's parser and Falcon (``fallback.py``).
 - A connection that starts with the HTTP/2 preface belongs to the gRPC server.
 """
