@@ -94,7 +94,7 @@ class Settings:
     max_key_bytes: int = MAX_KEY_BYTES
     max_sessions: int = 10_000
     workers: int | None = None
-    """The number of front-end processes. None selects a default from the cores and memory."""
+    """The number of frontend processes. None selects a default from the cores and memory."""
     snapshot_entries: int = 10_000
     snapshot_bytes: int = 64 << 20
     snapshot_rate: int = 0  # bytes per second; 0: no limit

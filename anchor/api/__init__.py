@@ -1,4 +1,4 @@
-"""The client API: HTTP routes, the Gunicorn server and its front-end processes.
+"""The client API: HTTP routes, the Gunicorn server and its frontend processes.
 
 The caller's duties, in order
 =============================
@@ -48,7 +48,7 @@ The files
 ``limits.py``        the limits on what a client may use
 ``admin/``           membership, users, health, metrics, events and backups
 ``auth/``            authentication, authorization and the audit log
-``frontend/``        front-end processes
+``frontend/``        frontend processes
 ``http/``            request parsing and response encoding
 ``ipc/``             messages and connection hand-offs between processes
 ``kv/``              keys, listings, transactions, locks and watches

@@ -114,4 +114,4 @@ class Election:
 
     def observe(self) -> Leaders:
         """Return an iterator that yields the current leader, then each new one."""
-        return Leaders(self._operations.succession(self._name))
+        return Leaders(self._operations.observe_leader(self._name))

@@ -129,7 +129,7 @@ class Node(Queries):
             deps.raft,
             deps.thresholds,
             deps.events,
-            die=loop.die_of,
+            die=loop.stop_on_error,
         )
         self.snapshots.before_taking = deps.machine.flush
         self.watches = WatchHub(deps.machine)
@@ -483,7 +483,7 @@ class Node(Queries):
         except InvalidMessage:
             raise
         except Exception as error:  # noqa: BLE001 - a failed Raft core must not continue
-            self.loop.die_of(error)
+            self.loop.stop_on_error(error)
 
     def disconnected(self, member_id: str) -> None:
         """Handle the loss of the stream to a member."""

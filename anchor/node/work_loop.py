@@ -129,7 +129,7 @@ class WorkLoop:
             self.is_dead = True
             self._on_fatal(reason, status)
 
-    def die_of(self, error: Exception) -> None:
+    def stop_on_error(self, error: Exception) -> None:
         """Stop the node because of an exception.
 
         RocksDB recovers from a full disk only when reopened, so that case asks for a restart.
@@ -139,7 +139,7 @@ class WorkLoop:
 
     def fail_read(self, error: Exception) -> NodeError:
         """Stop the node because its state is unreadable, and return the error for the client."""
-        self.die_of(error)
+        self.stop_on_error(error)
         return Stopping("the node is stopping; nothing was read")
 
     def guard(self, task: Callable[[], None]) -> None:
@@ -149,4 +149,4 @@ class WorkLoop:
         except Exception as error:  # noqa: BLE001 - the node must not run without one of its tasks
             if not isinstance(error, NodeError):
                 _log.debug("fatal", exc_info=True)
-            self.die_of(error)
+            self.stop_on_error(error)

@@ -53,7 +53,10 @@ class TransportHandler(Protocol):
         """Execute the request or forward it to the leader. May block until the timeout."""
 
     def on_identify(self, incarnation: int) -> Identification:
-        """Describe this node and what it remembers of the caller, which has this incarnation."""
+        """Return this node's identity, and the term and log indexes that the caller acknowledged.
+
+        ``incarnation`` identifies the caller's data directory.
+        """
 
     def on_compare_digest(self, request: CompareDigest) -> bytes | None:
         """Return the state digest at the index, or None if that is not applied or too old."""

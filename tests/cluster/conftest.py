@@ -1,6 +1,6 @@
 """Fixtures for the real-cluster tests, and the choice of running them with or without frontends.
 
-Production nodes have front-end processes from four cores on and none below, so both modes need
+Production nodes have frontend processes from four cores on and none below, so both modes need
 testing. Half of the test modules run with frontends, chosen by a checksum of the file name.
 ``TEST_FRONTENDS=all`` or ``none`` forces one mode. A test's own ``--workers`` flag still wins.
 """
@@ -71,7 +71,7 @@ def pytest_runtest_makereport(
         count = _frontend_count(item.path)
         other = "none" if count else "all"
         text = f"ran with ANCHOR_WORKERS={count}; compare with {MODE_VARIABLE}={other}"
-        report.sections.append(("front-end processes", text))
+        report.sections.append(("frontend processes", text))
     return report
 
 

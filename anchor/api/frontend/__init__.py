@@ -1,4 +1,4 @@
-"""Front-end processes, which take the work of client connections off the node's main process.
+"""Frontend processes, which take the work of client connections off the node's main process.
 
 The *main process* runs Raft and the state machine, and Python limits it to one core. ``--workers
 N`` adds N *frontends*. A frontend batches requests, forwards them and sends the responses. It holds

@@ -1,4 +1,4 @@
-"""The parent of a node's main process and its front-end processes."""
+"""The parent of a node's main process and its frontend processes."""
 
 from __future__ import annotations
 

@@ -74,7 +74,7 @@ class Backend:
             link.send_state()
             channel.listen(link.on_message)
         except Exception as error:  # noqa: BLE001 - one frontend must not harm the others
-            _log.error("invalid message from a front-end process: %r", error, exc_info=error)
+            _log.error("invalid message from a frontend process: %r", error, exc_info=error)
         finally:
             self._links.discard(link)
             receiver.kill()

@@ -55,7 +55,8 @@ class WriteBatch:
     """A batch of writes, in as few groups as possible. Each group becomes one log entry.
 
     No group writes a key twice, because ``mod_index`` is the entry's index and must differ between
-    the two writes. Writes with conditions, such as those of a session, keep their order.
+    the two writes. Writes with options (a precondition, session sequence, idempotency key or TTL)
+    keep their order.
     """
 
     __slots__ = (

@@ -1,4 +1,4 @@
-"""The life cycle of a front-end process."""
+"""The life cycle of a frontend process."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class FrontendKeyValues(SingleKeyHandler):
 
 
 class FrontendProcess:
-    """One front-end process."""
+    """One frontend process."""
 
     def __init__(self, worker: NodeWorker, slot: int) -> None:
         self._worker = worker

@@ -66,7 +66,7 @@ class MainWorker(NodeWorker):
 
 
 class FrontendWorker(NodeWorker):
-    """A front-end process. ``slot`` is its index among the frontends."""
+    """A frontend process. ``slot`` is its index among the frontends."""
 
     slot = 0
 

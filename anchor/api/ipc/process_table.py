@@ -1,4 +1,4 @@
-"""The parent's record of its front-end processes, and the resources that they inherit."""
+"""The parent's record of its frontend processes, and the resources that they inherit."""
 
 from __future__ import annotations
 
@@ -65,4 +65,4 @@ class FrontendTable:
         how = f"with status {os.WEXITSTATUS(status)}"
         if os.WIFSIGNALED(status):
             how = f"by {signal.Signals(os.WTERMSIG(status)).name}"
-        _log.warning("front-end process %d was terminated %s; restarting it", pid, how)
+        _log.warning("frontend process %d was terminated %s; restarting it", pid, how)

@@ -62,7 +62,7 @@ def serve(  # noqa: PLR0913, PLR0917 - the settings of the command line
     """Serve until stopped and return the exit status. Takes ownership of the bound socket.
 
     ``directory`` must be writable; it is the last resort for temporary files. ``arbiter`` creates
-    the parent process; that of :mod:`anchor.api.frontend` adds front-end processes.
+    the parent process; that of :mod:`anchor.api.frontend` adds frontend processes.
     """
     limits = raise_file_limit(limits)
     application = NodeApplication(
@@ -123,14 +123,14 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         super().__init__()
 
     def add_frontends(self, frontends: FrontendTable) -> None:
-        """Add front-end processes to the worker that hosts the node."""
+        """Add frontend processes to the worker that hosts the node."""
         self.frontends = frontends
         self.cfg.set("workers", 1 + frontends.count)
         self.cfg.set("worker_class", "anchor.api.frontend.workers.MainWorker")
 
     @property
     def shared_counters(self) -> SharedCounters:
-        """The counters that the node shares with its front-end processes."""
+        """The counters that the node shares with its frontend processes."""
         assert self.frontends is not None  # noqa: S101 - narrows the type
         return self.frontends.shared_counters
 

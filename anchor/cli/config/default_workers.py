@@ -1,4 +1,4 @@
-"""Chooses the number of front-end processes when ``--workers`` is not set."""
+"""Chooses the number of frontend processes when ``--workers`` is not set."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ if TYPE_CHECKING:
 
 _MIN_CORES = 4  # with fewer, the processes would compete for CPU
 _MAX_WORKERS = 4
-_MEMORY_PER_WORKER_BYTES = 512 << 20  # enough that a front-end process's memory is negligible
+_MEMORY_PER_WORKER_BYTES = 512 << 20  # enough that a frontend process's memory is negligible
 
 
 def worker_count(node: Settings, nodes: int = 1) -> int:
-    """Return a node's front-end process count when ``nodes`` nodes share this machine."""
+    """Return a node's frontend process count when ``nodes`` nodes share this machine."""
     return default_worker_count(nodes) if node.workers is None else node.workers
 
 
 def default_worker_count(nodes: int, platform: str = sys.platform) -> int:
-    """Return the default front-end processes per node when ``nodes`` nodes share this machine."""
+    """Return the default frontend processes per node when ``nodes`` nodes share this machine."""
     if platform != "linux":
         return 0
     by_memory = memory_bytes() // nodes // _MEMORY_PER_WORKER_BYTES

@@ -269,7 +269,7 @@ class Operations(Generic[W]):
         holder = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
         return LockProtocol(self._caller, self.lines_of(name), holder, ttl)
 
-    def succession(self, name: str | bytes) -> LeaderObserver:
+    def observe_leader(self, name: str | bytes) -> LeaderObserver:
         """Return an observer of a lock's successive holders."""
         queue = self.lines_of(name)
         changes = ResumingWatch(self._caller, {"prefix": queue.prefix}, queue.timeouts, None, None)

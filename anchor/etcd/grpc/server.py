@@ -180,7 +180,8 @@ class GrpcServer:
     def dispatch(self, connection: Connection, call: Call, message: bytes) -> None:
         """Execute a complete unary request.
 
-        Call this on the hub; it returns when the call blocks.
+        Call this on the event loop. It returns as soon as the handler finishes or blocks; a blocked
+        handler continues in the background.
         """
         connection.running_calls += 1
         if not self._try_callback_path(connection, call, message):

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.node.snapshots.snapshots import rest_seconds
+from anchor.node.snapshots.snapshots import pause_seconds
 from anchor.storage import DiskFullError
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class SpaceReclaimer:
         self._compactor = compactor
         self._machine = machine
         self._clock = clock
-        self._check_at = self._rest_until = clock()
+        self._check_at = self._paused_until = clock()
         self._removed_bytes = 0  # from the history, as of the last check
         self._dead_since: float | None = None
         self._pinned_since: tuple[object, float] | None = None  # with the newest snapshot then
@@ -97,7 +97,7 @@ class SpaceReclaimer:
         if self._dead_since is None:
             self._dead_since = now
         has_settled = self._removed_bytes - before < MIN_GAIN_BYTES // 16
-        return now >= self._rest_until and (
+        return now >= self._paused_until and (
             has_settled or now >= self._dead_since + MAX_WAIT_SECONDS
         )
 
@@ -112,7 +112,7 @@ class SpaceReclaimer:
                 )
                 self._dead_since = None
         finally:
-            self._rest_until = self._clock() + rest_seconds(self._clock() - started_at)
+            self._paused_until = self._clock() + pause_seconds(self._clock() - started_at)
 
     def _snapshots_pin_space(self) -> bool:
         """Return whether snapshots have long kept replaced tables, and no new one was taken."""

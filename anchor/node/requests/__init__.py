@@ -5,7 +5,7 @@ Every protocol adapter decodes a request into one of the types in ``request.py``
 
 - ``Node`` admits the request and queues it for Raft (``pipeline.py``);
 - the authorizing store of ``--secure`` checks permissions and passes the request on;
-- the store of a front-end process sends it to the main process in a batch.
+- the store of a frontend process sends it to the main process in a batch.
 
 ``submit`` never blocks and never raises. ``on_done`` is called exactly once, on the event loop
 (``completions.py``), with a result or an exception, and must not block. Code that runs on a

@@ -55,7 +55,7 @@ class WriteAll(NamedTuple):
 
 
 class ReadGroup(NamedTuple):
-    """The reads of many clients, batched by a front-end process.
+    """The reads of many clients, batched by a frontend process.
 
     The result is a list with an encoded record, None or ``NOT_READ`` per key, and the revision.
     """
@@ -66,7 +66,7 @@ class ReadGroup(NamedTuple):
 
 
 class WriteGroup(NamedTuple):
-    """The writes of many clients to distinct keys, batched by a front-end process.
+    """The writes of many clients to distinct keys, batched by a frontend process.
 
     The result is a ``BatchOutcome``. It is None if the writes cannot share an entry or an error (a
     full disk still accepts deletions): nothing was written then, and each must be submitted alone.

@@ -42,7 +42,7 @@ DEMAND_SECONDS = 10.0  # much longer than a heartbeat interval
 MIN_TAIL_BYTES = 4 << 20  # log kept for slow members, however small the state is
 
 
-def rest_seconds(elapsed: float) -> float:
+def pause_seconds(elapsed: float) -> float:
     """Return how long to pause after a file operation that took ``elapsed`` seconds."""
     return min(elapsed / TIME_SHARE, MAX_REST_SECONDS)
 
@@ -91,7 +91,7 @@ class SnapshotManager:
         self._scrubber = directory.scrub()
         # by member: the index after which the log is retained
         self._retained_after: dict[str, int] = {}
-        self._rest_until = 0.0
+        self._paused_until = 0.0
         self._disk_was_full = False
         self.before_taking: Callable[[], None] = lambda: None  # must take at most a few ms
         self._demand_until = 0.0
@@ -251,7 +251,7 @@ class SnapshotManager:
 
     def _may_begin(self, size_bytes: int) -> bool:
         """Return whether the pause is over, or the log is too large for the disk to wait."""
-        if time.monotonic() >= self._rest_until:
+        if time.monotonic() >= self._paused_until:
             return True
         max_bytes = 2 * max_log_bytes(self._directory.spare_bytes())
         return size_bytes > max_bytes and not self._disk_was_full
@@ -262,7 +262,7 @@ class SnapshotManager:
         metadata = self._take_one() if is_kept else self._flush()
         self._drop_prefix(at_least=1)
         elapsed = time.monotonic() - started_at
-        self._rest_until = time.monotonic() + rest_seconds(elapsed)
+        self._paused_until = time.monotonic() + pause_seconds(elapsed)
         self._disk_was_full = False
         index, first_index = metadata.last_included_index, self._directory.log.first_index()
         self._events.emit(
@@ -353,7 +353,7 @@ class SnapshotManager:
             message = f"cannot take a snapshot, so the log grows: {error}"
             self._events.emit("snapshot", message, logging.WARNING)
         self._disk_was_full = True
-        self._rest_until = time.monotonic() + DISK_FULL_SECONDS
+        self._paused_until = time.monotonic() + DISK_FULL_SECONDS
 
     def _read_time(self) -> float | None:
         newest = self.newest

@@ -113,8 +113,8 @@ class Event:
     leader_id: str = ""
 
     @property
-    def is_echo(self) -> bool:
-        """Whether it only repeats another node's event, by naming this follower's leader."""
+    def is_follower_report(self) -> bool:
+        """Whether a follower reports its leader, which duplicates the leader's own event."""
         return self.role == "follower" and bool(self.leader_id)
 
 

@@ -44,7 +44,7 @@ def without_duplicates(events: Sequence[Event]) -> list[Event]:
     kept = []
     for event in events:
         previous = last_seen.get((event.kind, event.message))
-        if event.is_echo or (previous is not None and _is_duplicate(previous, event)):
+        if event.is_follower_report or (previous is not None and _is_duplicate(previous, event)):
             continue
         last_seen[event.kind, event.message] = event
         kept.append(event)

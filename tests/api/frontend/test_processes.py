@@ -1,4 +1,4 @@
-"""A server with front-end processes: hand-offs, balancing, restarts and shutdown."""
+"""A server with frontend processes: hand-offs, balancing, restarts and shutdown."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from tests.api.serving import Client
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="front-end processes need Linux")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="frontend processes need Linux")
 
 GET = b"GET /kv/a HTTP/1.1\r\nHost: h\r\n\r\n"
 SLEEP = b"GET /kv/sleep-%s HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -209,7 +209,7 @@ def test_a_killed_frontend_is_restarted() -> None:
         for client in clients:
             client.sock.close()
         warning = (
-            f"WARNING front-end process {frontends[0]} was terminated by SIGKILL; restarting it"
+            f"WARNING frontend process {frontends[0]} was terminated by SIGKILL; restarting it"
         )
         assert server.log == [warning]
 

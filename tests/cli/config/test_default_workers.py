@@ -1,4 +1,4 @@
-"""The default number of front-end processes."""
+"""The default number of frontend processes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_default_is_half_the_cores_limited_by_memory(
     assert default_workers.default_worker_count(nodes, "darwin") == 0
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="front-end processes require Linux")
+@pytest.mark.skipif(sys.platform != "linux", reason="frontend processes require Linux")
 def test_local_cluster_divides_the_cores_unless_workers_is_given(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -1,4 +1,4 @@
-"""Clusters with front-end processes behave like clusters without them.
+"""Clusters with frontend processes behave like clusters without them.
 
 ``conftest.py`` always enables frontends for this module, so the imported tests run again with them.
 """
@@ -36,11 +36,11 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import NodeProcess
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="front-end processes require Linux")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="frontend processes require Linux")
 
 
 def kill_frontend(node: NodeProcess) -> None:
-    """Kill one front-end process and wait for its replacement."""
+    """Kill one frontend process and wait for its replacement."""
     assert node.process is not None
     main_process, *frontends = children_of(node.process.pid)
     os.kill(frontends[0], signal.SIGKILL)
@@ -50,7 +50,7 @@ def kill_frontend(node: NodeProcess) -> None:
         children = children_of(node.process.pid)
         return len(children) == 3 and frontends[0] not in children and main_process in children
 
-    eventually("the front-end process is replaced", is_replaced)
+    eventually("the frontend process is replaced", is_replaced)
 
 
 def test_history_is_linearizable_while_frontends_die_and_leadership_moves(cluster: Cluster) -> None:

@@ -1,4 +1,4 @@
-"""Large reads on a real node: every API, with and without TLS and front-end processes."""
+"""Large reads on a real node: every API, with and without TLS and frontend processes."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ def watch_streams(channel: grpc.Channel, count: int, **options: Any) -> Iterator
 def test_bursts_and_large_events_pass_through_tls_and_workers(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
-    """The client is grpcio, and a front-end process relays its connection."""
+    """The client is grpcio, and a frontend process relays its connection."""
     directory = create_pki(tmp_path_factory.mktemp("secure") / "credentials", "node1")
     with running_secure_cluster(directory, 1, "--workers", "2") as cluster:
         (node,) = cluster.nodes

@@ -1,4 +1,4 @@
-"""Like the ``requests`` target, but compares a node with front-end processes to one without.
+"""Like the ``requests`` target, but compares a node with frontend processes to one without.
 
 A frontend passes single-key requests to the main process in batches, and hands over the whole
 connection for any other request. Clients must not be able to tell the difference.

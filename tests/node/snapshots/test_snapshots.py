@@ -119,7 +119,7 @@ def test_log_too_large_for_the_disk_skips_the_pause_between_snapshots(
     monkeypatch.setattr(snapshots_module, "MAX_REST_SECONDS", 3600.0)
     monkeypatch.setattr(snapshots_module, "TIME_SHARE", 1e-9)
     member.grow(40)
-    member.run_until(lambda: bool(member.snapshots._rest_until))
+    member.run_until(lambda: bool(member.snapshots._paused_until))
     member.grow(80)
     assert not member.snapshots._is_due()
     monkeypatch.setattr(member.directory, "free_bytes", lambda: 16 << 20)

@@ -54,7 +54,7 @@ class Impact(NamedTuple):
 
 
 class Memory(NamedTuple):
-    """The peak RSS of a node in bytes. ``others`` are its front-end processes and their parent."""
+    """The peak RSS of a node in bytes. ``others`` are its frontend processes and their parent."""
 
     main: int = 0
     others: int = 0
