@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 MODE_VARIABLE = "TEST_FRONTENDS"
 ALWAYS_WITH_FRONTENDS = "test_frontends.py"
-# These need no privileges or tools, and kill a leader both with and without frontends.
-DEFAULT_TIER = {"test_http_api.py", "test_node_failures.py", ALWAYS_WITH_FRONTENDS}
+# These are short and need no privileges or tools.
+DEFAULT_TIER = {"test_http_api.py", "test_node_failures.py"}
 
 
 def _frontend_count(module: Path) -> int:

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
     from anchor.node.node import Node
 
+pytestmark = pytest.mark.system
+
 ALL = b"\0"
 EVERYTHING = pb.RangeRequest(key=ALL, range_end=ALL)
 SORT_FIELDS = {

@@ -87,6 +87,7 @@ def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
     assert counts["put done"] > 20 * (seed + 1)
 
 
+@pytest.mark.system
 def test_seed_gives_the_same_run_in_any_process() -> None:
     """No run depends on set order, object addresses or the global random generator."""
     script = (

@@ -23,7 +23,7 @@ SLEEP = b"GET /kv/sleep-%s HTTP/1.1\r\nHost: h\r\n\r\n"
 STOPS = "shutdown requested"
 STOPPED = [f"INFO {STOPS}", "INFO the store stops"]
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
+pytestmark = [pytest.mark.system, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
 
 def port_is_free(port: int) -> bool:

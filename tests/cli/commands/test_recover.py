@@ -18,6 +18,8 @@ from tests.storage.builders import opened
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 ALONE = f"node1={ADDRESSES['node1']}"
 
 

@@ -14,6 +14,8 @@ from tests.cli.processes import run
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(autouse=True, name="configuration")
 def own_configuration(

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from pathlib import Path
     from subprocess import CompletedProcess
 
+pytestmark = pytest.mark.system
+
 VALID_BACKUP = Reply(200, written(RECORDS), {"Content-Type": "application/octet-stream"})
 
 

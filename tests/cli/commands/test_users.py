@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from subprocess import CompletedProcess
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def anchor(
