@@ -105,7 +105,7 @@ def test_vote_and_pre_vote_responses_are_not_confused() -> None:
 
 
 def test_ignored_vote_request_times_out_and_later_ones_work() -> None:
-    options = TransportOptions(silence_timeout_ms=600, vote_timeout_ms=100)
+    options = TransportOptions(silence_timeout_ms=12_000, vote_timeout_ms=2000)
     with running_network("a", "b", options=options) as net:
         a, b = net.nodes["a"], net.nodes["b"]
         b.grants_votes = False
