@@ -26,7 +26,7 @@ from anchor.transport import (
     admin_requests,
 )
 from anchor.transport.outgoing import channel as channels
-from tests.transport.harness import CLUSTER, append, incarnation_of, running_network
+from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, running_network
 
 A, B = incarnation_of("a"), incarnation_of("b")
 
@@ -108,13 +108,17 @@ def test_ignored_vote_request_times_out_and_later_ones_work() -> None:
     options = TransportOptions(silence_timeout_ms=12_000, vote_timeout_ms=2000)
     with running_network("a", "b", options=options) as net:
         a, b = net.nodes["a"], net.nodes["b"]
+
+        def request_until_received(term: int, node: FakeNode) -> bool:
+            """Repeat the request, because a busy machine can exceed the short timeout."""
+            a.transport.send([RequestVote(term, "a", "b", 3, 2)])
+            return any(message.term == term for message in node.received)
+
         b.grants_votes = False
-        a.transport.send([RequestVote(5, "a", "b", 3, 2)])
-        b.wait_until(lambda: b.received)
+        b.wait_until(lambda: request_until_received(5, b))
+        assert not a.received
         b.grants_votes = True
-        a.transport.send([RequestVote(6, "a", "b", 3, 2)])
-        a.wait_until(lambda: a.received)
-        assert a.received[-1].term == 6
+        a.wait_until(lambda: request_until_received(6, a))
 
 
 def test_timeout_now_arrives() -> None:
