@@ -151,4 +151,4 @@ def _drain(sock: socket.socket) -> None:
 
 def _format_identities(uris: list[str]) -> str:
     names = ["any node" if node == ANY_NODE else node for node in sorted(nodes_in(uris))] or uris
-    return ", ".join(names)[:200] or "nobody"
+    return ", ".join(names)[:200] or "no name"

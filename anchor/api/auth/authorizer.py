@@ -29,7 +29,7 @@ from anchor.security.permissions import Permissions, contains_key, is_single_key
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.api.net.grpc_socket import GrpcSocket as Line
+    from anchor.api.net.grpc_socket import GrpcSocket
     from anchor.api.store import Store
     from anchor.fsm import KeyRange
 
@@ -44,7 +44,7 @@ _UNKNOWN_CERTIFICATE_USER = (
 
 
 def authorize_grpc_call(
-    authorizer: Authorizer, token: bytes | None, grpc_socket: Line, call: str
+    authorizer: Authorizer, token: bytes | None, grpc_socket: GrpcSocket, call: str
 ) -> None:
     """Authorize an etcd call that arrived over gRPC; raises EtcdError."""
     client_address.set(grpc_socket.host)

@@ -116,7 +116,7 @@ class FrontendLink:
         self, number: int, access_version: int, timeout_seconds: float, groups: list[list[bytes]]
     ) -> None:
         for group, commands in enumerate(groups):
-            request = WriteGroup(commands, timeout_seconds)
+            request = WriteGroup(commands, timeout_seconds, follows=group > 0)
             on_done = partial(self._on_group_written, number, group, request, access_version)
             self._submit_write(request, access_version, on_done)
 

@@ -37,7 +37,7 @@ It has served some hundred requests by then; smaller batches would only cost the
 class Batcher(Generic[Kind, BatchT]):
     """Batches reads or writes. Requests of the same ``Kind`` share a batch.
 
-    ``send`` is called with each batch. Call ``answered`` once all its requests have completed.
+    ``send`` is called with each batch. Call ``completed`` once all its requests have completed.
     """
 
     def __init__(

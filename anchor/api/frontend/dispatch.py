@@ -54,6 +54,8 @@ class FrontendDispatcher(Dispatcher):
         is_due = (connection.request_count + 1) % balancing.CHECK_EVERY_REQUESTS == 0
         if is_due and balancing.has_few_clients(self._shared_counters):
             return False  # the greenlet offers the connection to the main process
+        if b"application/json" in data and data.startswith(b"GET"):
+            return False  # JSON has a key's remaining TTL, for which a frontend must wait
         return super()._submit_from_loop(connection, data)
 
     def _offer(self, connection: Connection, received: bytes | None = None) -> bool:

@@ -17,6 +17,8 @@ from anchor.api.kv.single_key import parse_consistency
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS, has_hung_up
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
+from anchor.node.requests.blocking import execute
+from anchor.node.requests.request import Read
 from anchor.node.watch.fan_out import WatchScope
 
 if TYPE_CHECKING:
@@ -76,8 +78,7 @@ class KeyQueries:
                 self._store, key, conditions, since, environ.get("gunicorn.socket")
             )
             with self._watch_limit:
-                entry = long_poll.wait(consistency, self._limits.request_timeout, seconds)
-            revision = self._store.revision
+                entry, revision = long_poll.wait(consistency, self._limits.request_timeout, seconds)
         options = conditions, headers.as_json, consistency
         try:
             return self._key_values.read_response(key, entry, options, revision)
@@ -114,26 +115,31 @@ class LongPoll:
 
     def wait(
         self, consistency: Consistency, timeout_seconds: float, seconds: float
-    ) -> KeyValue | None:
-        """Return the key once it has changed or ``seconds`` have passed; raises NodeError."""
-        store = self._store
+    ) -> tuple[KeyValue | None, int]:
+        """Return the key once it has changed or ``seconds`` have passed, and the read's revision.
+
+        Raises NodeError.
+        """
+        store, key = self._store, self._key
         deadline = time.monotonic() + seconds
-        entry = store.read(self._key, consistency, timeout_seconds)
-        initial_index = _mod_index(entry)
+        initial_index = None
         if self._since is not None:  # so that changes after ``since`` are reported at once
+            # Every read yields, even a stale one, so the current value is read last.
             initial_index = _mod_index(
-                store.read_as_of(self._key, self._since, Consistency.STALE, timeout_seconds)
+                store.read_as_of(key, self._since, consistency, timeout_seconds)
             )
+            consistency = Consistency.STALE
+        entry, revision = execute(store, Read(key, consistency, timeout_seconds))
+        if self._since is None:
+            initial_index = _mod_index(entry)
         while not self._has_changed(initial_index, entry):
             remaining = deadline - time.monotonic()
             if remaining <= 0 or has_hung_up(self._sock):
                 break
             del entry  # A waiting client holds no value.
-            _ChangeWaiter(store, self._key, store.revision).wait(
-                min(remaining, DISCONNECT_POLL_SECONDS)
-            )
-            entry = store.read(self._key, Consistency.STALE, timeout_seconds)
-        return entry
+            _ChangeWaiter(store, key, revision).wait(min(remaining, DISCONNECT_POLL_SECONDS))
+            entry, revision = execute(store, Read(key, Consistency.STALE, timeout_seconds))
+        return entry, revision
 
     def _has_changed(self, initial_index: int | None, entry: KeyValue | None) -> bool:
         """Return whether to respond now. Creating or deleting the key also counts as a change."""

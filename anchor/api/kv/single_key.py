@@ -59,7 +59,7 @@ _JSON_LINE = b"Content-Type: application/json\r\n"
 _READ_LINES = (
     b'%sCache-Control: no-store\r\nVary: Accept\r\nETag: "%d"\r\nX-Applied-Index: %d\r\n%s%s'
 )
-_DONE, _IMPOSSIBLE = Status.DONE, Status.ABORTED
+_DONE, _ABORTED = Status.DONE, Status.ABORTED
 _NOT_IN_A_HEADER = re.compile(r"[^\x21-\x7e]")
 
 
@@ -67,7 +67,10 @@ ReadOptions: TypeAlias = "tuple[ReadConditions | None, bool, Consistency]"
 """How to respond to a read: its conditions, whether as JSON, and its consistency."""
 
 Encoder: TypeAlias = "Callable[[Any], Response]"
-"""Converts the outcome of a request, a result or an exception, to a response. Never raises."""
+"""Converts the outcome of a request, a result or an exception, to a response.
+
+It raises only in a frontend, and only ``NeedsMainProcess``.
+"""
 
 
 class SingleKeyHandler:
@@ -87,7 +90,7 @@ class SingleKeyHandler:
     def handle(
         self, method: bytes, target: bytes, options: HeaderValues, read_body: Callable[[], bytes]
     ) -> Response:
-        """Decode a request, wait for its outcome and return the response. Never raises."""
+        """Decode a request, wait for its outcome and return the response, even for an error."""
         consistency = None
         try:
             consistency = parse_consistency(options[0])
@@ -172,7 +175,7 @@ class SingleKeyHandler:
         if isinstance(outcome, Exception):
             return self.error_response(outcome)
         _, _, mod_index, version, status, replayed, revision, _ = outcome
-        if is_put and status is _IMPOSSIBLE:
+        if is_put and status is _ABORTED:
             return self.error_response(attach_error(version, expiry, self._store))
         if conditions is not None and status is not _DONE:
             return self.error_response(result_to_problem(conditions, outcome, self._store))
@@ -188,7 +191,7 @@ class SingleKeyHandler:
         return response
 
     def read_error_response(self, error: Exception, consistency: Consistency) -> Response:
-        """Like ``refuse``, with the X-Consistency header."""
+        """Like ``error_response``, with the X-Consistency header."""
         response = self.error_response(error)
         return response._replace(headers=response.headers + _CONSISTENCY_LINES[consistency])
 
@@ -280,7 +283,7 @@ def to_problem(error: Exception) -> Problem:
             problem.headers = b"WWW-Authenticate: Bearer\r\n"  # RFC 9110 §11.6.1
         return problem
     _log.error("a request failed unexpectedly: %r", error, exc_info=error)
-    return Problem(500, "internal", "something went wrong here; the node's log says what")
+    return Problem(500, "internal", "internal error; see the node's log")
 
 
 def value_too_large(max_value_bytes: int) -> Problem:

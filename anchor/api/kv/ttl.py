@@ -57,7 +57,7 @@ def parse_expiry_fields(fields: Mapping[str, object]) -> Lifetime | None:
         if name in fields:
             text = fields[name]
             if not isinstance(text, str):
-                raise bad_request(f'"{name}" is text')
+                raise bad_request(f'"{name}" must be a string')
             parameters[name] = text.encode(errors="replace")
     return parse_expiry(parameters) if parameters else None
 

@@ -184,11 +184,11 @@ class GrpcServer:
         handler continues in the background.
         """
         connection.running_calls += 1
-        if not self._try_callback_path(connection, call, message):
+        if not self._try_single_key(connection, call, message):
             self.run_in_worker(connection, call, message)
 
-    def _try_callback_path(self, connection: Connection, call: Call, message: bytes) -> bool:
-        """Submit the call to the callback path. Return False if it is not eligible."""
+    def _try_single_key(self, connection: Connection, call: Call, message: bytes) -> bool:
+        """Submit a plain Range or Put without a greenlet. Return False for any other call."""
         submit = self._callback_handlers.get(call.handler.name)
         if submit is None or call.requires_leader:
             return False

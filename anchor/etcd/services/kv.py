@@ -43,6 +43,8 @@ from anchor.fsm import (
 )
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import INLINE_BYTES, ReadContext
+from anchor.node.requests.blocking import execute
+from anchor.node.requests.request import Read
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
 from anchor.system.yielding import yield_fairly
 
@@ -119,8 +121,8 @@ class KvService:
 
     def _get(self, key: bytes, consistency: Consistency) -> pb.RangeResponse | None:
         """Read one key, or return None if its value is large."""
-        found = self._store.read(key, consistency, self._timeout)
-        header = self._member.header()
+        found, revision = execute(self._store, Read(key, consistency, self._timeout))
+        header = self._member.header(revision)
         if found is None:
             return pb.RangeResponse(header=header)
         if len(found.value) > INLINE_BYTES:

@@ -51,7 +51,7 @@ class BlockingCalls:
         raise NotImplementedError
 
     def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        """Read a key; return None if it does not exist."""
+        """Read a key; return None if it does not exist. Even a stale read yields."""
         found: KeyValue | None = execute(self, Read(key, consistency, timeout_seconds))[0]
         return found
 

@@ -8,6 +8,7 @@ holds no value, and the result matches the node's revision during the callback.
 
 from __future__ import annotations
 
+import logging
 import time
 from functools import partial
 from typing import TYPE_CHECKING
@@ -32,6 +33,8 @@ from anchor.replica.errors import (
 from anchor.storage import StorageError
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from anchor.node.bootstrap.single_node import SingleNodeGuard
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
@@ -41,6 +44,8 @@ if TYPE_CHECKING:
     from anchor.node.requests.renewals import Renewals
     from anchor.node.requests.request import OnDone, Request, WriteRequest
     from anchor.node.work_loop import WorkLoop
+
+_log = logging.getLogger("anchor.node")
 
 MAX_GROUP_BYTES = 4 << 20  # of the records in the result of a ReadGroup
 _KEYS_PER_LOOKUP = 16
@@ -71,6 +76,7 @@ class RequestPipeline:
         self._apply_stall = apply_stall
         self._renewals = renewals
         self._metrics = metrics
+        self._split_last_group = False
         # Separate queues, so that a lease renewal never waits behind reads of large values.
         self._completed_writes = CompletionQueue(self._complete_writes)
         self._completed_reads = CompletionQueue(self._complete_reads)
@@ -78,60 +84,62 @@ class RequestPipeline:
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a request. ``on_done`` is called later with its result or a NodeError."""
         if isinstance(request, _READS):
-            self._start_read(request, on_done)
+            try:
+                self._start_read(request, on_done)
+            except Exception as error:  # noqa: BLE001 - every request must complete
+                self._completed_reads.add((request, on_done, 0.0, _as_outcome(error)))
             return
         pending = PendingRequest(request, on_done, self._completed_writes)
-        if isinstance(request, Write) and request.key is None and self._loop.is_serving:
-            fall_back = partial(self._start_write, request, pending)
-            if self._renewals.renew(request.command, pending, fall_back):
-                return
-        self._start_write(request, pending)
+        is_keyless = isinstance(request, Write) and request.key is None
+        _run_step(self._try_renewal if is_keyless else self._start_write, request, pending)
 
     # ----------------------------------------------------------------- writes
 
-    def _start_write(self, request: WriteRequest, pending: PendingRequest) -> None:
-        space = self._space
-        if isinstance(request, WriteGroup) and (
-            space.needs_cleanup
-            or space.rejects_writes
-            or self._load.is_too_costly(request.commands)
+    def _try_renewal(self, request: Write, pending: PendingRequest) -> None:
+        fall_back = partial(_run_step, self._start_write, request, pending)
+        if not (
+            self._loop.is_serving and self._renewals.renew(request.command, pending, fall_back)
         ):
+            fall_back()
+
+    def _start_write(self, request: WriteRequest, pending: PendingRequest) -> None:
+        if isinstance(request, WriteGroup) and self._must_split(request):
             pending.resolve(None)
-        elif space.needs_cleanup:
-            gevent.spawn(self._wait_for_space, request, pending, self._machine.access_version)
+        elif self._space.needs_cleanup:
+            wait = partial(self._wait_for_space, self._machine.access_version)
+            gevent.spawn(_run_step, wait, request, pending)
         else:
             self._admit_write(request, pending)
+
+    def _must_split(self, group: WriteGroup) -> bool:
+        self._split_last_group = (
+            (group.follows and self._split_last_group)
+            or self._space.needs_cleanup
+            or self._space.rejects_writes
+            or self._load.is_too_costly(group.commands)
+        )
+        return self._split_last_group
 
     def _wait_for_space(
-        self, request: WriteRequest, pending: PendingRequest, access_version: int
+        self, access_version: int, request: WriteRequest, pending: PendingRequest
     ) -> None:
         """Delay a write that adds data while the node reclaims disk space. Blocks the greenlet."""
-        try:
-            self._loop.check_serving()
-            self._space.wait_for_cleanup(_commands_of(request), request.timeout_seconds)
-        except NodeError as error:
-            pending.resolve(error.with_traceback(None))
-            return
-        if self._machine.access_version == access_version:
-            self._admit_write(request, pending)
-        else:  # The write queue rejects outdated authorizations, but this write was not in it.
-            pending.resolve(
-                PermissionsChanged("permissions changed meanwhile; nothing was written")
-            )
+        self._loop.check_serving()
+        self._space.wait_for_cleanup(_commands_of(request), request.timeout_seconds)
+        if self._machine.access_version != access_version:
+            # The write queue rejects outdated authorizations, but this write was not in it.
+            raise PermissionsChanged("permissions changed meanwhile; nothing was written")
+        self._admit_write(request, pending)
 
     def _admit_write(self, request: WriteRequest, pending: PendingRequest) -> None:
-        try:
-            self._check_write(request)
-            if isinstance(request, Write):
-                self._replica.write(request.command, request.key, pending)
-            elif isinstance(request, Txn):
-                self._replica.writes.add_transaction(request.command, request.keys, pending)
-            else:
-                self._replica.writes.add_batch(request.commands, pending)
-        except NodeError as error:
-            pending.resolve(error.with_traceback(None))
+        self._check_write(request)
+        if isinstance(request, Write):
+            self._replica.write(request.command, request.key, pending)
+        elif isinstance(request, Txn):
+            self._replica.writes.add_transaction(request.command, request.keys, pending)
         else:
-            self._loop.wake()
+            self._replica.writes.add_batch(request.commands, pending)
+        self._loop.wake()
 
     def _check_write(self, request: WriteRequest) -> None:
         self._loop.check_serving()
@@ -183,8 +191,8 @@ class RequestPipeline:
             outcomes, size_bytes = self._look_up(completions)
         except Exception as error:  # noqa: BLE001 - every request must complete
             is_fatal = isinstance(error, StorageError | FsmError)
-            failure = self._loop.fail_read(error) if is_fatal else error
-            outcomes, size_bytes = [failure.with_traceback(None)] * len(completions), 0
+            failure = self._loop.fail_read(error) if is_fatal else _as_outcome(error)
+            outcomes, size_bytes = [failure] * len(completions), 0
         for completion, outcome in zip(completions, outcomes, strict=True):
             notify(completion[1], outcome)
         return size_bytes
@@ -228,6 +236,22 @@ class RequestPipeline:
                 if size_bytes > MAX_GROUP_BYTES:
                     return records + [NOT_READ] * (len(keys) - len(records)), size_bytes
         return records, size_bytes
+
+
+def _run_step(step: Callable[..., None], request: WriteRequest, pending: PendingRequest) -> None:
+    """Run a step of a write's admission. If it raises, the write completes with the error."""
+    try:
+        step(request, pending)
+    except Exception as error:  # noqa: BLE001 - every request must complete
+        pending.resolve(_as_outcome(error))
+
+
+def _as_outcome(error: Exception) -> NodeError:
+    """Return the error for the client. An unexpected one is logged instead of revealed."""
+    if isinstance(error, NodeError):
+        return error.with_traceback(None)  # its frames hold the request
+    _log.error("a request failed unexpectedly: %r", error, exc_info=error)
+    return NodeError("internal error; see the node's log")
 
 
 def _commands_of(request: WriteRequest) -> list[bytes]:

@@ -70,10 +70,13 @@ class WriteGroup(NamedTuple):
 
     The result is a ``BatchOutcome``. It is None if the writes cannot share an entry or an error (a
     full disk still accepts deletions): nothing was written then, and each must be submitted alone.
+    A group that ``follows`` the one submitted just before is split if that one is, so that it
+    cannot overtake it.
     """
 
     commands: list[bytes]
     timeout_seconds: float
+    follows: bool = False
 
 
 WriteRequest: TypeAlias = Write | Txn | WriteAll | WriteGroup

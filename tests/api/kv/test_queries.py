@@ -149,7 +149,7 @@ def test_a_long_poll_returns_when_its_key_is_created_changed_or_deleted(
     )
     long_poll = LongPoll(store, b"k", conditions, None, None)
     response = gevent.spawn(long_poll.wait, Consistency.LINEARIZABLE, 1.0, 10.0)
-    gevent.sleep(0)
+    gevent.idle()
     assert store.watches.has_subscribers
     if happens == "the end":
         store.watches.cancel_all(Stopping("it stops"))
@@ -157,9 +157,26 @@ def test_a_long_poll_returns_when_its_key_is_created_changed_or_deleted(
             response.get(timeout=60)
         return
     write(encode_put(b"other", b"1"))
-    gevent.sleep(0)
+    gevent.idle()
     assert not response.ready()
     write(encode_delete(b"k") if happens == "deleted" else encode_put(b"k", b"2"))
-    result = response.get(timeout=60)
+    result, revision = response.get(timeout=60)
+    assert revision == store.revision
     assert (result and result.value) == (None if happens == "deleted" else b"2")
     assert not store.watches.has_subscribers
+
+
+def test_a_long_poll_reports_the_revision_of_its_value(
+    client: TestClient, store: FakeStore
+) -> None:
+    """Otherwise a client that passes it as ``since`` would miss the changes in between."""
+
+    def write_during_every_read(_key: bytes) -> None:
+        store.before = lambda _: None
+        store.write(encode_put(b"k", b"%d" % (store.revision + 1)), b"k", 1)
+        store.before = write_during_every_read
+
+    store.write(encode_put(b"k", b"first"), b"k", 1)
+    store.before = write_during_every_read
+    response = request(client, "GET", f"/kv/k?wait=1s&since={store.revision}")
+    assert response.text == response.headers["x-revision"]

@@ -235,7 +235,10 @@ def test_a_transaction_sets_and_reads_a_ttl(client: TestClient, store: FakeStore
     assert response.json["results"][1]["ends"] == {"ttl_seconds": 60}
     number = json.dumps({"then": [{"put": "k", "value": "v", "ttl": 60}]})
     rejected = client.simulate_post("/txn", body=number)
-    assert (rejected.status_code, '"ttl" is text' in rejected.json["detail"]) == (400, True)
+    assert (rejected.status_code, '"ttl" must be a string' in rejected.json["detail"]) == (
+        400,
+        True,
+    )
     advance(client, store, 62)
     assert "k" not in [each["key"] for each in client.simulate_get("/kv").json["entries"]]
 

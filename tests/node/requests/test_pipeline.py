@@ -154,3 +154,27 @@ def test_a_completed_request_is_freed_without_the_garbage_collector(
         assert reference() is None
     finally:
         gc.enable()
+
+
+def test_a_group_does_not_overtake_one_that_is_split(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(node._pipeline._load, "is_too_costly", lambda commands: len(commands) > 1)
+    cheap = WriteGroup([PUT], TIMEOUT)
+    outcomes: list[object] = []
+    for group in (GROUP, cheap._replace(follows=True), cheap._replace(follows=True), cheap):
+        node.submit(group, outcomes.append)
+    node.write(*WRITE)
+    assert [outcome is None for outcome in outcomes] == [True, True, True, False]
+
+
+@pytest.mark.parametrize("needs_cleanup", [False, True])
+def test_an_unexpected_error_completes_the_request(
+    node: Node, monkeypatch: pytest.MonkeyPatch, *, needs_cleanup: bool
+) -> None:
+    node.space.needs_cleanup = needs_cleanup
+    for method in ("read", "write"):
+        monkeypatch.setattr(node.replica, method, lambda *_, **__: 1 // 0)
+    for request in (WRITE, Read(b"k", Consistency.LINEARIZABLE, TIMEOUT)):
+        with gevent.Timeout(10):
+            assert str(wait_for(node, request)) == "internal error; see the node's log"
