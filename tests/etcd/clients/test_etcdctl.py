@@ -174,7 +174,9 @@ def test_lock_passes_between_a_killed_etcdctl_and_the_python_client(both: tuple[
     with Client(both[1]) as client:
         with running_etcdctl(both[1], *lock, "--", "sh", "-c", "echo $$; exec sleep 60") as first:
             command = int(read_line(first))
-            with pytest.raises(Locked, match=r"^it is held by who has the key 'nightly/\w+'$"):
+            with pytest.raises(
+                Locked, match=r"^the lock is held by the owner of the key 'nightly/\w+'$"
+            ):
                 client.lock("nightly", wait=0).acquire()
             first.kill()
             os.kill(command, signal.SIGKILL)
@@ -211,7 +213,7 @@ def test_election_is_shared_between_etcdctl_and_the_python_client(both: tuple[st
 def test_python_client_recognizes_an_etcd(both: tuple[str, str]) -> None:
     with Client(both[0]) as client:
         for call in (lambda: client.get("a"), lambda: client.put("a", b"1"), client.status):
-            with pytest.raises(Refused, match=r"^http_404: this is an etcd, no node of anchor; "):
+            with pytest.raises(Refused, match=r"^http_404: this is an etcd server, not an"):
                 call()
 
 
