@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from anchor.fsm import Expiry, KeyRange, KeyValue
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.snapshot import View
+    from anchor.node.requests.request import Read
     from anchor.replica.writes import Pending
     from tests.simulation.world.node import Node
 
@@ -154,6 +155,11 @@ class NodeStore:
         if consistency is Consistency.STALE:
             return self._machine.get(key)
         return self._node.look_up(key.decode(), committed_index)
+
+    def submit(self, request: Read, on_done: Callable[[object], None]) -> None:
+        """Serve a read. This blocks, so that the caller never has to wait on gevent's hub."""
+        found = self.read(request.key, request.consistency, request.timeout_seconds)
+        on_done((found, self.revision))
 
     def _wait(self, invoke: Callable[[Pending], None]) -> object:
         wait = GreenletWaiter(self._node, self._on_crash)
