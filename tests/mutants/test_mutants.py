@@ -59,8 +59,9 @@ def test_a_mutant_whose_test_is_skipped_is_reported_as_skipped(
 ) -> None:
     """Without a compiler, the test that detects a missing fsync cannot run."""
     monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.delenv("CI", raising=False)  # in CI the skipped test would fail
     verdict = check_mutant(MUTANTS["sync-without-fsync"])
-    assert verdict == Verdict(is_caught=False, detail="there is no C compiler", is_skipped=True)
+    assert verdict == Verdict(is_caught=False, detail="no C compiler is installed", is_skipped=True)
 
 
 def test_an_outdated_mutant_is_reported() -> None:

@@ -7,6 +7,7 @@ each write extends exactly one log, so a log that has grown after a write contai
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -55,5 +56,7 @@ class CurrentLog:
         self._first = number + 1
         newest = max(self._database.glob("*.log"), key=lambda path: int(path.stem), default=None)
         if newest is not None:
-            self.file = os.open(newest, os.O_RDONLY | os.O_CLOEXEC)
-            self._size_bytes = os.lseek(self.file, 0, os.SEEK_END)
+            # A background flush can delete it first. RocksDB then syncs, until the next write.
+            with suppress(FileNotFoundError):
+                self.file = os.open(newest, os.O_RDONLY | os.O_CLOEXEC)
+                self._size_bytes = os.lseek(self.file, 0, os.SEEK_END)

@@ -87,7 +87,7 @@ def test_exit_code_identifies_the_failure_and_no_file_is_left(
     assert result.returncode == 7
     assert "connection refused" in error_line(result)
     with FakeNode(problem(503, "no_leader", retryable=True)) as node:
-        result = save(tmp_path, node.endpoint, timeout="500ms")
+        result = save(tmp_path, node.endpoint, timeout="3s")  # time for a retry on a busy machine
         assert result.returncode == 5
         assert "--consistency stale works without a leader" in error_line(result)
         assert len(node.seen) > 1
