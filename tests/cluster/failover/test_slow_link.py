@@ -58,6 +58,9 @@ def test_large_value_commits_over_a_slow_link(far_apart: Cluster) -> None:
     before = near.status()
     assert before is not None
     assert near.request("PUT", "/kv/large", LARGE, timeout=60)[0] == 200
+    # The value can delay the commit notice of an earlier entry for so long that the follower counts
+    # as stalled. It then rejects reads until it has applied an entry.
+    eventually("the follower serves reads", lambda: far.request("GET", "/kv/other")[0] == 404)
     assert far.request("GET", "/kv/large", timeout=60)[2] == LARGE
     after = near.status()
     assert after is not None
