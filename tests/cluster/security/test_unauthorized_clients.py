@@ -212,8 +212,10 @@ def test_unauthenticated_client_learns_nothing_about_the_cluster(
     ) as client:
         if not is_first:
             token = f"Authorization: Bearer {node.token}"
-            client.sendall(f"HEAD /kv/app/k HTTP/1.1\r\n{HOST}\r\n{token}\r\n\r\n".encode())
-            assert b"X-Raft-Leader: node1" in client.recv(1 << 16)
+            # The event loop serves the first; the connection's greenlet serves the second.
+            for target in ("/kv/app/k", "/kv/app/k?wait=1ms"):
+                client.sendall(f"HEAD {target} HTTP/1.1\r\n{HOST}\r\n{token}\r\n\r\n".encode())
+                assert b"X-Raft-Leader: node1" in client.recv(1 << 16)
         response = b""
         # the node may close before it has read an oversized request
         with suppress(ConnectionError, ssl.SSLError):
