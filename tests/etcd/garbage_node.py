@@ -3,24 +3,17 @@
 ``python -m tests.etcd.garbage_node FILE FLAG...``
 """
 
-import gc
 import json
 import signal
 import sys
-from collections import Counter
 from pathlib import Path
 
 from anchor.__main__ import main
+from tests.garbage import count_garbage
 
 
 def report_garbage(path):
-    gc.collect()
-    types = Counter(f"{type(item).__module__}.{type(item).__name__}" for item in gc.garbage)
-    gc.set_debug(0)
-    gc.garbage.clear()
-    gc.collect()
-    gc.set_debug(gc.DEBUG_SAVEALL)  # so that automatic collections are counted too
-    path.with_suffix(".partial").write_text(json.dumps(types))
+    path.with_suffix(".partial").write_text(json.dumps(count_garbage()))
     path.with_suffix(".partial").rename(path)
 
 
