@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import is_hypothesis_test, settings
 
+from anchor.system import gc_tuning
 from tests import detours
 from tests.branch_coverage import is_traced
 from tests.order import long_tests_first
@@ -49,6 +50,7 @@ if os.environ.setdefault("ANCHOR_WORKERS", "0") != "0":
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_collection() -> Generator[None, object, object]:
     """Exclude the million long-lived objects of test collection from garbage collection."""
+    gc_tuning.raise_threshold()
     gc.disable()
     try:
         return (yield)

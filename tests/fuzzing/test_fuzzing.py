@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
+import random
 import subprocess
 import sys
-from typing import TYPE_CHECKING
 
 import pytest
-from hypothesis import HealthCheck, given, note, settings
-from hypothesis import strategies as st
 
 from tests.fuzzing.mutators.mutator import Mutator
 from tests.fuzzing.targets import load_target, member
-
-if TYPE_CHECKING:
-    import random
 
 # Inputs per target, enough for a few seconds each.
 INPUTS = {
@@ -41,22 +36,14 @@ INPUTS = {
 @pytest.mark.parametrize("name", INPUTS)
 def test_target_raises_only_declared_errors(name: str) -> None:
     with load_target(name) as target:
-        mutator = Mutator(target)
-
-        @settings(
-            max_examples=INPUTS[name],
-            derandomize=True,
-            database=None,
-            report_multiple_bugs=False,
-            suppress_health_check=list(HealthCheck),
-        )
-        @given(st.randoms(use_true_random=False))
-        def try_one(rng: random.Random) -> None:
+        mutator, rng = Mutator(target), random.Random(name)
+        for _ in range(INPUTS[name]):
             changed = mutator.draw(rng)
-            note(f"{name}: bytes.fromhex({changed.hex()!r})")
-            target.fuzz(changed)
-
-        try_one()
+            try:
+                target.fuzz(changed)
+            except BaseException as error:
+                error.add_note(f"{name}: bytes.fromhex({changed.hex()!r})")
+                raise
 
 
 def test_entry_truncated_before_its_sync_may_be_acknowledged() -> None:

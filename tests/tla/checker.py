@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 MODULES = Path(__file__).parent
 CONTEXT_STEPS = 12  # steps shown before the invalid one
+# In a run of a few seconds, Java's optimizing compiler costs more than it saves.
+SHORT_RUN_OPTIONS = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 
 
 class NoCheckerError(LookupError):
@@ -70,7 +72,7 @@ def check(module: str, directory: Path, *arguments: str, workers: int = 1) -> st
     result = subprocess.run(
         [
             java,
-            "-XX:+UseSerialGC" if workers == 1 else "-XX:+UseParallelGC",
+            *(SHORT_RUN_OPTIONS if workers == 1 else ["-XX:+UseParallelGC"]),
             "-Xss64m",  # for sequences as long as a trace
             f"-Djava.io.tmpdir={directory}",
             *("-cp", tlc, "tlc2.TLC"),
