@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from anchor.raft import Configuration, Member
 from anchor.settings import NEWEST_PROTOCOL
 from tests import detours
+from tests.cluster.forking import ForkedProcess, can_fork
 from tests.ports import free_ports
 
 if TYPE_CHECKING:
@@ -128,15 +129,23 @@ class NodeProcess:
         arguments += ["--http-port", str(self.http_port), "--dir", str(self.directory)]
         if self._peers:
             arguments += ["--peers", ",".join(self._peers)]
+        arguments = [*command(self.sources), *arguments, *self._flags]
+        environment = os.environ | environment
+        is_detached = not self.receives_ctrl_c
         with self.log_path.open("ab") as log:
+            if self.sources is None and can_fork(arguments, environment):
+                self.process = ForkedProcess(
+                    self.node_id, arguments, environment, log, start_new_session=is_detached
+                )
+                return
             self.process = subprocess.Popen(
-                [*command(self.sources), *arguments, *self._flags],
+                arguments,
                 cwd=self.sources,
-                env=os.environ | environment,
+                env=environment,
                 stdout=log,
                 stderr=log,
                 stdin=subprocess.DEVNULL,
-                start_new_session=not self.receives_ctrl_c,
+                start_new_session=is_detached,
             )
 
     @property
