@@ -20,7 +20,12 @@ from tests.order import long_tests_first
 if TYPE_CHECKING:
     from collections.abc import Generator
 
-pytest_plugins = ["tests.tiers", "tests.early_failures", "tests.memory_files"]
+pytest_plugins = [
+    "tests.tiers",
+    "tests.early_failures",
+    "tests.memory_files",
+    "tests.cluster.forking",
+]
 
 # A busy machine must not fail a test. A failure prints the data that reproduces it.
 settings.register_profile("anchor", deadline=None, print_blob=True)
