@@ -36,7 +36,8 @@ A watcher may get ``compacted`` only after a disk was full, and then all nodes m
 those revisions.
 
 A failing round keeps its evidence: logs, histories, the timed faults, and an HTML page that shows
-the contradiction. ``test_faults.py`` is a short version that tests each fault.
+the contradiction. ``test_faults.py`` is a short version that tests each fault, with slower
+workloads between the faults (``pacing.py``).
 
 ``--profile heavy`` runs large values, large reads and bursts instead: see :mod:`.heavy`.
 """

@@ -28,11 +28,11 @@ DISK_MIB = 256
 SHIMS = ("own_address", "fsync_faults", "clock_jumps")
 FIRST_HOLDER = 101  # address number; nodes start at 1
 FRONTEND_COUNTS = (0, 1, 2)  # frontends per host, repeating
-FLAGS = (
+TIMEOUT_FLAGS = (
     "--election-timeout", "500ms", "--heartbeat", "50ms",  # short timeouts keep rounds short
     "--request-timeout", "2s",
-    "--snapshot-entries", "300",  # a snapshot about every two seconds
 )  # fmt: skip
+FLAGS = (*TIMEOUT_FLAGS, "--snapshot-entries", "300")  # a snapshot about every two seconds
 
 
 class Host(NodeProcess):
@@ -137,7 +137,7 @@ class Host(NodeProcess):
 class Hosts:
     """A cluster of hosts, as a context manager. Skips the test if the shims cannot be built."""
 
-    def __init__(self, directory: Path, count: int = 3) -> None:
+    def __init__(self, directory: Path, count: int = 3, flags: tuple[str, ...] = FLAGS) -> None:
         self.directory = directory
         self.network = Network()
         self.cluster = Cluster(directory, 0)
@@ -145,6 +145,7 @@ class Hosts:
         addresses = [self.network.address(FIRST_HOLDER + number) for number in range(HOLDERS)]
         self.holders = Holders(directory, addresses, self.all)
         self._count = count
+        self._flags = flags
         self._resources = ExitStack()
 
     def __enter__(self) -> Self:
@@ -175,9 +176,8 @@ class Hosts:
         self, number: int, ports: tuple[int, int], peers: list[str], address: str
     ) -> Host:
         directory = self.directory / f"node{number + 1}"
-        return Host(
-            ports, directory, peers, address, FRONTEND_COUNTS[number % len(FRONTEND_COUNTS)]
-        )
+        frontends = FRONTEND_COUNTS[number % len(FRONTEND_COUNTS)]
+        return Host(ports, directory, peers, address, frontends, self._flags)
 
     def _start(self) -> None:
         self.cluster.start(HANG_TIMEOUT_SECONDS)

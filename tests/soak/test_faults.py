@@ -17,10 +17,10 @@ from tests.soak.faults.host import without_power
 from tests.soak.faults.network import isolated
 from tests.soak.faults.schedule import FaultSchedule
 from tests.soak.faults.victims import FaultContext, Target, all_nodes, leader
-from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Hosts
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS, TIMEOUT_FLAGS, Hosts
+from tests.soak.pacing import Pace
 from tests.soak.rounds import CONSISTENCIES, Round
 from tests.soak.workloads import lock_holders as holders
-from tests.soak.workloads.clients import Client
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -57,17 +57,20 @@ FAULTS = {
     ],
     "holders": ["pause of a holder", "kill -9 of a holder", "isolation of a holder"],
 }
-# These rounds depend on the writes that are in flight at one instant. The faults of the others last
-# for seconds, so slower clients, which take half the CPU time, still send hundreds of requests.
-AT_FULL_RATE = {"crashes", "full-disk"}
-SLOW_PAUSE_SECONDS = 0.04
+# Paced clients write less, and snapshots must still overlap the faults.
+PACED_FLAGS = (*TIMEOUT_FLAGS, "--snapshot-entries", "150")
 
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     """Three hosts shared by all tests. Each test heals its faults."""
-    with Hosts(tmp_path_factory.mktemp("hosts")) as running:
+    with Hosts(tmp_path_factory.mktemp("hosts"), flags=PACED_FLAGS) as running:
         yield running
+
+
+@pytest.fixture
+def pace(monkeypatch: pytest.MonkeyPatch) -> Pace:
+    return Pace(monkeypatch)
 
 
 def run_round(
@@ -94,20 +97,20 @@ def assert_passed(finished: Round, hosts: Hosts) -> None:
 
 @pytest.mark.parametrize("name", FAULTS)
 def test_no_lost_write_or_stale_read_with_one_fault_at_a_time(
-    hosts: Hosts, name: str, monkeypatch: pytest.MonkeyPatch
+    hosts: Hosts, name: str, pace: Pace
 ) -> None:
-    if name not in AT_FULL_RATE:
-        monkeypatch.setattr(Client, "pause_seconds", SLOW_PAUSE_SECONDS)
-    finished = run_round(hosts, name, *(BY_NAME[each] for each in FAULTS[name]))
+    throughout = name == "full-disk"  # the nodes must use up the space that they have allocated
+    faults = [pace.with_bursts(BY_NAME[each], throughout=throughout) for each in FAULTS[name]]
+    finished = run_round(hosts, name, *faults)
     assert_passed(finished, hosts)
     if left_out := set(FAULTS[name]) - {fault.name for fault in finished.injected}:
         reasons = {each: BY_NAME[each].kind.unavailable_reason() for each in sorted(left_out)}
         pytest.skip(f"passed, but could not inject these faults: {reasons}")
 
 
-def test_no_lost_write_or_stale_read_with_concurrent_faults(hosts: Hosts) -> None:
+def test_no_lost_write_or_stale_read_with_concurrent_faults(hosts: Hosts, pace: Pace) -> None:
     schedule = FaultSchedule(None, MIXED_SECONDS, "mixed")
-    lanes = [schedule.draw_faults(lane, MIXED_SECONDS) for lane in possible_lanes()]
+    lanes = [map(pace.with_bursts, schedule.draw_faults(lane, MIXED_SECONDS)) for lane in possible_lanes()]
     finished = Round(hosts, "mixed", lanes)
     finished.run()
     assert_passed(finished, hosts)
@@ -121,10 +124,10 @@ def deposed(target: Target) -> Iterator[None]:
         yield
 
 
-def test_stale_reads_are_detected(hosts: Hosts) -> None:
+def test_stale_reads_are_detected(hosts: Hosts, pace: Pace) -> None:
     """This shows that a passing run is meaningful."""
     kind = Kind("stale", 3.0, 3.0, no_rules)
-    fault = Fault(kind, "deposed leader", leader, deposed)
+    fault = pace.with_bursts(Fault(kind, "deposed leader", leader, deposed))
     finished = run_round(hosts, "stale", fault, consistencies=("stale",))
     assert finished.violations
     assert not any(violation.undecided for violation in finished.violations)
@@ -141,11 +144,11 @@ def lying_disks(target: Target) -> Iterator[None]:
         stack.enter_context(without_power(target))
 
 
-def test_disks_that_skip_syncs_are_detected(tmp_path: Path) -> None:
+def test_disks_that_skip_syncs_are_detected(tmp_path: Path, pace: Pace) -> None:
     """A node that never synced would be detected in the same way."""
     fault = Fault(Kind("lie", 1.0, 1.0, no_disks), "lying disks", all_nodes, lying_disks)
     with Hosts(tmp_path) as hosts:
-        finished = run_round(hosts, "lying", fault)
+        finished = run_round(hosts, "lying", pace.with_bursts(fault, throughout=True))
     assert finished.violations
 
 
@@ -182,6 +185,7 @@ def overtaken(target: FaultContext[Holder]) -> Iterator[None]:
     yield
 
 
+@pytest.mark.usefixtures("pace")
 def test_holder_that_trusts_its_lock_too_long_is_detected(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:

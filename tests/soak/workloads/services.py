@@ -67,6 +67,8 @@ def check_late_expiry(registrations: Iterable[Registration], healed_at: float) -
 class Service(threading.Thread):
     """A service that registers one key after another. ``failures`` lists invalid responses."""
 
+    max_pause_seconds = PAUSE_SECONDS
+
     def __init__(self, name: str, nodes: Sequence[NodeProcess]) -> None:
         super().__init__(daemon=True, name=name)
         self.registrations: list[Registration] = []
@@ -103,8 +105,14 @@ class Service(threading.Thread):
                 renew_at = now + RENEW_FRACTION * registration.ttl_seconds
             else:
                 registration = self._poll(registration)
-            time.sleep(PAUSE_SECONDS)
+            expires_at = registration.renewed_at + registration.ttl_seconds
+            self._pause(min(renew_at, expires_at) if renew_at < renew_until else expires_at)
         self.registrations.append(registration)
+
+    def _pause(self, due: float) -> None:
+        """Wake in time to see an early expiry before a renewal or the TTL's end hides it."""
+        spare_seconds = due - time.monotonic() - 2 * PAUSE_SECONDS
+        time.sleep(min(max(spare_seconds, PAUSE_SECONDS), self.max_pause_seconds))
 
     def _write(self, registration: Registration) -> Registration:
         began = time.monotonic()

@@ -33,6 +33,7 @@ class Behavior(NamedTuple):
     stay_seconds: float
     chunk_bytes: int = 1 << 16
     pause_seconds: float = 0.0  # between two reads
+    grows_chunks: bool = False  # with the partial line, so that a long line takes few reads
 
 
 STEADY = Behavior(30.0)
@@ -134,7 +135,8 @@ class Watcher(threading.Thread):
         """Yield complete lines, reading in random chunks. A partial last line is dropped."""
         rest = b""
         while not self._is_done:
-            chunk = response.read1(self._rng.randint(1, self._behavior.chunk_bytes))
+            max_bytes = self._behavior.chunk_bytes + (len(rest) if self._behavior.grows_chunks else 0)
+            chunk = response.read1(self._rng.randint(1, max_bytes))
             *lines, rest = (rest + chunk).split(b"\n")
             yield from map(json.loads, lines)
             if not chunk or (
