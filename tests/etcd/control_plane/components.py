@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 APISERVER = "kube-apiserver"
 CONTROLLER_MANAGER = "kube-controller-manager"
 SCHEDULER = "kube-scheduler"
+# These save CPU time: fewer garbage collections, and no idle threads that spin to find work.
+GO_SETTINGS = {"GOGC": "400", "GOMAXPROCS": "1"}
 
 
 class ControlPlane:
@@ -126,7 +128,7 @@ class ControlPlane:
             self.processes[name] = subprocess.Popen(
                 [program(name), "--bind-address=127.0.0.1", *flags],
                 cwd=self._directory,
-                env={"GOGC": os.environ.get("GOGC", "400")},  # trades memory for CPU time
+                env={name: os.environ.get(name, value) for name, value in GO_SETTINGS.items()},
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

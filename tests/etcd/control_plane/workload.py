@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from tests.etcd.control_plane.history import State
     from tests.etcd.control_plane.objects import Collection
 
-WRITE_PAUSE_SECONDS = 0.1
-LIST_PAUSE_SECONDS = 0.5
+WRITE_PAUSE_SECONDS = 0.15
+LIST_PAUSE_SECONDS = 1.0
 MIN_OBJECTS = 2 * lists.PAGE_SIZE + 1
 
 
