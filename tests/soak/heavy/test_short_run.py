@@ -17,6 +17,7 @@ from tests.soak.heavy.rounds import Round
 if TYPE_CHECKING:
     from pathlib import Path
 
+SCALE = 0.16  # 40 MB, the least that has enough keys for every burst
 STEPS = (
     "bursts",
     "largest-values",
@@ -36,7 +37,7 @@ def test_heavy_clients_and_bad_disks_harm_no_other_client(tmp_path: Path) -> Non
         pytest.skip(reason)
     with HeavyHosts(tmp_path, Variant("mixed", (0, 0, 1))) as hosts, Monitor(hosts.all) as monitor:
         build_program(SOURCE)
-        finished = Round("slice", hosts, Dataset(scale=0.25), monitor)
+        finished = Round("slice", hosts, Dataset(SCALE), monitor)
         finished.run(STEPS)
     print(*(text for _, text in finished.timeline), hosts.cluster.logs(), sep="\n")
     assert not finished.totals.violations, "\n".join(finished.totals.violations)
