@@ -30,7 +30,7 @@ READS_SHARE = 0.3
 class Client(threading.Thread):
     """A client with one request in flight at a time."""
 
-    def __init__(self, name: str, service: NodeProcess, keys: Keys) -> None:
+    def __init__(self, name: str, service: NodeProcess, keys: Keys, pause_seconds: float) -> None:
         super().__init__(name=name, daemon=True)
         self.history: list[Operation] = []
         self.errors: list[str] = []
@@ -40,6 +40,7 @@ class Client(threading.Thread):
         self.ended = threading.Event()
         self._service = service
         self._keys = keys
+        self._pause_seconds = pause_seconds
         self._random = random.Random(name)
         self._connection = HttpConnection(service, TIMEOUT_SECONDS)
         self._incarnation = 0  # the checker sees a new client after each unknown outcome
@@ -47,7 +48,7 @@ class Client(threading.Thread):
     def run(self) -> None:
         """Send requests until ``ended`` is set."""
         for number in itertools.count():
-            if self.ended.wait(PAUSE_SECONDS):
+            if self.ended.wait(self._pause_seconds):
                 break
             if self._random.random() < READS_SHARE:
                 self._send(Request(Kind.GET, self._keys.shared(self._random)))
@@ -91,10 +92,12 @@ class Client(threading.Thread):
 class Clients:
     """A context manager that runs several clients and stops them on exit."""
 
-    def __init__(self, service: NodeProcess, count: int = 3) -> None:
+    def __init__(self, service: NodeProcess, pause_seconds: float, count: int = 3) -> None:
         self._service = service
         keys = Keys("clients")
-        self._all = [Client(f"client{number}", self._service, keys) for number in range(count)]
+        self._all = [
+            Client(f"client{number}", service, keys, pause_seconds) for number in range(count)
+        ]
 
     def __enter__(self) -> Self:
         for client in self._all:

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tests.cluster.processes import NodeProcess, eventually
-from tests.kubernetes.clients import Clients
+from tests.kubernetes.clients import PAUSE_SECONDS, Clients
 from tests.kubernetes.cluster import NAMESPACE
 from tests.kubernetes.rendering import render
 from tests.kubernetes.volumes import content_of
@@ -73,9 +73,9 @@ class Deployment:
         self.kubernetes.upgrade(render(replicasBefore=before, **values))
 
     @contextmanager
-    def clients(self) -> Iterator[Clients]:
+    def clients(self, pause_seconds: float = PAUSE_SECONDS) -> Iterator[Clients]:
         """Run clients during the block, then check their progress and their results."""
-        with Clients(self._connect(SERVICE)) as clients:
+        with Clients(self._connect(SERVICE), pause_seconds) as clients:
             clients.wait_for_progress()
             began = time.monotonic()
             yield clients

@@ -30,7 +30,7 @@ SCENARIOS = Scenarios()
 def short(deployment: Deployment) -> str:
     """Start three pods, kill one, then roll all of them. Short enough for CI."""
     started = deployment.install()
-    with deployment.clients() as clients:
+    with deployment.clients(pause_seconds=0.1) as clients:
         deployment.pod(1).delete(0)
         clients.wait_for_progress()
         deployment.kubernetes.wait_until_ready()  # an update would not wait for lower ordinals

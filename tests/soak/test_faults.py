@@ -110,7 +110,10 @@ def test_no_lost_write_or_stale_read_with_one_fault_at_a_time(
 
 def test_no_lost_write_or_stale_read_with_concurrent_faults(hosts: Hosts, pace: Pace) -> None:
     schedule = FaultSchedule(None, MIXED_SECONDS, "mixed")
-    lanes = [map(pace.with_bursts, schedule.draw_faults(lane, MIXED_SECONDS)) for lane in possible_lanes()]
+    lanes = [
+        map(pace.with_bursts, schedule.draw_faults(lane, MIXED_SECONDS))
+        for lane in possible_lanes()
+    ]
     finished = Round(hosts, "mixed", lanes)
     finished.run()
     assert_passed(finished, hosts)

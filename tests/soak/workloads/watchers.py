@@ -135,7 +135,9 @@ class Watcher(threading.Thread):
         """Yield complete lines, reading in random chunks. A partial last line is dropped."""
         rest = b""
         while not self._is_done:
-            max_bytes = self._behavior.chunk_bytes + (len(rest) if self._behavior.grows_chunks else 0)
+            max_bytes = self._behavior.chunk_bytes + (
+                len(rest) if self._behavior.grows_chunks else 0
+            )
             chunk = response.read1(self._rng.randint(1, max_bytes))
             *lines, rest = (rest + chunk).split(b"\n")
             yield from map(json.loads, lines)
