@@ -34,8 +34,9 @@ if TYPE_CHECKING:
 
     from tests.released.versions import Released
 
-# A long election timeout prevents unplanned elections on a busy machine.
-FLAGS = ("--election-timeout", "5s")
+# A long election timeout prevents unplanned elections on a busy machine. The nodes are mostly idle,
+# so the heartbeat interval determines their CPU time.
+FLAGS = ("--election-timeout", "5s", "--heartbeat", "1s")
 
 
 def test_the_released_interface_is_unchanged(released: Released, sources: Path) -> None:
@@ -96,6 +97,7 @@ def record_transcripts(
         each.run(extra)
         if each is programs[0]:
             exercise_removed_node(routes, extra)
+        extra.kill()
     for node in nodes[1:]:
         node.kill()
     eventually("the survivor has no leader", lambda: not (nodes[0].status() or {})["leader_id"])

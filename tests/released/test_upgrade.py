@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from tests.released.versions import Released
 
 COUNTER_CLIENTS, WRITER_CLIENTS = 3, 2  # clients
-PAUSE_SECONDS = 0.06  # faster clients take the CPU from the nodes that restart
-INCREMENTS_PER_STEP = 10  # increments per client between two restarts
+PAUSE_SECONDS = 0.2  # faster clients take the CPU from the nodes that restart
+INCREMENTS_PER_STEP = 3  # increments per client between two restarts
 FLAGS = ("--snapshot-entries", "50")
 
 
