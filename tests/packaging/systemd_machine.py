@@ -22,6 +22,12 @@ if TYPE_CHECKING:
 
 SYSTEMD = Path("/lib/systemd/systemd")
 CGROUPS = (Path("/sys/fs/cgroup/unified"), Path("/sys/fs/cgroup"))
+ENVIRONMENT = {
+    "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
+    "LC_ALL": "C.UTF-8",
+    # Without a cache directory, every start of anchor.pyz verifies all unpacked files.
+    "XDG_CACHE_HOME": "/var/cache/root",
+}
 
 # Runs as root in the new namespaces. $1 is an empty directory for the overlay.
 _BOOT = r"""
@@ -127,7 +133,7 @@ class Machine:
         first = next(iter(children_of(self._process.pid)), 0)
         return subprocess.run(
             ["nsenter", f"--target={first}", "--all", "--root", "--wd", *command],
-            env={"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "LC_ALL": "C.UTF-8"},
+            env=ENVIRONMENT,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

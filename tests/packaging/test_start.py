@@ -203,15 +203,17 @@ def test_a_child_started_as_documented_finds_everything(
 
 def rewrite(pyz: Path, other: Path, **changes: object) -> None:
     """Copy the file with another build ID, entry point or target platform."""
-    with zipfile.ZipFile(pyz) as archive, zipfile.ZipFile(other, "w") as copy:
-        for entry in archive.infolist():
-            content = archive.read(entry)
-            if entry.filename == "environment.json":
-                settings = json.loads(content)
-                content = json.dumps({**settings, **pick(changes, settings)}).encode()
-            if entry.filename == "__main__.py":
-                content = retarget(content.decode(), changes).encode()
-            copy.writestr(entry, content, zipfile.ZIP_DEFLATED, 1)
+    shutil.copy(pyz, other)
+    with zipfile.ZipFile(other, "a") as archive:
+        settings = json.loads(archive.read("environment.json"))
+        replaced = {
+            "environment.json": json.dumps({**settings, **pick(changes, settings)}),
+            "__main__.py": retarget(archive.read("__main__.py").decode(), changes),
+        }
+        for name, content in replaced.items():
+            # Dropping the old entry from the index saves compressing all the others again.
+            archive.filelist.remove(archive.NameToInfo.pop(name))
+            archive.writestr(name, content)
 
 
 def pick(changes: dict[str, object], known: dict[str, object]) -> dict[str, object]:

@@ -41,7 +41,10 @@ echo $! >node
 
 BROKEN = """\
 #!/bin/sh
-case $1 in --id|--host) echo "no such disk"; exit 1;; esac
+case $1 in
+--id|--host) echo "no such disk"; exit 1;;
+--version) echo "anchor 9.9.9"; exit;;
+esac
 exec {pyz} "$@"
 """
 
