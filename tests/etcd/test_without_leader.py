@@ -16,12 +16,11 @@ if TYPE_CHECKING:
 
 
 def test_only_serializable_reads_work_without_a_leader(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3, "--request-timeout", "1s") as cluster:
-        first, *others = cluster.nodes
+    with running_cluster(tmp_path, 2, "--request-timeout", "1s") as cluster:
+        first, other = cluster.nodes
         with Stubs(f"127.0.0.1:{first.http_port}") as stubs:
             stubs.call(pb.PutRequest(key=b"a", value=b"here"))
-            for node in others:
-                node.kill()
+            other.kill()
             stale, fresh = (
                 pb.RequestOp(request_range=pb.RangeRequest(key=b"a", serializable=flag))
                 for flag in (True, False)

@@ -24,6 +24,7 @@ from tests.cluster.failover.test_exactly_once import (  # noqa: F401
     test_write_with_a_lost_response_can_be_retried,
 )
 from tests.cluster.failover.test_node_failures import (  # noqa: F401
+    cluster,
     test_killing_the_leader_or_all_nodes_loses_nothing,
 )
 from tests.cluster.harness.secure import new_token, running_secure_cluster
@@ -53,7 +54,9 @@ def kill_frontend(node: NodeProcess) -> None:
     eventually("the frontend process is replaced", is_replaced)
 
 
-def test_history_is_linearizable_while_frontends_die_and_leadership_moves(cluster: Cluster) -> None:
+def test_history_is_linearizable_while_frontends_die_and_leadership_moves(
+    cluster: Cluster,  # noqa: F811 - the imported fixture
+) -> None:
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
     with Clients(leader, 6) as clients:
@@ -70,11 +73,11 @@ def test_history_is_linearizable_while_frontends_die_and_leadership_moves(cluste
 
 def test_revoked_token_is_rejected_immediately_by_all_processes(tmp_path: Path) -> None:
     certificates = create_pki(tmp_path / "secure", "node1", "node2", "node3")
-    with running_secure_cluster(certificates, 3) as cluster:
-        node, other, _ = cluster.nodes
+    with running_secure_cluster(certificates, 3) as secure:
+        node, other, _ = secure.nodes
         created = new_token(node, "bob", "app/")
         by_token = {"Authorization": f"Bearer {created['token']}"}
-        connections = [each.connection(10.0) for each in cluster.nodes for _ in range(4)]
+        connections = [each.connection(10.0) for each in secure.nodes for _ in range(4)]
 
         def request_all(method: str, path: str) -> list[int]:
             statuses = []

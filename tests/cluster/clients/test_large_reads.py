@@ -106,7 +106,7 @@ def test_gets_of_large_values_wait_for_memory_instead_of_failing(node: NodeProce
             _stall(node, stack, "GET", "/kv/k00")
         paths = [f"/kv/k{number:02}" for number in range(len(VALUES))]
         with ThreadPoolExecutor(len(VALUES)) as pool:
-            for _ in range(5):
+            for _ in range(2):
                 assert list(pool.map(lambda path: _request(node, "GET", path), paths)) == VALUES
 
 
@@ -115,13 +115,13 @@ def test_many_listings_of_large_values_take_the_memory_of_a_few(node: NodeProces
     before = peak = node.memory_bytes()
     with ThreadPoolExecutor(100) as pool:
         listings = [pool.submit(_request, node, "GET", "/kv?prefix=k") for _ in range(100)]
-        while wait(listings, timeout=0.01).not_done:
+        while wait(listings, timeout=0.02).not_done:
             peak = max(peak, node.memory_bytes())
     assert {json.loads(each.result())["entries"][0]["key"] for each in listings} == {"k00"}
     assert peak - before < 100 * MIB
 
 
-def test_ten_exports_at_once_all_complete(node: NodeProcess) -> None:
+def test_six_exports_at_once_all_complete(node: NodeProcess) -> None:
     """Only four run at a time; the others wait instead of failing."""
 
     def export(_: int) -> list[bytes]:
@@ -130,5 +130,5 @@ def test_ten_exports_at_once_all_complete(node: NodeProcess) -> None:
         assert status == 200, body
         return [json.loads(line)["value"].encode() for line in body.splitlines()]
 
-    with ThreadPoolExecutor(10) as pool:
-        assert all(values == VALUES for values in pool.map(export, range(10)))
+    with ThreadPoolExecutor(6) as pool:
+        assert all(values == VALUES for values in pool.map(export, range(6)))

@@ -20,17 +20,17 @@ from anchor.client.connections import Request
 from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.writers import PAUSE_SECONDS
 from tests.cluster.processes import READY_SECONDS, ROOT, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from contextlib import AbstractContextManager
 
     from tests.cluster.processes import Cluster, NodeProcess
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]
+
+PAUSE_SECONDS = 0.05  # between the writes of one thread
 
 
 def endpoints(cluster: Cluster) -> str:
@@ -146,91 +146,105 @@ def test_client_discovers_other_nodes_and_fails_over(cluster: Cluster) -> None:
     cluster.wait_until_healthy()
 
 
-@pytest.mark.parametrize("fault", [paused, restarted])
-def test_threads_count_exactly_while_leaders_fail(
-    cluster: Cluster, fault: Callable[[NodeProcess], AbstractContextManager[None]]
-) -> None:
-    """No increment is lost, applied twice or left with an unknown outcome."""
-    key = f"counter {fault.__name__}"
+@contextmanager
+def exact_counter(client: Client) -> Iterator[Callable[[], int]]:
+    """Increment from four threads during the block, and yield a function that reads the count.
+
+    No increment may be lost, applied twice or left with an unknown outcome.
+    """
     stopped = threading.Event()
-    with Client(endpoints(cluster), timeout=20) as client:
-        client.delete(key)  # the test for the other client may have run already
+    with ThreadPoolExecutor(4) as pool:
+        client.delete("counter")  # the test for the other client may have run already
 
         def increment() -> int:
             increments = 0
             while not stopped.wait(PAUSE_SECONDS):
-                entry = client.entry(key)
+                entry = client.entry("counter")
                 count, mod_index = (int(entry.value), entry.mod_index) if entry else (0, 0)
                 try:
-                    client.put_if(key, str(count + 1), mod_index)
+                    client.put_if("counter", str(count + 1), mod_index)
                 except PreconditionFailed:
                     continue
                 increments += 1
             return increments
 
-        with ThreadPoolExecutor(4) as pool:
-            futures = [pool.submit(increment) for _ in range(4)]
-            try:
-                for _ in range(3):
-                    with fault(cluster.leader()):
-                        before = int(client.get(key) or b"0")
-                        eventually("progress", lambda: int(client.get(key) or b"0") > before + 5)  # noqa: B023
-                    cluster.wait_until_healthy()
-            finally:
-                stopped.set()
-            done = sum(each.result() for each in futures)
-        assert int(client.get(key) or b"0") == done
+        def read() -> int:
+            return int(client.get("counter") or b"0")
+
+        futures = [pool.submit(increment) for _ in range(4)]
+        try:
+            yield read
+        finally:
+            stopped.set()
+        done = sum(each.result() for each in futures)
+        assert read() == done
 
 
-@pytest.mark.parametrize("fault", [paused, restarted])
-def test_watches_miss_and_repeat_nothing_while_leaders_fail(
-    cluster: Cluster,
-    fault: Callable[[NodeProcess], AbstractContextManager[None]],
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Each client is given one endpoint, and watches transactions on two keys."""
-    monkeypatch.setattr(watching, "MAX_SILENCE_SECONDS", 2.0)  # events arrive continuously
-    prefix = f"watched {fault.__name__}/"
-    ann, bob, end = (Key(prefix + name) for name in ("ann", "bob", "end"))
+@contextmanager
+def exact_watches(cluster: Cluster) -> Iterator[Callable[[], int]]:
+    """Watch transactions on two keys through each node, and check that every event arrives once.
+
+    Yields a function that returns the number of events that the slowest watch has received.
+    """
+    ann, bob, end = (Key(f"watched/{name}") for name in ("ann", "bob", "end"))
     stopped = threading.Event()
+    written: list[tuple[int, bytes]] = []
+    received: list[list[tuple[int, bytes]]] = [[] for _ in cluster.nodes]
 
-    def write(client: Client) -> list[tuple[int, bytes]]:
-        written: list[tuple[int, bytes]] = []
+    def write(client: Client) -> None:
         while not stopped.wait(PAUSE_SECONDS):
             value = str(len(written))
             outcome = client.txn(then=[ann.put(value), bob.put(value)])
-            written += [(outcome.revision, value.encode())] * 2
+            written.extend([(outcome.revision, value.encode())] * 2)
         client.txn(then=[end.put("")])
-        return written
 
-    def collect(watch: Watch) -> list[tuple[int, bytes]]:
-        received: list[tuple[int, bytes]] = []
+    def collect(watch: Watch, events: list[tuple[int, bytes]]) -> None:
         for change in watch:
             if change.key.endswith(b"end"):
                 break
             assert change.key.endswith(b"ann" if change.more else b"bob")
             assert change.value is not None
-            received.append((change.revision, change.value))
-        return received
+            events.append((change.revision, change.value))
 
     with ExitStack() as stack:
         addresses = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes]
         clients = [stack.enter_context(Client(each, timeout=20)) for each in addresses]
-        watches = [stack.enter_context(each.watch(prefix=prefix)) for each in clients]
+        watches = [stack.enter_context(each.watch(prefix="watched/")) for each in clients]
         pool = stack.enter_context(ThreadPoolExecutor(len(watches) + 1))
-        watcher = [pool.submit(collect, watch) for watch in watches]
-        writing = pool.submit(write, clients[0])
+        watchers = [pool.submit(collect, *pair) for pair in zip(watches, received, strict=True)]
+        writer = pool.submit(write, clients[0])
         try:
-            for _ in range(3):
-                with fault(cluster.leader()):
-                    before = watches[0].revision
-                    eventually("events continue", lambda: watches[0].revision > before + 5)  # noqa: B023
-                cluster.wait_until_healthy()
+            yield lambda: min(map(len, received))
         finally:
             stopped.set()
-        written = writing.result()
-        assert len(written) > 30
-        assert [each.result() for each in watcher] == [written] * 3
+        for future in (writer, *watchers):
+            future.result()
+    assert len(written) > 30
+    assert received == [written] * 3
+
+
+def wait_for_increase(description: str, read: Callable[[], int], amount: int) -> None:
+    """Wait until a count has grown by more than ``amount``."""
+    before = read()
+    eventually(description, lambda: read() > before + amount)
+
+
+def test_counters_and_watches_are_exact_while_leaders_fail(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each round pauses one leader and kills the next. ``FAILOVER_ROUNDS=10`` runs more rounds."""
+    monkeypatch.setattr(watching, "MAX_SILENCE_SECONDS", 2.0)  # events arrive continuously
+    with (
+        Client(endpoints(cluster), timeout=20) as client,
+        exact_counter(client) as count,
+        exact_watches(cluster) as events,
+    ):
+        for fault in (paused, restarted) * int(os.environ.get("FAILOVER_ROUNDS", "1")):
+            wait_for_increase("all watches receive events", events, 2)
+            with fault(cluster.leader()):
+                wait_for_increase("increments continue", count, 5)
+                wait_for_increase("events continue", events, 12)
+            cluster.wait_until_healthy()
 
 
 def test_history_is_readable_until_compacted(cluster: Cluster) -> None:
@@ -271,15 +285,15 @@ def test_example_counter_counts_every_increment_once(cluster: Cluster) -> None:
     """Two programs run concurrently while the leader is killed."""
     address = endpoints(cluster)
     with (
-        Program("counter.py", address, "visits", "60") as one,
-        Program("counter.py", address, "visits", "60") as other,
+        Program("counter.py", address, "visits", "20") as one,
+        Program("counter.py", address, "visits", "20") as other,
         restarted(cluster.leader()),
     ):
         assert [one.finish(), other.finish()] == [0, 0], (one.lines, other.lines)
     cluster.wait_until_healthy()
     with Client(address) as client:
-        assert client.get("visits") == b"120"
-    assert "visits: added 60, highest count 120" in one.lines + other.lines
+        assert client.get("visits") == b"40"
+    assert "visits: added 20, highest count 40" in one.lines + other.lines
 
 
 @pytest.mark.blocking

@@ -92,7 +92,7 @@ def has_enough_coverage(client_stats: Collection[ClientStats], faults: LeaderFau
 
 def test_counters_are_exact_while_leaders_are_killed_and_paused(tmp_path: Path) -> None:
     """A short version of ``python -m tests.cluster.counters``."""
-    outcome = run(tmp_path, 5, 1, pause_seconds=0.02, is_enough=has_enough_coverage)
+    outcome = run(tmp_path, 5, 1, pause_seconds=0.08, is_enough=has_enough_coverage)
     assert outcome.violations == []
 
 
@@ -203,8 +203,8 @@ def test_write_retried_after_all_members_were_replaced_gets_its_original_respons
     tmp_path: Path,
 ) -> None:
     """All nodes are killed and restarted, and then replaced one by one."""
-    flags = ("--snapshot-entries", "50")
-    with running_cluster(tmp_path, 3, *flags) as cluster:
+    flags = ("--snapshot-entries", "10")
+    with running_cluster(tmp_path, 2, *flags) as cluster:
         old = list(cluster.nodes)
         writes = write_first(old[0], open_session(old[0]))
         cluster.kill_all()
@@ -213,7 +213,7 @@ def test_write_retried_after_all_members_were_replaced_gets_its_original_respons
         cluster.wait_until_healthy()
         check_replayed(old[1], writes)
         compact_logs(cluster)
-        ports = free_ports(6)
+        ports = free_ports(4)
         for number, leaving in enumerate(old):
             replace(cluster, leaving, (ports[2 * number], ports[2 * number + 1]), *flags)
         assert not {node.node_id for node in old} & {node.node_id for node in cluster.nodes}

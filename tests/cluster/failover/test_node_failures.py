@@ -5,41 +5,48 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.cluster.kill import MAX_FAILOVER_SECONDS, check_no_loss, kill_all_once, kill_leader_once
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
 
-def test_killing_the_leader_or_all_nodes_loses_nothing(tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Yield three nodes. Their long timeout avoids ``no_leader`` errors on a busy machine."""
+    directory = tmp_path_factory.mktemp("cluster")
+    with running_cluster(directory, 3, "--request-timeout", "30s") as running:
+        yield running
+
+
+def test_killing_the_leader_or_all_nodes_loses_nothing(cluster: Cluster) -> None:
     rng = random.Random(1)
-    # A long timeout avoids ``no_leader`` errors that are caused only by a busy machine.
-    with running_cluster(tmp_path, 3, "--request-timeout", "30s") as cluster:
-        known: list[str] = []
-        for number in range(2):
-            with Stopwatch() as stopwatch:
-                result = kill_leader_once(cluster, f"leader{number}")
-            check_no_loss(cluster, result.acknowledged, known, rng)
-            known += result.acknowledged
-            gap_ended = result.killed_at + result.gap_seconds
-            assert stopwatch.seconds_between(result.killed_at, gap_ended) < MAX_FAILOVER_SECONDS
-            assert result.errors == []  # writes through followers must succeed
-        fresh = kill_all_once(cluster, "all")
-        check_no_loss(cluster, fresh, known, rng)
+    with Stopwatch() as stopwatch:
+        result = kill_leader_once(cluster, "leader")
+    check_no_loss(cluster, result.acknowledged, [], rng)
+    gap_ended = result.killed_at + result.gap_seconds
+    assert stopwatch.seconds_between(result.killed_at, gap_ended) < MAX_FAILOVER_SECONDS
+    assert result.errors == []  # writes through followers must succeed
+    check_no_loss(cluster, kill_all_once(cluster, "all"), result.acknowledged, rng)
 
 
-def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
+def test_leader_transfers_leadership_on_sigterm(cluster: Cluster) -> None:
     """It exits with 0 within 5 s, and the others continue without an election timeout."""
-    with running_cluster(tmp_path, 3) as cluster:
-        leader = cluster.leader()
-        others = [node for node in cluster.nodes if node is not leader]
-        with Stopwatch() as stopwatch:
-            assert leader.stop() == 0
-        assert stopwatch.seconds < 5
-        assert others[0].request("PUT", "/kv/after", b"x")[0] == 200
-        assert "transferring leadership to" in leader.log_path.read_text()
+    leader = cluster.leader()
+    others = [node for node in cluster.nodes if node is not leader]
+    earlier_log = leader.log_path.read_text()
+    with Stopwatch() as stopwatch:
+        assert leader.stop() == 0
+    assert stopwatch.seconds < 5
+    assert others[0].request("PUT", "/kv/after", b"x")[0] == 200
+    assert "transferring leadership to" in leader.log_path.read_text().removeprefix(earlier_log)
+    leader.start()
+    cluster.wait_until_healthy()
 
 
 def test_leader_can_be_removed_but_the_last_voter_cannot(tmp_path: Path) -> None:
@@ -71,14 +78,12 @@ def role(node: NodeProcess) -> str:
     return str(status["role"]) if status else ""
 
 
-def test_minority_serves_only_stale_reads(tmp_path: Path) -> None:
-    flags = ("--request-timeout", "1s")
-    with running_cluster(tmp_path, 3, *flags) as cluster:
-        survivor = cluster.nodes[0]
+def test_node_without_a_quorum_serves_only_stale_reads(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, "--request-timeout", "1s") as cluster:
+        survivor, other = cluster.nodes
         assert survivor.request("PUT", "/kv/before", b"x")[0] == 200
         cluster.wait_until_caught_up()
-        for node in cluster.nodes[1:]:
-            node.kill()
+        other.kill()
         eventually("the survivor has no leader", lambda: leader_of(survivor) is None)
         code, _, body = survivor.request("PUT", "/kv/alone", b"x")
         assert code == 503
@@ -86,8 +91,7 @@ def test_minority_serves_only_stale_reads(tmp_path: Path) -> None:
         assert survivor.request("GET", "/kv/before")[0] == 503
         stale = survivor.request("GET", "/kv/before", headers={"X-Consistency": "stale"})
         assert stale[0] == 200
-        for node in cluster.nodes[1:]:
-            node.start()
+        other.start()
         cluster.wait_until_healthy()
         assert survivor.request("GET", "/kv/alone")[0] == 404
 

@@ -41,7 +41,7 @@ def under_load(cluster: Cluster, prefix: str, certificates: Path | None = None) 
     With the ``certificates`` of ``secure new``, clients use TLS and the administrator's token.
     """
     trust, token = client_credentials(certificates) if certificates else (None, "")
-    with Writers(cluster, 2, prefix, tls_context=trust, token=token) as writers:
+    with Writers(cluster, 2, prefix, pause_seconds=0.1, tls_context=trust, token=token) as writers:
         yield
         before = len(writers.acknowledged)
         eventually("writes continue", lambda: len(writers.acknowledged) > before + 5)

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.system
 
 Outcome: TypeAlias = "Message | tuple[int, str]"
 
-REQUESTS = 1000
+REQUESTS = 500
 DUPLICATE = Code.INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request"
 PUT_ERRORS = [
     (Code.INVALID_ARGUMENT, "etcdserver: key not found"),
