@@ -10,10 +10,13 @@ from __future__ import annotations
 import gc
 import importlib
 import json
+import mimetypes
 import os
 import runpy
 import socket
 import sys
+
+from anchor.cli.process import sanitize
 
 MAX_REQUEST_BYTES = 1 << 20
 DONE = b"done"
@@ -37,6 +40,7 @@ MODULES = (
     "anchor.etcd.services.fast_path",
     "anchor.node",
     "encodings.idna",
+    "gevent.resolver.thread",
     "gevent.selectors",
     "gevent.signal",
     "gevent.ssl",
@@ -48,8 +52,10 @@ MODULES = (
 
 
 def import_modules() -> None:
+    sanitize.clean_environment()
     for name in MODULES:
         importlib.import_module(name)
+    mimetypes.init()  # Falcon reads the system's tables for its first application
 
 
 def serve(channel: socket.socket) -> tuple[bytes, list[int]]:

@@ -1,8 +1,9 @@
 """A pytest plugin that forks nodes from :mod:`tests.cluster.fork_server`, to save their imports.
 
 A forked node is a child of the test's process like any other. A node gets a new interpreter if it
-runs another program than the sources, or needs a setting that takes effect before ``main``, such as
-``LD_PRELOAD`` or a failpoint. So do all nodes outside pytest or Linux, or with ``TEST_FORK=0``.
+runs another program than the sources, or has a preloaded library or a failpoint. So do all nodes
+outside pytest or Linux, or with ``TEST_FORK=0``. A server is replaced when the state that it passes
+on to a node, such as a variable that an import might read, is no longer that of the test.
 """
 
 from __future__ import annotations
@@ -33,12 +34,12 @@ _PR_SET_CHILD_SUBREAPER = 36
 
 _lock = threading.Lock()
 _servers: dict[int, _Server] = {}
-_session_conditions: list[object] = []  # empty if nothing is forked
+_enabled = threading.Event()
 
 
 def pytest_sessionstart() -> None:
     if sys.platform == "linux" and os.environ.get(VARIABLE) != "0":
-        _session_conditions[:] = _conditions(dict(os.environ))
+        _enabled.set()
 
 
 def pytest_unconfigure() -> None:
@@ -50,7 +51,6 @@ def _conditions(environment: dict[str, str]) -> list[object]:
     """Return the state that a node would inherit from the server instead of from this thread."""
     return [
         {k: v for k, v in environment.items() if not k.startswith(_READ_AFTER_IMPORTS)},
-        environment.get(failpoints.VARIABLE),
         Path.cwd(),
         [Path("/proc/thread-self/ns", name).readlink() for name in ("mnt", "net")],
         os.sched_getaffinity(0),
@@ -59,10 +59,9 @@ def _conditions(environment: dict[str, str]) -> list[object]:
 
 
 def can_fork(command: list[str], environment: dict[str, str]) -> bool:
-    """Return whether a forked process would behave like a new one."""
-    if not _session_conditions or command[:3] not in _PROGRAMS:
-        return False
-    return _conditions(environment) == _session_conditions
+    """Return whether the command can be a ``ForkedProcess``."""
+    is_special = "LD_PRELOAD" in environment or failpoints.VARIABLE in environment
+    return _enabled.is_set() and command[:3] in _PROGRAMS and not is_special
 
 
 class ForkedProcess(subprocess.Popen[bytes]):
@@ -80,7 +79,9 @@ class ForkedProcess(subprocess.Popen[bytes]):
         number = sum(name.encode()) % SERVER_COUNT
         request = json.dumps([command, environment, start_new_session]).encode()
         with _lock, Path(os.devnull).open("rb") as nothing:
-            server = _servers.pop(number, None) or _Server()
+            if number in _servers and _servers[number].conditions != _conditions(environment):
+                _servers.pop(number).close()
+            server = _servers.pop(number, None) or _Server(environment)
             self._forked_id = server.fork(request, [nothing.fileno(), log.fileno(), log.fileno()])
             _servers[number] = server  # not after an interruption, which leaves a reply unread
         super().__init__(command)
@@ -91,11 +92,14 @@ class ForkedProcess(subprocess.Popen[bytes]):
 
 
 class _Server:
-    def __init__(self) -> None:
+    def __init__(self, environment: dict[str, str]) -> None:
+        self.conditions = _conditions(environment)
         self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             command = [sys.executable, "-m", fork_server.__name__]
-            self._process = subprocess.Popen(command, stdin=theirs, stdout=subprocess.DEVNULL)
+            self._process = subprocess.Popen(
+                command, env=environment, stdin=theirs, stdout=subprocess.DEVNULL
+            )
         assert self._receive() == fork_server.DONE
 
     def fork(self, request: bytes, streams: list[int]) -> int:

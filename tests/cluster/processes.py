@@ -299,21 +299,19 @@ class Cluster:
 
     def is_healthy(self) -> bool:
         """Return whether all nodes know the same leader and see each other as voters."""
-        statuses = [node.status() for node in self.nodes]
-        if any(status is None for status in statuses):
-            return False
-        leaders = {status["leader_id"] for status in statuses if status}
-        return (
-            len(leaders) == 1
-            and None not in leaders
-            and all(
-                status["role"] in {"leader", "follower"}
-                and len(status["peers"]) == len(self.nodes) - 1
-                and all(peer["role"] != "learner" for peer in status["peers"])
-                for status in statuses
-                if status
-            )
-        )
+        leaders = set()
+        for node in self.nodes:  # the first unhealthy node saves the requests to the others
+            status = node.status()
+            if (
+                status is None
+                or status["leader_id"] is None
+                or status["role"] not in {"leader", "follower"}
+                or len(status["peers"]) != len(self.nodes) - 1
+                or any(peer["role"] == "learner" for peer in status["peers"])
+            ):
+                return False
+            leaders.add(status["leader_id"])
+        return len(leaders) == 1
 
     def leader(self) -> NodeProcess:
         """Wait for a leader and return it."""

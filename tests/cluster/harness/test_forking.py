@@ -55,6 +55,14 @@ def test_a_forked_process_has_its_own_arguments_environment_output_and_status(tm
     assert (status, (tmp_path / "log").read_bytes()) == (new.returncode, new.stderr)
 
 
-@pytest.mark.parametrize("variable", ["LD_PRELOAD", "PYTHONPATH", failpoints.VARIABLE])
+@pytest.mark.parametrize("variable", ["LD_PRELOAD", failpoints.VARIABLE])
 def test_a_variable_that_is_read_before_main_needs_a_new_interpreter(variable):
     assert not forking.can_fork(ANCHOR, os.environ | {variable: "other"})
+
+
+def test_a_variable_that_the_interpreter_reads_takes_effect(tmp_path):
+    with (tmp_path / "log").open("wb") as log:
+        for encoding in ("utf-8", "utf-16-le"):
+            environment = os.environ | {"PYTHONIOENCODING": encoding}
+            forking.ForkedProcess("a", [*ANCHOR, "--version"], environment, log).wait()
+            assert "anchor".encode(encoding) in (tmp_path / "log").read_bytes()
