@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from anchor.system.failpoints import POINTS, VARIABLE
-from tests.cluster.harness.writers import Writers, missing_keys
+from tests.cluster.harness.writers import PAUSE_SECONDS, Writers, missing_keys
 from tests.cluster.processes import READY_SECONDS, Cluster, eventually, running_cluster
 
 if TYPE_CHECKING:
@@ -49,6 +49,8 @@ class CrashCampaign:
 
     cluster: Cluster
     rng: random.Random
+    pause_seconds: float = PAUSE_SECONDS  # between the writes of each client
+    max_extra_hits: int = 200  # of a hot failpoint before the crash
     acknowledged: int = 0
     rounds: int = 0
 
@@ -56,7 +58,7 @@ class CrashCampaign:
         """Crash a node at a failpoint under load, restart and verify it, and return its role."""
         self.rounds += 1
         victim = self._arm(name, min_hits=100 if as_leader else 10)
-        with Writers(self.cluster, 3, f"{name}/{self.rounds}") as writers:
+        with self._writers(name) as writers:
             change_leader = as_leader and not name.startswith(FOLLOWER_POINTS)
             role = self._wait_for_crash(
                 victim, change_leader=change_leader or name.startswith("vote")
@@ -69,14 +71,18 @@ class CrashCampaign:
         self.acknowledged += len(writers.acknowledged)
         return role
 
+    def _writers(self, name: str) -> Writers:
+        return Writers(self.cluster, 3, f"{name}/{self.rounds}", pause_seconds=self.pause_seconds)
+
     def _arm(self, name: str, min_hits: int) -> NodeProcess:
         """Restart a follower with the failpoint set.
 
         ``min_hits`` gives it time to become leader.
         """
-        followers = [node for node in self.cluster.nodes if node is not self.cluster.leader()]
-        victim = self.rng.choice(followers)
-        nth = min_hits + self.rng.randrange(200) if name.startswith(HOT_POINTS) else 1
+        leader = self.cluster.leader()
+        victim = self.rng.choice([node for node in self.cluster.nodes if node is not leader])
+        hits = min_hits + self.rng.randrange(self.max_extra_hits)
+        nth = hits if name.startswith(HOT_POINTS) else 1
         victim.kill()
         if name.startswith(SNAPSHOT_POINTS):
             self._leave_behind(victim)
@@ -87,7 +93,7 @@ class CrashCampaign:
         """Write until the other nodes have compacted the entries that the victim needs."""
         others = [node for node in self.cluster.nodes if node is not victim]
         before = max(_status(node)["last_log_index"] for node in others)
-        with Writers(self.cluster, 3, f"behind/{self.rounds}") as writers:
+        with self._writers("behind") as writers:
             eventually(
                 "the other nodes compact their logs",
                 lambda: all(_status(node)["first_log_index"] > before for node in others),
@@ -110,7 +116,7 @@ class CrashCampaign:
                 role = str(status["role"])
             if attempts and role == "follower" and self._restart_leader(victim):
                 attempts -= 1
-            time.sleep(0.02)
+            time.sleep(0.1)
         assert victim.process is not None
         code, victim.process = victim.process.returncode, None
         log_tail = victim.log_path.read_text()[-2000:]

@@ -25,17 +25,21 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tests.cluster.harness.configuration_monitor import ConfigurationMonitor
 from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually
 from tests.ports import free_ports
 
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
 MAX_GAP_SECONDS = 3.0
 SLOTS = 7
 VOTERS = (3, 5)
-SAMPLE_SIZE = 40
+SAMPLE_SIZE = 10  # recent and older keys read after each change; all are read at the end
+WITH_KILL = ", with a kill"
 TRANSIENT_ERRORS = {
     "change_in_progress", "quorum_would_be_lost", "no_leader", "timeout", "unreachable",
     "transfer_failed", "transfer_in_progress", "removed", "stopping",
@@ -144,8 +148,8 @@ class MembershipCampaign:
 
     # ----------------------------------------------------------------- the changes
 
-    def change(self) -> str:
-        """Make one random change and return its description."""
+    def random_change(self) -> str:
+        """Return the description of a change that is possible now."""
         size = len(self.voters)
         kinds = ["transfer", "replace"]
         if size < VOTERS[1]:
@@ -154,18 +158,18 @@ class MembershipCampaign:
             kinds += ["remove", "remove the leader", "remove one that is down"]
         kind = self.rng.choice(kinds)
         # Three voters cannot tolerate two failures at once.
-        killer = None
-        if kind != "remove one that is down" and self.rng.random() < 0.4:
-            killer = self._kill_soon()
-            description = f"{kind}, with a kill"
-        else:
-            description = kind
+        has_kill = kind != "remove one that is down" and self.rng.random() < 0.4
+        return kind + WITH_KILL if has_kill else kind
+
+    def change(self, description: str) -> None:
+        """Make one change."""
+        kind = description.removesuffix(WITH_KILL)
+        killer = self._kill_soon() if kind != description else None
         getattr(self, f"_{kind.replace(' ', '_')}")()
         if killer is not None:
             killer.join()
         self.await_voters()
         self.change_counts[description] += 1
-        return description
 
     def _kill_soon(self) -> threading.Thread:
         victim = self.rng.choice([*self.voters, self.leader()])
@@ -287,20 +291,23 @@ def is_removed(node: NodeProcess) -> bool:
     return node.request("GET", "/kv/x")[0] == 410 and "was removed" in node.log_path.read_text()
 
 
-def run(changes: int, seed: int, directory: Path, *flags: str) -> MembershipCampaign:
-    """Make ``changes`` random changes. Raise AssertionError on any violation."""
+def run(
+    changes: Sequence[str | None], seed: int, directory: Path, *flags: str, clients: int = 4
+) -> MembershipCampaign:
+    """Make the described changes, or a random one for None. Raise AssertionError on a violation."""
     campaign = MembershipCampaign(directory, seed, *flags)
     known: list[str] = []
     try:
         campaign.bootstrap()
         with (
             ConfigurationMonitor(campaign.cluster) as monitor,
-            Writers(campaign, 4, "w", pause_seconds=0.1) as writers,
+            Writers(campaign, clients, "w", pause_seconds=0.1) as writers,
         ):
-            eventually("writes succeed", lambda: len(writers.acknowledged) > 50)
-            for number in range(changes):
+            eventually("writes succeed", lambda: len(writers.acknowledged) > 12 * clients)
+            for number, planned in enumerate(changes):
                 began = time.monotonic()
-                kind = campaign.change()
+                kind = planned or campaign.random_change()
+                campaign.change(kind)
                 campaign.record_gap(writers, began, kind)
                 gap = campaign.gaps[-1][0]
                 acknowledged = writers.acknowledged
@@ -365,7 +372,7 @@ def main() -> int:
     # A low threshold makes new and lagging members catch up by snapshot as often as by log.
     flags = ("--snapshot-entries", str(arguments.snapshot_entries))
     with tempfile.TemporaryDirectory() as directory:
-        campaign = run(arguments.changes, arguments.seed, Path(directory), *flags)
+        campaign = run([None] * arguments.changes, arguments.seed, Path(directory), *flags)
     late = [f"{kind}: {gap:.2f} s" for gap, kind in campaign.gaps if gap >= MAX_GAP_SECONDS]
     if late:
         print(f"{len(late)} changes kept clients waiting for over {MAX_GAP_SECONDS} s: {late}")

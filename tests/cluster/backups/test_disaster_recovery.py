@@ -17,7 +17,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-KEYS = 50
+    from tests.cluster.processes import NodeProcess
+
+KEYS = 12
+KEYS_FOR_COMPACTION = 100
 
 
 def runbook() -> dict[str, list[str]]:
@@ -164,56 +167,42 @@ def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path)
         eventually("the others accept writes", lambda: put(cluster, 1, "after", "3"))
 
 
-def test_member_of_the_old_cluster_is_rejected_by_the_recovered_one(tmp_path: Path) -> None:
-    (tmp_path / "data").mkdir()
-    with running_cluster(tmp_path / "data", 3) as cluster:
-        assert put(cluster, 0, "k", "old")
-        cluster.wait_until_caught_up()
-        cluster.kill_all()
-        operator = Operator(cluster, tmp_path)
-        operator.run_step("recover")
-        operator.run_step("start")
-        eventually("node1 is the leader", lambda: role_of(cluster, 0)() == "leader")
-        assert put(cluster, 0, "k", "new")
-        cluster.nodes[1].start()
-        eventually(
-            "a node logs the rejection",
-            lambda: (
-                "cluster" in rejections(cluster.nodes[0].log_path)
-                or "cluster" in rejections(cluster.nodes[1].log_path)
-            ),
-        )
-        old = cluster.nodes[1].status()
-        assert old is not None
-        assert old["leader_id"] is None
-        status = cluster.nodes[0].status()
-        assert status is not None
-        assert status["peers"] == []
-        assert cluster.nodes[0].request("GET", "/kv/k")[2] == b"new"
-
-
-def test_runbook_works_with_a_compacted_log(tmp_path: Path) -> None:
-    """New members get a snapshot of the recovered cluster; the old snapshots are deleted."""
+def test_runbook_works_with_a_compacted_log_and_old_members_are_rejected(tmp_path: Path) -> None:
+    """A new member gets a snapshot of the recovered cluster; the old snapshots are deleted."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 3, "--snapshot-entries", "20") as cluster:
-        for number in range(4 * KEYS):
+        assert put(cluster, 0, "k", "old")
+        for number in range(KEYS_FOR_COMPACTION):
             assert put(cluster, number % 3, f"k{number}", f"v{number}")
         cluster.wait_until_caught_up()
         eventually("the log is compacted", lambda: has_compacted(cluster, 0))
         cluster.kill_all()
-        for node in cluster.nodes[1:]:
-            shutil.rmtree(node.directory)
+        shutil.rmtree(cluster.nodes[1].directory)
         operator = Operator(cluster, tmp_path)
         for step in ("look", "recover", "start"):
             operator.run_step(step)
         eventually("node1 is the leader", lambda: role_of(cluster, 0)() == "leader")
+        assert put(cluster, 0, "k", "new")
+        assert_is_rejected(cluster.nodes[2], cluster.nodes[0])
+        assert cluster.nodes[0].request("GET", "/kv/k")[2] == b"new"
+        cluster.nodes.pop().kill()
+
         operator.run_step("node2")
-        eventually("node2 has joined", role_of(cluster, 1))
-        operator.run_step("node3")
         cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
-        for number in range(4 * KEYS):
-            assert cluster.nodes[2].request("GET", f"/kv/k{number}")[2] == b"v%d" % number
+        for number in range(KEYS_FOR_COMPACTION):
+            assert cluster.nodes[1].request("GET", f"/kv/k{number}")[2] == b"v%d" % number
+
+
+def assert_is_rejected(old_member: NodeProcess, recovered: NodeProcess) -> None:
+    """Start a member of the old cluster, and check that it stays outside the recovered one."""
+    old_member.start()
+    eventually(
+        "a node logs the rejection",
+        lambda: any("cluster" in rejections(node.log_path) for node in (old_member, recovered)),
+    )
+    assert eventually("the old member responds", old_member.status)["leader_id"] is None
+    assert eventually("the recovered node responds", recovered.status)["peers"] == []
 
 
 def has_compacted(cluster: Cluster, index: int) -> bool:

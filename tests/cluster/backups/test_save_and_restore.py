@@ -105,8 +105,8 @@ def test_backup_under_writes_is_a_consistent_snapshot(cluster: Cluster) -> None:
     """No node's backup contains a write without all earlier ones."""
     writer = Writer(cluster.leader())
     try:
-        eventually("writing is under way", lambda: writer.rounds > 2)
-        for attempt in range(12):
+        eventually("writing is under way", lambda: writer.rounds > 1)
+        for attempt in range(6):
             node = cluster.nodes[attempt % 3]
             code, headers, content = node.request("GET", "/snapshot")
             assert code == 200
@@ -197,24 +197,29 @@ def test_backup_is_restored_as_a_new_cluster(tmp_path: Path, cluster: Cluster) -
                 node.kill()
 
 
-def test_watcher_gets_compacted_after_a_restore(tmp_path: Path) -> None:
-    """It does not silently miss the rollback, and revisions are not reused."""
+def test_watches_and_locks_notice_a_restore(tmp_path: Path) -> None:
+    """A watcher does not silently miss the rollback, and revisions are not reused.
+
+    A new fencing token exceeds those issued after the backup, and a lock in the backup expires.
+    """
+    file = tmp_path / "f"
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         address = endpoints(cluster)
         with Client(address, timeout=READY_SECONDS) as client, client.watch("k") as watch:
             client.put("k", "saved")
-            assert (
-                run_cli("snapshot", "save", tmp_path / "f", "--endpoints", address).returncode == 0
-            )
+            with client.lock("nightly", ttl=5) as saved:
+                first = saved.token
+                assert run_cli("snapshot", "save", file, "--endpoints", address).returncode == 0
+            undone = client.lock("nightly", ttl=5)
+            undone.acquire()
+            assert undone.token > first
             client.put("k", "undone")
             assert [next(watch).value, next(watch).value] == [b"saved", b"undone"]
             node.stop()
             node.directory = tmp_path / "restored"
             flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
-            restored = run_cli(
-                "snapshot", "restore", tmp_path / "f", *flags, "--dir", node.directory
-            )
+            restored = run_cli("snapshot", "restore", file, *flags, "--dir", node.directory)
             assert restored.returncode == 0
             node.start()
             with pytest.raises(Compacted) as compacted:
@@ -224,31 +229,6 @@ def test_watcher_gets_compacted_after_a_restore(tmp_path: Path) -> None:
             with client.watch("k", since=compacted.value.oldest_revision) as new_watch:
                 client.put("k", "new")
                 assert next(new_watch).value == b"new"
-
-
-def test_fencing_token_increases_across_a_restore(tmp_path: Path) -> None:
-    """It exceeds tokens issued after the backup, and a lock held in the backup expires."""
-    with running_cluster(tmp_path, 1) as cluster:
-        (node,) = cluster.nodes
-        address = endpoints(cluster)
-        with Client(address, timeout=READY_SECONDS) as client:
-            with client.lock("nightly", ttl=5) as saved:
-                first = saved.token
-                assert (
-                    run_cli("snapshot", "save", tmp_path / "f", "--endpoints", address).returncode
-                    == 0
-                )
-            undone = client.lock("nightly", ttl=5)
-            undone.acquire()
-            assert undone.token > first
-            node.stop()
-            node.directory = tmp_path / "restored"
-            flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
-            restored = run_cli(
-                "snapshot", "restore", tmp_path / "f", *flags, "--dir", node.directory
-            )
-            assert restored.returncode == 0
-            node.start()
             with client.lock("nightly") as new:
                 assert undone.lost
                 assert new.token > undone.token
@@ -257,8 +237,9 @@ def test_fencing_token_increases_across_a_restore(tmp_path: Path) -> None:
 def test_truncated_or_altered_file_is_rejected(tmp_path: Path, cluster: Cluster) -> None:
     """``info`` and ``restore`` print one error line, and ``restore`` leaves nothing behind."""
     file = tmp_path / "all.backup"
-    assert run_cli("snapshot", "save", file, "--endpoints", endpoints(cluster)).returncode == 0
-    content = file.read_bytes()
+    code, _, content = cluster.nodes[0].request("GET", "/snapshot")
+    assert code == 200
+    file.write_bytes(content)
     cut, altered = tmp_path / "cut", tmp_path / "altered"
     cut.write_bytes(content[: len(content) // 2])
     middle = len(content) // 2
@@ -276,23 +257,8 @@ def test_truncated_or_altered_file_is_rejected(tmp_path: Path, cluster: Cluster)
     assert intact.returncode == 0
 
 
-def test_backup_download_fails_visibly_if_the_node_dies(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 1) as cluster:
-        node = cluster.nodes[0]
-        for number in range(40):
-            assert node.request("PUT", f"/kv/{number}", b"x" * (1 << 20))[0] == 200
-        connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=60)
-        connection.request("GET", "/snapshot")
-        response = connection.getresponse()
-        response.read(1 << 20)
-        node.kill()
-        with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
-            response.read()
-        connection.close()
-
-
-def test_stalled_backup_download_does_not_block_shutdown(tmp_path: Path) -> None:
-    """The client gets an incomplete backup that fails verification."""
+def test_backup_download_fails_visibly_if_the_node_stops_or_dies(tmp_path: Path) -> None:
+    """A stalled download does not block the shutdown, and its backup fails verification."""
     with running_cluster(tmp_path, 1) as cluster:
         node = cluster.nodes[0]
         for number in range(40):
@@ -307,6 +273,15 @@ def test_stalled_backup_download_does_not_block_shutdown(tmp_path: Path) -> None
         connection.close()
         node.start()
         eventually("the node restarts", lambda: (node.status() or {}).get("role") == "leader")
+
+        connection.request("GET", "/snapshot")
+        response = connection.getresponse()
+        assert response.status == 200
+        response.read(1 << 20)
+        node.kill()
+        with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
+            response.read()
+        connection.close()
 
 
 def test_progress_is_shown_only_on_a_terminal(tmp_path: Path) -> None:

@@ -30,8 +30,11 @@ def addresses_known_to(node: NodeProcess) -> dict[str, tuple[str, str]]:
     return {each["id"]: (each["address"], each["http_address"]) for each in known["members"]}
 
 
-def test_all_members_change_addresses_at_once(tmp_path: Path) -> None:
-    """They find each other through ``--peers`` and publish their new client addresses."""
+def test_members_change_addresses_but_a_copy_of_one_cannot_start(tmp_path: Path) -> None:
+    """All move at once, find each other through ``--peers`` and publish their client addresses.
+
+    Then one moves alone. Two running copies of that member could vote twice.
+    """
     with running_cluster(tmp_path, 3) as cluster:
         assert cluster.nodes[0].request("PUT", "/kv/k", b"v")[0] == 200
         for node in cluster.nodes:
@@ -47,10 +50,6 @@ def test_all_members_change_addresses_at_once(tmp_path: Path) -> None:
             )
             assert node.request("GET", "/kv/k")[2] == b"v"
 
-
-def test_member_changes_address_but_a_copy_of_it_cannot_start(tmp_path: Path) -> None:
-    """Two running copies of one member could vote twice."""
-    with running_cluster(tmp_path, 3) as cluster:
         moved, other = cluster.nodes[1], cluster.nodes[2]
         assert moved.stop() == 0
         shutil.copytree(moved.directory, tmp_path / "copy")

@@ -51,7 +51,7 @@ def send(node: NodeProcess, method: str, path: str, body: bytes | None = None) -
 
 def put_until_acknowledged(node: NodeProcess) -> None:
     """Repeat a put as a client does that starts before the cluster."""
-    eventually("a put succeeds", lambda: send(node, "PUT", "/kv/first", b"v")[0] == 200, 120, 0.005)
+    eventually("a put succeeds", lambda: send(node, "PUT", "/kv/first", b"v")[0] == 200, 120, 0.02)
 
 
 def assert_key_is_readable(node: NodeProcess) -> None:
@@ -77,7 +77,10 @@ def cluster_ids(cluster: Cluster) -> set[str]:
 
 
 def test_first_acknowledged_write_survives_the_loss_of_the_bootstrap_node(tmp_path: Path) -> None:
-    """The client starts first, and the node loses its disk right after its first response."""
+    """The client starts first, and the node loses its disk right after its first response.
+
+    With ``--replace-lost``, neither that node nor a later leader needs new flags to be replaced.
+    """
     with stopped_cluster(tmp_path) as cluster, ThreadPoolExecutor() as clients:
         first, second, third = cluster.nodes
         client = clients.submit(put_until_acknowledged, first)
@@ -96,6 +99,14 @@ def test_first_acknowledged_write_survives_the_loss_of_the_bootstrap_node(tmp_pa
         assert_key_is_readable(first)
         assert len(cluster_ids(cluster)) == 1
         assert "another cluster" not in second.log_path.read_text() + third.log_path.read_text()
+
+        leader = cluster.leader()
+        leader.lose_disk()
+        leader.start()
+        cluster.wait_until_healthy()
+        assert_key_is_readable(leader)
+        newest_log = leader.log_path.read_text().rpartition("starting anchor")[2]
+        assert "bootstrapped cluster" not in newest_log
 
 
 def test_bootstrap_finishes_after_crashes_and_the_loss_of_the_bootstrap_node(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import random
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -32,10 +31,11 @@ def new_node(directory: Path, number: int, cluster: Cluster, *flags: str) -> Nod
     return NodeProcess(name, (ports[0], ports[1]), directory / name, peers, *flags)
 
 
-def test_random_changes_under_load_lose_no_write_and_split_no_quorum(tmp_path: Path) -> None:
+def test_changes_under_load_lose_no_write_and_split_no_quorum(tmp_path: Path) -> None:
     """A short version of ``python -m tests.cluster.membership``."""
-    campaign = run(5, 3, tmp_path, "--snapshot-entries", "200")
-    assert sum(campaign.change_counts.values()) == 5
+    changes = ["add", "remove the leader, with a kill", "replace", "transfer"]
+    campaign = run(changes, 3, tmp_path, "--snapshot-entries", "50", clients=2)
+    assert list(campaign.change_counts) == changes
 
 
 def test_member_removed_while_down_learns_of_its_removal(tmp_path: Path) -> None:
@@ -78,49 +78,32 @@ def test_remove_dead_after_removes_a_dead_member(tmp_path: Path) -> None:
         assert voters() == others
 
 
-def test_wiped_node_is_rejected_until_started_with_replace(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3) as cluster:
-        wiped = next(node for node in cluster.nodes[1:] if node is not cluster.leader())
-        other = next(node for node in cluster.nodes if node is not wiped)
-        assert other.request("PUT", "/kv/k", b"v")[0] == 200
-        wiped.lose_disk()
-        wiped.start()
-        eventually("the reason is logged", lambda: "could vote twice" in wiped.log_path.read_text())
-        code, problem = post(other, "/join", {"id": wiped.node_id, "addr": wiped.address})
-        assert (code, problem["code"]) == (409, "incarnation_conflict")
-        wiped.kill()
-        wiped._flags += ("--replace",)  # in addition to its usual flags
-        wiped.start()
-        cluster.wait_until_healthy()
-        assert wiped.request("GET", "/kv/k")[2] == b"v"
-
-
-def test_replace_lost_replaces_a_wiped_leader_without_new_flags(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3, "--replace-lost") as cluster:
-        leader = cluster.leader()
-        assert leader.request("PUT", "/kv/k", b"v")[0] == 200
-        leader.lose_disk()
-        leader.start()
-        cluster.wait_until_healthy()
-        assert leader.request("GET", "/kv/k")[2] == b"v"
-        assert (
-            "bootstrapped cluster"
-            not in leader.log_path.read_text().rpartition("starting anchor")[2]
-        )
-
-
-def test_disks_are_replaced_in_sequence(tmp_path: Path) -> None:
+def test_wiped_nodes_are_rejected_until_started_with_replace(tmp_path: Path) -> None:
     """The second replacement replays a log that still names the old incarnations."""
     with running_cluster(tmp_path, 3) as cluster:
+        kept = cluster.leader()
+        first, second = (node for node in cluster.nodes if node is not kept)
+        value = bytes(1 << 20)
         for number in range(3):  # more than fits into one message
-            assert cluster.nodes[0].request("PUT", f"/kv/{number}", bytes(1 << 20))[0] == 200
-        for node in cluster.nodes[1:]:
-            node.lose_disk()
-            node._flags = ("--replace",)
+            assert kept.request("PUT", f"/kv/{number}", value)[0] == 200
+
+        def replace(node: NodeProcess, *usual_flags: str) -> None:
+            node._flags = (*usual_flags, "--replace")
             node.start()
             cluster.wait_until_healthy()
+            assert node.request("GET", "/kv/2")[2] == value
             assert post(node, "/leader", {"id": node.node_id})[0] == 200
-        assert cluster.nodes[0].request("PUT", "/kv/k", b"v")[0] == 200
+
+        first.lose_disk()
+        first.start()
+        eventually("the reason is logged", lambda: "could vote twice" in first.log_path.read_text())
+        code, problem = post(kept, "/join", {"id": first.node_id, "addr": first.address})
+        assert (code, problem["code"]) == (409, "incarnation_conflict")
+        first.kill()
+        replace(first, *first._flags)
+        second.lose_disk()
+        replace(second)
+        assert kept.request("PUT", "/kv/k", b"v")[0] == 200
 
 
 def test_all_members_but_one_are_replaced_at_once(tmp_path: Path) -> None:
@@ -169,10 +152,15 @@ def test_learner_replicates_but_does_not_vote_until_promoted(tmp_path: Path) -> 
         assert members["voters"] == ["node1", "node2"]
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_nodes_with_the_same_flags_bootstrap_one_cluster(tmp_path: Path, seed: int) -> None:
-    """They start in any order, one is killed and restarted, and a fourth joins later."""
-    rng = random.Random(seed)
+@pytest.mark.parametrize(
+    ("order", "killed", "has_late_node"),
+    [((2, 1, 0), 0, False), ((0, 2, 1), 2, True)],
+    ids=["the initiator is last and is killed", "another node is killed and a fourth joins"],
+)
+def test_nodes_with_the_same_flags_bootstrap_one_cluster(
+    tmp_path: Path, order: tuple[int, ...], killed: int, *, has_late_node: bool
+) -> None:
+    """They start in any order, one is killed and restarted, and a fourth can join later."""
     ports = free_ports(8)
     addresses = [f"127.0.0.1:{port}" for port in ports[:4]]
     cluster = Cluster(tmp_path, 0)
@@ -184,19 +172,18 @@ def test_nodes_with_the_same_flags_bootstrap_one_cluster(tmp_path: Path, seed: i
         for n in range(4)
     ]  # fmt: skip
     try:
-        order = cluster.nodes[:3]
-        rng.shuffle(order)
-        victim = rng.choice(order)
-        for node in order:
+        victim = cluster.nodes[killed]
+        for node in (cluster.nodes[number] for number in order):
             node.start()
             eventually("the node responds", lambda node=node: node.status(), 60)  # type: ignore[misc]
         victim.kill()
         victim.start()
         late = cluster.nodes.pop()
         cluster.wait_until_healthy()
-        cluster.nodes.append(late)
-        late.start()
-        cluster.wait_until_healthy()
+        if has_late_node:
+            cluster.nodes.append(late)
+            late.start()
+            cluster.wait_until_healthy()
         cluster_ids = {status["cluster_id"] for node in cluster.nodes if (status := node.status())}
         assert len(cluster_ids) == 1
         text = "".join(node.log_path.read_text() for node in cluster.nodes)

@@ -7,7 +7,6 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import gevent
-import pytest
 
 from anchor.node.peer_handler import PeerHandler
 from anchor.storage.backup.recovery import examine
@@ -51,7 +50,10 @@ def fails_to_start(node: NodeProcess) -> str:
 def test_rolled_back_node_exits_until_started_with_replace(
     tmp_path: Path,
 ) -> None:
-    """Each attempt logs the evidence. With ``--replace``, the node catches up and votes again."""
+    """Each attempt logs the evidence, which a follower also has when the leader is down.
+
+    With ``--replace``, the node catches up and votes again.
+    """
     with running_cluster(tmp_path, 3) as cluster:
         leader = cluster.leader()
         victim = next(node for node in cluster.nodes[1:] if node is not leader)
@@ -59,10 +61,16 @@ def test_rolled_back_node_exits_until_started_with_replace(
         write(leader, b"old")
         with rolled_back(victim, tmp_path):
             cluster.wait_until_healthy()
+            witness = next(node for node in others if node is not leader)
+            assert post(leader, "/leader", {"id": leader.node_id})[0] == 200
             write(leader, b"new")
             cluster.wait_until_caught_up()  # the victim has acknowledged every entry
-        for _ in range(2):
-            line = fails_to_start(victim)
+            wait_until_known(witness, tmp_path / f"copy of {victim.node_id}")
+        leader.kill()
+        lines = [fails_to_start(victim)]
+        leader.start()
+        lines.append(fails_to_start(victim))
+        for line in lines:
             assert f"recorded that {victim.node_id} had entry" in line
             assert "was rolled back to an older copy" in line
             assert "--replace --peers " + ",".join(node.address for node in others) in line
@@ -76,29 +84,29 @@ def test_rolled_back_node_exits_until_started_with_replace(
         cluster.wait_until_healthy()
 
 
-@pytest.mark.parametrize("led", [False, True], ids=["a follower's disk", "the leader's disk"])
-def test_follower_detects_a_rollback_when_the_leader_is_down(tmp_path: Path, *, led: bool) -> None:
+def test_follower_detects_a_rollback_of_the_leaders_disk(tmp_path: Path) -> None:
     """The leader tells the followers how far each disk is, including its own."""
     with running_cluster(tmp_path, 3) as cluster:
-        victim, leader, witness = cluster.nodes
+        victim, _, witness = cluster.nodes
         with rolled_back(victim, tmp_path):
             cluster.wait_until_healthy()
-            if led:
-                leader = victim
-            assert post(leader, "/leader", {"id": leader.node_id})[0] == 200
-            write(leader, b"new")
+            assert post(victim, "/leader", {"id": victim.node_id})[0] == 200
+            write(victim, b"new")
             cluster.wait_until_caught_up()
-            status = witness.status()
-            assert status is not None
-            incarnation = examine(tmp_path / f"copy of {victim.node_id}").identity.incarnation
-            eventually(
-                "the witness knows the victim's progress",
-                lambda: known_index(witness, incarnation) >= status["applied_index"],
-            )
-        if not led:
-            leader.kill()
+            wait_until_known(witness, tmp_path / f"copy of {victim.node_id}")
         line = fails_to_start(victim)
         assert f"recorded that {victim.node_id} had entry" in line
+
+
+def wait_until_known(witness: NodeProcess, copy: Path) -> None:
+    """Wait until the witness knows that the original of ``copy`` has all applied entries."""
+    status = witness.status()
+    assert status is not None
+    incarnation = examine(copy).identity.incarnation
+    eventually(
+        "the witness knows the victim's progress",
+        lambda: known_index(witness, incarnation) >= status["applied_index"],
+    )
 
 
 def known_index(node: NodeProcess, incarnation: int) -> int:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import json
+from functools import partial
 from typing import TYPE_CHECKING
-
-import pytest
 
 from anchor.fsm.encoding import records
 from anchor.storage import DataDirectory
 from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually, running_cluster
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from pathlib import Path
 
 
@@ -89,27 +88,24 @@ def read_until_exit(node: NodeProcess) -> bool:
     return has_exited(node)
 
 
-@pytest.mark.parametrize(
-    "trigger", [read_until_exit, has_exited]
-)  # detected by a read, or by the scrubber
-def test_corrupt_table_is_never_served(
-    tmp_path: Path, trigger: Callable[[NodeProcess], bool]
-) -> None:
+def test_corrupt_table_is_never_served(tmp_path: Path) -> None:
     """The node exits with 1 after one log line that names the file."""
     with running_cluster(tmp_path, 3) as cluster:
-        for number in range(200):
-            value = b"%d" % number * 100
-            assert cluster.nodes[0].request("PUT", f"/kv/k{number}", value)[0] == 200
+        lines = (json.dumps({"key": f"k{n}", "value": f"{n}" * 100}) + "\n" for n in range(200))
+        headers = {"Content-Type": "application/x-ndjson"}
+        assert cluster.nodes[0].request("POST", "/kv", "".join(lines).encode(), headers)[0] == 200
+        assert cluster.nodes[2].request("GET", "/kv/k199")[2] == b"199" * 100
         cluster.wait_until_caught_up()
         victim = cluster.nodes[2]
         assert victim.stop() == 0
         (table,) = victim.directory.glob("state/*/*.sst")
         flip_a_byte(table, table.stat().st_size // 3)
-        victim.start()
-        eventually("the corruption is detected", lambda: trigger(victim))
-        assert victim.process is not None
-        assert victim.process.wait(READY_SECONDS) == 1
-        assert table.name in last_line(victim)
-        assert "Traceback" not in victim.log_path.read_text()
-        assert others_accept_writes(cluster, victim)
-        victim.process = None
+        for trigger in (has_exited, read_until_exit):  # detected by the scrubber, or by a read
+            victim.start()
+            eventually("the corruption is detected", partial(trigger, victim))
+            assert victim.process is not None
+            assert victim.process.wait(READY_SECONDS) == 1
+            assert table.name in last_line(victim)
+            assert "Traceback" not in victim.log_path.read_text()
+            assert others_accept_writes(cluster, victim)
+            victim.process = None

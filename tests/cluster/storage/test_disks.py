@@ -347,15 +347,17 @@ def fsync_faults(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_failed_fsync_stops_the_node_with_one_log_line(tmp_path: Path, fsync_faults: Path) -> None:
     """It is never retried, because the disk's content is unknown. The other nodes continue."""
     fault = tmp_path / "fsync-fault"
-    with running_cluster(tmp_path, 3) as cluster:
-        victim = cluster.leader()
-        victim.kill()
+    cluster = Cluster(tmp_path, 3)
+    with ExitStack() as stack:
+        stack.callback(cluster.kill_all)
+        *others, victim = cluster.nodes
+        for node in others:
+            node.start()
         victim.start(LD_PRELOAD=str(fsync_faults), FSYNC_FAULT=str(fault))
         cluster.wait_until_healthy()
         before = len(victim.log_path.read_text().splitlines())
         fault.write_text("fail")
-        other = next(node for node in cluster.nodes if node is not victim)
-        eventually("the node exits", lambda: put(other) and victim.has_exited)
+        eventually("the node exits", lambda: put(others[0]) and victim.has_exited)
         assert victim.process is not None
         assert victim.process.returncode == 1
         lines = victim.log_path.read_text().splitlines()[before:]
@@ -446,7 +448,7 @@ def put(node: NodeProcess) -> bool:
 def test_crash_at_a_failpoint_loses_nothing(tmp_path: Path) -> None:
     """A short version of ``python -m tests.cluster.crash``."""
     with running_cluster(tmp_path, 3, *FLAGS) as cluster:
-        campaign = CrashCampaign(cluster, random.Random(1))
+        campaign = CrashCampaign(cluster, random.Random(1), pause_seconds=0.1, max_extra_hits=30)
         for name in ("sync.before", "background.after", "vote.after", "rename.after"):
             campaign.crash_at(name, as_leader=False)
         campaign.crash_at("switch.after", as_leader=False)

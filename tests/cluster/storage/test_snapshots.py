@@ -17,17 +17,21 @@ if TYPE_CHECKING:
 
 FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB")
 VALUE_BYTES = 64 << 10
-# More than the Raft core's log cache holds.
-VALUES = 400
+# Together they are more than the Raft core's log cache holds.
+MISSED_VALUES, MISSED_VALUE_BYTES = 160, 128 << 10
+PAUSE_SECONDS = 0.1  # between the writes of a client during a snapshot transfer
 
 
 def fill(cluster: Cluster, prefix: str) -> dict[str, bytes]:
     """Write enough that a member that misses it needs a snapshot."""
     rng = random.Random(prefix)
-    values = {f"{prefix}/{number}": rng.randbytes(VALUE_BYTES) for number in range(VALUES)}
+    values = {f"{prefix}/{n}": rng.randbytes(MISSED_VALUE_BYTES) for n in range(MISSED_VALUES)}
     leader = cluster.leader()
     for key, value in values.items():
         assert leader.request("PUT", f"/kv/{key}", value)[0] == 200
+    for node in cluster.nodes:
+        if node.process is not None:
+            await_short_log(node)
     return values
 
 
@@ -82,7 +86,7 @@ def test_lagging_member_catches_up_by_snapshot_under_load(
         lagging = next(node for node in cluster.nodes if node is not leader)
         lagging.kill()
         values = fill(cluster, "missed")
-        with Writers(cluster, 2, "meanwhile") as writers:
+        with Writers(cluster, 2, "meanwhile", pause_seconds=PAUSE_SECONDS) as writers:
             for _ in range(2):
                 lagging.start()
                 eventually("the node restarts", lagging.status)
@@ -109,7 +113,7 @@ def test_new_members_install_a_snapshot_and_continue_from_the_log(tmp_path: Path
     """Two join at once. Both are promoted and have the writes from before and during the join."""
     with running_cluster(tmp_path, 1, *FLAGS) as cluster:
         values = fill(cluster, "before")
-        with Writers(cluster, 2, "meanwhile") as writers:
+        with Writers(cluster, 2, "meanwhile", pause_seconds=PAUSE_SECONDS) as writers:
             ports = free_ports(4)
             for number in (2, 3):
                 pair = (ports.pop(), ports.pop())
