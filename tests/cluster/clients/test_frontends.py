@@ -29,7 +29,7 @@ from tests.cluster.failover.test_node_failures import (  # noqa: F401
 )
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import Cluster, children_of, eventually
-from tests.kubernetes.clients import Clients
+from tests.kubernetes.clients import PAUSE_SECONDS, Clients
 from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def test_history_is_linearizable_while_frontends_die_and_leadership_moves(
 ) -> None:
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
-    with Clients(leader, 6) as clients:
+    with Clients(leader, PAUSE_SECONDS, count=6) as clients:
         clients.wait_for_progress()
         kill_frontend(leader)
         clients.wait_for_progress()
