@@ -25,7 +25,9 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from anchor.system import gc_tuning
 from tests import detours
+from tests.cluster.forking import can_fork, fork_with_pipes
 from tests.cluster.processes import children_of
 
 if TYPE_CHECKING:
@@ -116,19 +118,24 @@ class Server:
     """A server in a process of its own."""
 
     program = "tests.api.serving"
+    may_fork = True
 
     def __init__(self, environ: Mapping[str, str] | None = None, **limits: float) -> None:
-        self.process = subprocess.Popen(
-            [sys.executable, "-m", self.program, json.dumps(limits)],
-            cwd=ROOT,
-            env=os.environ
-            | {"PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path])}
-            | dict(environ or {}),
-            start_new_session=True,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
+        command = [sys.executable, "-m", self.program, json.dumps(limits)]
+        variables = os.environ | dict(environ or {})
+        if self.may_fork and Path.cwd() == ROOT and can_fork(command, variables):
+            self.process = fork_with_pipes(command, variables, "r", start_new_session=True)
+        else:
+            path = {"PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path])}
+            self.process = subprocess.Popen(
+                command,
+                cwd=ROOT,
+                env=os.environ | path | dict(environ or {}),
+                start_new_session=True,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                text=True,
+            )
         assert self.process.stdout is not None
         assert self.process.stderr is not None
         self.log: list[str] = []
@@ -175,6 +182,12 @@ class Server:
             for pipe in (self.process.stdout, self.process.stderr):
                 if pipe is not None:
                     pipe.close()
+
+
+class UnforkedServer(Server):
+    """A server in a new interpreter, which imports only what it needs."""
+
+    may_fork = False
 
 
 @contextlib.contextmanager
@@ -261,6 +274,8 @@ def main() -> int:
     from anchor.api.limits import Limits  # noqa: PLC0415
     from anchor.api.server.application import ClientSecurity, serve  # noqa: PLC0415
 
+    gc_tuning.raise_threshold()
+    gc_tuning.disable()  # as in a node, until it has started
     logging.basicConfig(format="%(levelname)s %(message)s", level="INFO")
     if open_files := os.environ.get("TEST_OPEN_FILES"):
         resource.setrlimit(resource.RLIMIT_NOFILE, (int(open_files), int(open_files)))

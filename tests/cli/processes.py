@@ -7,23 +7,38 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.cluster.forking import can_fork, fork_with_pipes
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 COMMAND = [sys.executable, "-m", "anchor"]
 
 
+def _inherited() -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if not name.startswith("ANCHOR_")}
+
+
 def environment(**extra: str) -> dict[str, str]:
     """Return the environment with no ``ANCHOR_*`` variables except ``extra``."""
-    clean = {name: value for name, value in os.environ.items() if not name.startswith("ANCHOR_")}
-    return {**clean, "PYTHONPATH": str(ROOT), **extra}
+    return {**_inherited(), "PYTHONPATH": str(ROOT), **extra}
 
 
 def run(
     *arguments: str | bytes, stdin: bytes | None = None, cwd: Path | None = None, **environ: str
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run the program and wait for it to exit."""
+    """Run the program and wait for it to exit. Without input, it is forked if possible."""
+    command = [*COMMAND, *map(os.fsdecode, arguments)]
+    variables = _inherited() | environ
+    is_ordinary = Path.cwd() == ROOT and all(name.startswith("ANCHOR_") for name in environ)
+    if stdin is None and is_ordinary and can_fork(command, variables):
+        with fork_with_pipes(command, variables, cwd=cwd) as process:
+            try:
+                output, errors = process.communicate(timeout=60)
+            finally:
+                process.kill()
+        return subprocess.CompletedProcess(command, process.returncode, output, errors)
     return subprocess.run(
-        [*COMMAND, *arguments],
+        command,
         input=stdin,
         stdin=subprocess.DEVNULL if stdin is None else None,
         capture_output=True,

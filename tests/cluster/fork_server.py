@@ -77,7 +77,8 @@ def serve(channel: socket.socket) -> tuple[bytes, list[int]]:
 
 def run(request: bytes, streams: list[int]) -> None:
     """Continue as the interpreter would with the command line ``python -m MODULE ARGUMENT…``."""
-    command, environment, is_new_session = json.loads(request)
+    command, environment, directory, is_new_session = json.loads(request)
+    os.chdir(directory)
     if is_new_session:
         os.setsid()
     for number, stream in enumerate(streams):

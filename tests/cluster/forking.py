@@ -28,7 +28,8 @@ VARIABLE = "TEST_FORK"
 # state machine that depends on the order of a set would go unnoticed.
 SERVER_COUNT = 3
 
-_PROGRAMS = [[sys.executable, "-m", module] for module in ("anchor", detours.__name__)]
+_MODULES = ("anchor", detours.__name__, "tests.api.serving")
+_PROGRAMS = [[sys.executable, "-m", module] for module in _MODULES]
 _READ_AFTER_IMPORTS = ("ANCHOR_", "PATH", "PYTEST_", "TEST_", "XDG_")
 _PR_SET_CHILD_SUBREAPER = 36
 
@@ -74,21 +75,35 @@ class ForkedProcess(subprocess.Popen[bytes]):
         environment: dict[str, str],
         log: IO[bytes],
         *,
+        errors: IO[bytes] | None = None,
+        cwd: Path | None = None,
         start_new_session: bool = False,
     ) -> None:
         number = sum(name.encode()) % SERVER_COUNT
-        request = json.dumps([command, environment, start_new_session]).encode()
+        request = json.dumps([command, environment, str(cwd or "."), start_new_session]).encode()
         with _lock, Path(os.devnull).open("rb") as nothing:
             if number in _servers and _servers[number].conditions != _conditions(environment):
                 _servers.pop(number).close()
             server = _servers.pop(number, None) or _Server(environment)
-            self._forked_id = server.fork(request, [nothing.fileno(), log.fileno(), log.fileno()])
+            streams = [each.fileno() for each in (nothing, log, errors or log)]
+            self._forked_id = server.fork(request, streams)
             _servers[number] = server  # not after an interruption, which leaves a reply unread
         super().__init__(command)
 
     def _execute_child(self, *_: Any) -> None:
         """Replace the step in which ``Popen`` creates the process."""
         self.pid, self._child_created = self._forked_id, True
+
+
+def fork_with_pipes(
+    command: list[str], environment: dict[str, str], mode: str = "rb", **options: Any
+) -> subprocess.Popen[Any]:
+    """Fork a process whose ``stdout`` and ``stderr`` are pipes, opened in this mode."""
+    (output, their_output), (errors, their_errors) = os.pipe(), os.pipe()
+    with os.fdopen(their_output, "wb") as first, os.fdopen(their_errors, "wb") as second:
+        process = ForkedProcess("node1", command, environment, first, errors=second, **options)
+    process.stdout, process.stderr = os.fdopen(output, mode), os.fdopen(errors, mode)
+    return process
 
 
 class _Server:

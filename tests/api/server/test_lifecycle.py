@@ -14,7 +14,15 @@ from pathlib import Path
 import pytest
 
 from anchor.api.server.application import temporary_directory
-from tests.api.serving import SLEEPS, Response, Server, eventually, is_running, serving
+from tests.api.serving import (
+    SLEEPS,
+    Response,
+    Server,
+    UnforkedServer,
+    eventually,
+    is_running,
+    serving,
+)
 from tests.stopwatch import Stopwatch
 
 GET = b"GET /kv/none HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -210,7 +218,7 @@ def test_no_response_is_truncated_by_a_shutdown_under_load() -> None:
 
 def test_the_parent_stays_small() -> None:
     """It loads none of the node's libraries."""
-    with serving() as server:
+    with serving(kind=UnforkedServer) as server:
         server.exchange(GET)
         mapped = Path(f"/proc/{server.process.pid}/maps").read_text()
         for library in ("rocksdict", "falcon", "google/"):
