@@ -32,8 +32,16 @@ class RecordedSleep:
 
 @pytest.fixture
 def short_sleep() -> RecordedSleep:
-    """A sleep function that records each sleep and shortens it to 1 ms."""
-    return RecordedSleep(lambda seconds: time.sleep(min(seconds, 0.001)))
+    """A sleep function that records each sleep and shortens it to 1 ms.
+
+    After 30 sleeps it allows 25 ms, so that a client that retries until its deadline does not spin.
+    """
+
+    def sleep(seconds: float) -> None:
+        time.sleep(min(seconds, 0.001 if len(recorded.seconds) <= 30 else 0.025))
+
+    recorded = RecordedSleep(sleep)
+    return recorded
 
 
 class SuspendableMachine:

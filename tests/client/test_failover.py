@@ -160,24 +160,28 @@ def test_ctrl_c_interrupts_a_waiting_subcommand(subcommand: list[str]) -> None:
 @pytest.mark.blocking
 def test_forked_child_is_not_blocked_by_locks_of_other_threads() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
-        finished = threading.Event()
+        is_forked, has_written = threading.Event(), threading.Semaphore(0)
 
         def work(number: int) -> None:
-            while not finished.is_set():
+            while not is_forked.is_set():
                 client.put(f"k{number}", "v")
+                has_written.release()
 
-        threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
-        for thread in threads:
-            thread.start()
-        try:
-            for _ in range(40):
+        for _ in range(40):
+            is_forked.clear()
+            has_written = threading.Semaphore(0)
+            threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
+            for thread in threads:
+                thread.start()
+            try:
+                assert all(has_written.acquire(timeout=60) for _ in threads)
                 child = os.fork()
                 if not child:
                     signal.alarm(20)
                     client.put("child", "v")
                     os._exit(0)
-                assert os.waitpid(child, 0)[1] == 0
-        finally:
-            finished.set()
-            for thread in threads:
-                thread.join()
+            finally:
+                is_forked.set()
+                for thread in threads:
+                    thread.join()
+            assert os.waitpid(child, 0)[1] == 0

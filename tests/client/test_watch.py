@@ -59,7 +59,8 @@ class History:
                 return Act.CLOSE if chance < 0.1 else problem(503, "no_leader", retryable=True)
             since = int(parse_qs(urlsplit(seen.target).query)["since"][0])
             body = self._after(since)
-            body = body[: self._rng.randrange(min(len(body), 2000) + 1)]
+            # Without the margin, the last line would arrive only once in hundreds of responses.
+            body = body[: self._rng.randrange(min(len(body) + 50, 2000))]
             if chance < 0.4:
                 body = body[: body.rfind(b"\n") + 1]
                 body += line(0, error="stopping", detail="it stops", retryable=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from binascii import hexlify
 from typing import TYPE_CHECKING
 
@@ -9,7 +10,7 @@ import pytest
 from gunicorn.config import Config
 from gunicorn.http.message import Request
 from gunicorn.http.unreader import IterUnreader
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.api.http import fast_parser as parser_module
@@ -26,6 +27,7 @@ from anchor.api.http.responses import Problem
 from anchor.api.kv import preconditions as api_conditions
 from anchor.api.server.application import options
 from anchor.security.tokens import parse_authorization
+from tests.scale import scaled
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -398,21 +400,24 @@ LINES = [
 ]
 
 
-@given(
-    st.sampled_from(LINES),
-    st.lists(st.sampled_from(FIELDS), max_size=5),
-    st.sampled_from([b"", b"\r\n", b"\n"]),
-    st.none() | st.tuples(st.integers(0, 80), st.binary(max_size=3)),
-)
-@settings(max_examples=1500, deadline=None)
-def test_gunicorn_reads_every_accepted_request_alike(
-    line: bytes, fields: list[bytes], before: bytes, noise: tuple[int, bytes] | None
-) -> None:
+def random_request(rng: random.Random) -> bytes:
+    """Return a request of random parts. Half of them have a few random bytes."""
+    lines = [rng.choice(LINES), *rng.choices(FIELDS, k=rng.randint(0, 5))]
+    before = rng.choice([b"", b"", b"\r\n", b"\n"])
+    payload = before + b"\r\n".join([*lines, b"", b"xyzGET /kv/next HTTP/1.1\r\n"])
+    at, length = rng.randint(0, 80), rng.choice([0, 0, 0, 1, 2, 3])
+    noise = bytes(rng.choice([*b"\0\t\n\r :", *rng.randbytes(6)]) for _ in range(length))
+    return payload[:at] + noise + payload[at + length :]
+
+
+def test_gunicorn_reads_every_accepted_request_alike() -> None:
     """A difference would allow request smuggling."""
-    payload = before + b"\r\n".join([line, *fields, b"", b"xyzGET /kv/next HTTP/1.1\r\n"])
-    if noise is not None:
-        at, replacement = noise
-        payload = payload[:at] + replacement + payload[at + len(replacement) :]
+    rng = random.Random()
+    for _ in range(scaled(5000)):
+        check_gunicorn_agrees(random_request(rng))
+
+
+def check_gunicorn_agrees(payload: bytes) -> None:
     try:
         parsed = parse_head(payload, LIMIT)
     except IncompleteError:
@@ -426,7 +431,7 @@ def test_gunicorn_reads_every_accepted_request_alike(
     values = (consistency, *(as_sent(conditions) if conditions else ConditionHeaders()))
     expected_headers = [[] if value is None else [value] for value in values]
     ours = (method, target, body_bytes, expected_headers, as_json, close, token)
-    assert as_gunicorn_reads(payload) == ours
+    assert as_gunicorn_reads(payload) == ours, payload
 
 
 @given(st.binary(max_size=60), st.integers(0, len(SIMPLE_PUT)), st.integers(0, 10))

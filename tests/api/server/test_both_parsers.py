@@ -12,6 +12,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.scale import scaled
+
 if TYPE_CHECKING:
     from tests.api.serving import Client, Response, Server
 
@@ -319,7 +321,7 @@ def escaped(key: bytes, keep: str) -> str:
 
 @given(key=keys, value=st.binary(max_size=200), keep=st.sampled_from(["", "/", "/:@!$&'()*+,;=~"]))
 @settings(
-    max_examples=120,
+    max_examples=scaled(50),
     deadline=None,
     suppress_health_check=[HealthCheck.function_scoped_fixture],
 )

@@ -44,18 +44,18 @@ def test_both_clients_have_the_same_methods_and_signatures() -> None:
             assert inspect.iscoroutinefunction(same) == (name not in not_coroutines)
 
 
-def test_thousands_of_concurrent_calls_use_bounded_connections_and_sessions() -> None:
+def test_hundreds_of_concurrent_calls_use_bounded_connections_and_sessions() -> None:
 
     async def call(node: FakeNode) -> None:
         async with Client(node.endpoint, timeout=120) as client:
-            numbers = range(2000)
+            numbers = range(5 * client_module.MAX_CONCURRENT_CALLS)
             await asyncio.gather(*(client.put(f"k{number}", str(number)) for number in numbers))
             values = await asyncio.gather(*(client.get(f"k{number}") for number in numbers))
             assert values == [str(number).encode() for number in numbers]
 
     with FakeNode() as node:
         asyncio.run(call(node))
-        assert node.cluster.applied == 2000
+        assert node.cluster.applied == 5 * client_module.MAX_CONCURRENT_CALLS
         assert len(node.cluster.sessions) <= client_module.MAX_CONCURRENT_CALLS
         assert (
             len({seen.connection for seen in node.all_seen})

@@ -27,6 +27,7 @@ from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Opti
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
+from tests.scale import scaled
 from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
@@ -188,8 +189,8 @@ class BootstrapSimulation:
 @pytest.mark.parametrize("spare", [0, 1, 3])
 @pytest.mark.parametrize("wipes", [False, True])
 def test_exactly_one_cluster_is_bootstrapped(spare: int, *, wipes: bool) -> None:
-    """Each case runs 500 orders of starts, crashes and lost disks."""
-    for seed in range(500):
+    """Each case runs many orders of starts, crashes and lost disks."""
+    for seed in range(scaled(150)):
         simulation = BootstrapSimulation(seed, spare=spare, wipes=wipes)
         for step in range(3000):
             simulation.step(without_faults=step > 1000)

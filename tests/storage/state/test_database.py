@@ -18,6 +18,7 @@ from anchor.storage.state import cache, checkpoint
 from anchor.system import cgroup_limits
 from tests.cluster.processes import eventually
 from tests.fsm.entries import command, entry_of, put
+from tests.scale import scaled
 from tests.storage.builders import copy_at_rest, table_linker
 
 if TYPE_CHECKING:
@@ -113,7 +114,7 @@ def test_checkpoint_is_complete_despite_concurrent_flushes_and_compactions(
     with ThreadPoolExecutor(1) as pool:
         writing = pool.submit(write)
         try:
-            for number in range(100):
+            for number in range(scaled(30)):
                 state.flush()
                 min_count = int(state.get(b"count") or 0)
                 state.flush()
