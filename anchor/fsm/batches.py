@@ -32,6 +32,22 @@ class Scan:
         return self._records
 
 
+class Batched(list[tuple[bytes, bytes]]):
+    """A list of records that keeps the ``batches`` in which it was read. It must not be changed."""
+
+    __slots__ = ("batches", "record_bytes")
+
+    def __init__(self, records: Batch, batches: list[Batch], record_bytes: int) -> None:
+        super().__init__(records)
+        self.batches = batches
+        self.record_bytes = record_bytes
+
+
+def record_bytes(batch: Batch) -> int:
+    """Return the size of the records, without their keys."""
+    return sum([len(record) for _, record in batch])
+
+
 def stored_batches(items: Items, end: bytes | None, limit: int = 0) -> Iterator[Batch]:
     """Group the items before the stored key ``end``, and remove ``KEY_PREFIX`` from their keys.
 
@@ -55,8 +71,8 @@ def stored_batches(items: Items, end: bytes | None, limit: int = 0) -> Iterator[
 
 
 def batches_of(records: Iterable[tuple[bytes, bytes]]) -> Iterator[Batch]:
-    """Return any records in batches. Those of a ``Scan`` are grouped already."""
-    return records.batches if isinstance(records, Scan) else _group(records)
+    """Return any records in batches. Those of a ``Scan`` or ``Batched`` are grouped already."""
+    return iter(records.batches) if isinstance(records, Scan | Batched) else _group(records)
 
 
 def _group(records: Iterable[tuple[bytes, bytes]]) -> Iterator[Batch]:

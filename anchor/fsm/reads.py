@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm.batches import stored_batches
+from anchor.fsm.batches import Batched, record_bytes, stored_batches
 from anchor.fsm.encoding import records
+from anchor.fsm.mvcc.key_counts import END_OF_KEYS
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, SkipLimit, without_revoked
 from anchor.fsm.overlay import iterate_with_overlay
 
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
 
 MAX_RANGE_KEYS, MAX_RANGE_BYTES = 500, 1 << 20
 """``get_range`` reads no further batch once it has more keys or bytes than this."""
+
+MIN_SCAN_KEYS = 100
+"""A page with this limit or more is read with ``StateStore.scan``."""
 
 
 class KeyReader:
@@ -81,7 +85,7 @@ class KeyReader:
 
     def get_range(
         self, key_range: KeyRange, revision: int, limit: int = 0, found: Batch | None = None
-    ) -> Batch | None:
+    ) -> Batched | None:
         """Return the keys and records in a range as of a revision, within a millisecond.
 
         Reads at most ``limit`` keys, unless that is 0. Returns None if the range is too large or
@@ -92,25 +96,30 @@ class KeyReader:
         if previous_records is None:
             return None
         prefix = records.KEY_PREFIX
-        start, end = prefix + key_range[0], None if key_range[1] is None else prefix + key_range[1]
+        start = prefix + key_range[0]
+        end = END_OF_KEYS if key_range[1] is None else prefix + key_range[1]
 
         def iterate(prefix: bytes, start: bytes) -> Items:
-            items = self._store.iterate(prefix, start)
+            store = self._store
+            items = store.scan(start) if limit >= MIN_SCAN_KEYS else store.iterate(prefix, start)
             if not self.revocations:
                 return items
             return without_revoked(items, self.revocations, SkipLimit(), end)
 
         items = iterate_with_overlay(iterate, previous_records, prefix, start)
         found, size_bytes = [] if found is None else found, 0
+        batches: list[Batch] = []
         try:
             for batch in stored_batches(items, end, limit):
                 found += batch
-                size_bytes += sum([len(record) for _, record in batch])
-                if len(found) > MAX_RANGE_KEYS or size_bytes > MAX_RANGE_BYTES:
-                    return found if len(found) == limit else None
+                batches.append(batch)
+                size_bytes += record_bytes(batch)
+                is_large = len(found) > MAX_RANGE_KEYS or size_bytes > MAX_RANGE_BYTES
+                if is_large and len(found) != limit:
+                    return None
         except PurgeNeededError:
             return None
-        return found
+        return Batched(found, batches, size_bytes)
 
     def previous_records(self, revision: int) -> dict[bytes, bytes | None] | None:
         """Return the records at ``revision`` of all stored keys that have changed since.

@@ -15,8 +15,9 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from itertools import chain, compress, count, islice
 from time import perf_counter
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from rocksdict import (
     AccessType,
@@ -419,6 +420,23 @@ def iterate(
         yield key, get_value()
         advance()
     check_status(iterator, path)
+
+
+def scan(family: Rdict, path: Path, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Iterate from ``start`` on, without filling the block cache. Raises StorageError.
+
+    Nothing may be written meanwhile. This takes half the time of ``iterate`` for records that are
+    not cached, because no Python code runs for each.
+    """
+    numbers = count(1)  # ``compress`` takes one for each item, and keeps all items.
+
+    def remaining() -> Iterator[tuple[bytes, bytes]]:
+        # ``items`` ends silently at an error, so an iterator that reports errors confirms the end.
+        checked = iterate(family.iter(scan_options()), path, b"", start)
+        yield from islice(checked, next(numbers) - 1, None)
+
+    items: Iterator[Any] = family.items(from_key=start, read_opt=scan_options())
+    return chain(compress(items, numbers), remaining())
 
 
 def check_status(iterator: RdictIter, path: Path) -> None:

@@ -41,6 +41,19 @@ def test_every_record_format_and_size_is_encoded_as_protobuf_does(seed):
     assert with_tag(b"\x1a", block) == pb.DeleteRangeResponse(prev_kvs=messages).SerializeToString()
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_neighbours_that_share_a_header_or_a_size_are_encoded_as_protobuf_does(seed):
+    rng = random.Random(seed)
+    headers = [each[: records.header_bytes(each)] for each in map(random_record, [rng] * 12)]
+    batch = [
+        (rng.randbytes(rng.choice((1, 128))), header + rng.randbytes(rng.choice((0, 16, 128))))
+        for header in rng.choices(headers, k=200)
+        for _ in range(rng.randint(1, 4))
+    ]
+    messages = [to_key_value(key, decode_value(record)) for key, record in batch]
+    assert encode_key_values(batch) == pb.RangeResponse(kvs=messages).SerializeToString()
+
+
 @pytest.mark.parametrize("record", [b"", b"\x02" + bytes(39), b"\x09" + bytes(99)])
 def test_a_malformed_record_is_not_encoded(record):
     with pytest.raises(MalformedStateError):

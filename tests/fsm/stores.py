@@ -48,6 +48,9 @@ class DictStore:
         found.sort()
         return iter([(key, self.records[key]) for key in found])
 
+    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self.iterate(b"", start)
+
 
 def _end_of(prefix: bytes) -> bytes:
     """Return the first key after all that start with ``prefix``."""

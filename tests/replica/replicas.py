@@ -60,6 +60,9 @@ class DictStore:
         records = sorted(self.records.items())
         return ((k, v) for k, v in records if k.startswith(prefix) and k >= start)
 
+    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self.iterate(b"", start)
+
 
 class Load:
     """The load on a member's storage, as a test sets it."""

@@ -69,6 +69,10 @@ class PinnedState:
             yield from batch
             start = batch[-1][0] + b"\0"
 
+    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield all keys from ``start`` on, in order, with their records."""
+        return self.iterate(b"", start)
+
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:  # noqa: ARG002
         """Raise StorageError, because the state is read-only."""
         raise StorageError(f"{self.directory}: a pinned state is read-only")

@@ -79,14 +79,12 @@ def read_at_once(  # noqa: PLR0913, PLR0917 - those of ``between``, and its resu
         return None
     if is_single_key(key_range):
         record = machine.record_as_of(key_range[0], revision)
-        records = [] if record is None else [(key_range[0], record)]
-    elif limit and is_distant(revision, machine.revision, machine.compacted):
+        context.read_bytes += len(record or b"")
+        return [] if record is None else [(key_range[0], record)]
+    if limit and is_distant(revision, machine.revision, machine.compacted):
         return None
-    elif (several := machine.get_range(key_range, revision, limit, head)) is not None:
-        records = several
-    else:
-        return None
-    context.read_bytes += sum([len(record) for _, record in records])
+    if (records := machine.get_range(key_range, revision, limit, head)) is not None:
+        context.read_bytes += records.record_bytes
     return records
 
 

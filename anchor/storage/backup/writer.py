@@ -79,6 +79,10 @@ class StateView:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         return self._live.iterate(prefix, start)
 
+    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield all keys from ``start`` on, in order, with their records."""
+        return self.iterate(b"", start)
+
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:  # noqa: ARG002
         """Raise StorageError, because a view is read-only."""
         raise StorageError(f"{self.path}: a view of the state is read-only")

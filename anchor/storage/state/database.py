@@ -98,6 +98,10 @@ class RocksState:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         return rocks.iterate(self._rocks.iter(ReadOptions()), self.path, prefix, start)
 
+    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield all keys from ``start`` on with their records, without caching them."""
+        return rocks.scan(self._rocks, self.path, start)
+
     def flush(self) -> None:
         """Make all writes so far durable."""
         point("flush.before")

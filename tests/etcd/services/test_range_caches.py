@@ -102,6 +102,7 @@ class Model:
 @pytest.mark.parametrize("seed", range(2))
 def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch, seed):
     monkeypatch.setattr(batches, "BATCH_BYTES", 3000)
+    monkeypatch.setattr(reads, "MIN_SCAN_KEYS", 3)
     monkeypatch.setattr(range_blocks, "MIN_CACHED_KEYS", 2)
     monkeypatch.setattr(range_cache, "MAX_JOINED_KEYS", 8)
     monkeypatch.setattr(range_queue, "MIN_INDEXED_KEYS", 2)

@@ -17,7 +17,7 @@ from anchor.fsm import (
     written_keys,
 )
 from anchor.fsm.mvcc.recent_changes import RecentChanges
-from anchor.fsm.reads import MAX_RANGE_BYTES, MAX_RANGE_KEYS
+from anchor.fsm.reads import MAX_RANGE_BYTES, MAX_RANGE_KEYS, MIN_SCAN_KEYS
 from tests.fsm.mvcc.test_history import Member
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]
@@ -55,6 +55,8 @@ def test_ranges_and_replaced_records_match_the_state_at_each_revision(seed: int)
             served += 1
             values = [(key, decode_value(record).value) for key, record in found]
             assert values == sorted(each for each in expected.items() if b"b" <= each[0] < b"d")
+            page = machine.get_range((b"b", None), revision, MIN_SCAN_KEYS)
+            assert page == machine.get_range((b"b", None), revision)
     assert 5 < served < len(states)
     for revision, previous in replaced.items():
         records = machine.replaced_at(revision)

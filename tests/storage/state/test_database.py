@@ -277,3 +277,26 @@ def test_slices_cover_all_keys_and_have_about_the_requested_size(state: RocksSta
     for start, end in itertools.pairwise([*ends, None]):
         state.compact(start, end)
     assert state.table_bytes() < 10_000
+
+
+def test_scan_yields_each_record_from_its_start_once(state: RocksState) -> None:
+    records = {b"%03d" % number: os.urandom(number) for number in range(300)}
+    state.write(records)
+    state.flush()
+    state.write({b"100": None, b"300": b""})
+    for start in (b"", b"099", b"100", b"300", b"4"):
+        assert list(state.scan(start)) == list(state.iterate(b"", start))
+    assert len(list(state.scan(b""))) == len(records)
+
+
+def test_scan_reports_a_damaged_block_instead_of_ending_early(state: RocksState) -> None:
+    state.write({b"%04d" % number: os.urandom(100) for number in range(1000)})
+    state.flush()
+    (table,) = state.path.glob("*.sst")
+    with table.open("r+b") as file:
+        file.seek(50_000)
+        file.write(bytes(64))
+    found: list[tuple[bytes, bytes]] = []
+    with pytest.raises(CorruptionError):
+        found.extend(state.scan(b""))
+    assert 0 < len(found) < 1000
