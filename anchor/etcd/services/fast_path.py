@@ -18,7 +18,6 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.responses.key_values import to_key_value
 from anchor.etcd.services.kv import abort_error
 from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.txn_limits import parse_txn
@@ -183,11 +182,7 @@ class FastPathService:
             call.run_on_greenlet(pb.RangeRequest(key=key, serializable=True).SerializeToString())
             return
         header = self._member.encode_header(revision)
-        if found is None:
-            call.respond(header)
-        else:  # Concatenated protobuf messages are merged.
-            encoded = to_key_value(key, found).SerializeToString()
-            call.respond(b"%b\x12%b%b%b" % (header, varint(len(encoded)), encoded, _COUNT_ONE))
+        call.respond(header if found is None else _encode_found(header, key, found))
 
     def _on_countable(self, call: UnaryCall, request: pb.RangeRequest, outcome: object) -> None:
         if isinstance(outcome, Exception):
@@ -233,6 +228,18 @@ class FastPathService:
             return TxnResponseBuilder(self._member, request, result).build()
         except NodeError as error:
             raise to_etcd_error(error) from None
+
+
+def _encode_found(header: bytes, key: bytes, found: KeyValue) -> bytes:
+    """Encode the ``RangeResponse`` for a short key, with one copy of its value."""
+    value, _, _, version, created, modified, expiry = found
+    head = b"\x0a%c%b\x10%b\x18%b\x20%b%b" % (
+        len(key), key, varint(created), varint(modified), varint(version),
+        b"\x2a" + varint(len(value)) if value else b"",
+    )  # fmt: skip
+    lease = b"\x30" + varint(expiry.lease % 2**64) if expiry and expiry.lease else b""
+    size = varint(len(head) + len(value) + len(lease))
+    return b"".join((header, b"\x12", size, head, value, lease, _COUNT_ONE))
 
 
 def _fail(call: UnaryCall, error: Exception) -> None:

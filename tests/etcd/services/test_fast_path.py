@@ -69,6 +69,16 @@ def test_reads_have_the_same_bytes_as_the_ordinary_handler(
         assert call.wait() == response.SerializeToString()
 
 
+@pytest.mark.parametrize(("value_bytes", "lease"), [(0, 0), (0, 70), (128, -7), (8000, 2**63 - 1)])
+def test_values_and_leases_are_encoded_as_protobuf_does(fast_path, service, value_bytes, lease):
+    if lease:
+        service.lease_grant(pb.LeaseGrantRequest(ID=lease, TTL=600))
+    service.put(pb.PutRequest(key=b"a", value=bytes(value_bytes), lease=lease))
+    request, call = pb.RangeRequest(key=b"a"), Call()
+    assert fast_path.range(request.SerializeToString(), call)
+    assert call.wait() == service.range(request).SerializeToString()
+
+
 def test_a_large_value_is_left_to_the_ordinary_handler(
     fast_path: FastPathService, service: EtcdService
 ) -> None:
