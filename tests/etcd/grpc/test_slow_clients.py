@@ -96,6 +96,7 @@ class Server:
 
     def __init__(self) -> None:
         self.service = Service()
+        self.flush_soon = lambda each: each.flush()
         service: Any = self.service
         self.grpc = GrpcServer(service, Mock())
 
@@ -107,7 +108,7 @@ class Server:
         client_socket = Mock(
             socket=gevent_socket._sock,
             send=lambda data, **_: ours.sendall(data),
-            flush_soon=lambda each: each.flush(),
+            flush_soon=self.flush_soon,
         )
         with ours:
             with theirs:
