@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from anchor.fsm.encoding.records import (
+    FORMAT_WITH_REVISIONS,
+    HEADER_WITH_REVISIONS_BYTES,
     KEY_PREFIX,
     expires,
     expiry_of,
@@ -72,8 +74,11 @@ def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | Co
                 start = _prefix_successor(KEY_PREFIX + common)
                 break
             _, mod_index, version, create_revision, mod_revision = unpack_header(record)
-            size_bytes = len(record) - header_bytes(record)
-            expiry = expiry_of(record) if expires(record) else None
+            if record[0] == FORMAT_WITH_REVISIONS:
+                size_bytes, expiry = len(record) - HEADER_WITH_REVISIONS_BYTES, None
+            else:
+                size_bytes = len(record) - header_bytes(record)
+                expiry = expiry_of(record) if expires(record) else None
             fields = key, mod_index, version, size_bytes, create_revision, mod_revision, expiry
             yield tuple.__new__(ListedKey, fields)  # twice as fast as ListedKey(...)
 

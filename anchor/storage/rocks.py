@@ -104,6 +104,9 @@ BACKLOG_MEMTABLES = 2
 BACKLOG_LEVEL_ZERO_TABLES = 20
 _UNREACHABLE_COUNT = 1 << 20
 
+# One system call reads several blocks. More gains nothing, and a seek reads this from each level.
+_SCAN_READAHEAD_BYTES = 16 << 10
+
 LOG_FAMILY = "log"
 STABLE_FAMILY = "stable"
 
@@ -425,8 +428,8 @@ def iterate(
 def scan(family: Rdict, path: Path, start: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Iterate from ``start`` on, without filling the block cache. Raises StorageError.
 
-    Nothing may be written meanwhile. This takes half the time of ``iterate`` for records that are
-    not cached, because no Python code runs for each.
+    Nothing may be written meanwhile. For records that are not cached, this takes two thirds of the
+    time of ``iterate``, and no Python code runs for each.
     """
     numbers = count(1)  # ``compress`` takes one for each item, and keeps all items.
 
@@ -435,7 +438,9 @@ def scan(family: Rdict, path: Path, start: bytes) -> Iterator[tuple[bytes, bytes
         checked = iterate(family.iter(scan_options()), path, b"", start)
         yield from islice(checked, next(numbers) - 1, None)
 
-    items: Iterator[Any] = family.items(from_key=start, read_opt=scan_options())
+    options = scan_options()
+    options.set_readahead_size(_SCAN_READAHEAD_BYTES)
+    items: Iterator[Any] = family.items(from_key=start, read_opt=options)
     return chain(compress(items, numbers), remaining())
 
 

@@ -20,11 +20,11 @@ def scan_keys(state: RocksState, start: bytes, end: bytes, limit: int) -> tuple[
     It returns at most ``limit`` keys, and may stop after the second if reading them is slow.
     """
     iterator = state.family().iter(rocks.scan_options())
-    is_valid, current_key, advance = iterator.valid, iterator.key, iterator.next
+    current_key, advance = iterator.key, iterator.next
     keys: list[bytes] = []
     iterator.seek(start)
     deadline = perf_counter() + MAX_SCAN_SECONDS
-    while is_valid() and (key := current_key()) < end:
+    while (key := current_key()) is not None and key < end:
         keys.append(key)
         if len(keys) == limit or (perf_counter() > deadline and len(keys) > 1):
             return keys, False
