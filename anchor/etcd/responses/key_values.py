@@ -62,6 +62,8 @@ def encode_key_values(batch: Iterable[Record]) -> bytes:
     parts: list[bytes] = []
     short, continued = _short_varints()
     header, value_start, key_bytes, value_bytes = None, HEADER_WITH_REVISIONS_BYTES, -1, -1
+    key_prefix = numbers = value_prefix = lease = b""
+    key_field_bytes = header_fields_bytes = value_field_bytes = 0
     for key, record in batch:
         if (start := record[:value_start]) != header:
             if len(start) == HEADER_WITH_REVISIONS_BYTES and start[0] == FORMAT_WITH_REVISIONS:
