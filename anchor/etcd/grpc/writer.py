@@ -103,14 +103,13 @@ class ResponseWriter:
         # The kernel gathers the frames of a burst, which saves a copy. A TLS stream cannot do that.
         is_burst = self._streamed_bytes > 2 * _BATCH_BYTES and len(parts) <= _MAX_GATHERED_PARTS
         self._output, self._streamed_bytes = [], 0
+        if is_burst and isinstance(sock, SocketType):
+            size = sum(map(len, parts))
+        else:
+            parts = [b"".join(parts)]
+            size = len(parts[0])
         try:
-            if is_burst and isinstance(sock, SocketType):
-                size = sum(map(len, parts))
-                sent = sock.sendmsg(parts)
-            else:
-                parts = [data := b"".join(parts)]
-                size = len(data)
-                sent = sock.send(data)
+            sent = sock.send(parts[0]) if len(parts) == 1 else sock.sendmsg(parts)
         except BlockingIOError:
             sent = 0
         except OSError:
@@ -260,8 +259,6 @@ class ResponseWriter:
             prefix = b""
             if feed is not None:
                 remaining -= self._send_bursts(call, feed)
-                if call.is_closed:
-                    return False
         if remaining:
             raise RuntimeError(f"the chunks of a response do not add up to its {length} bytes")
         return self._send_part(call, prefix)

@@ -19,8 +19,8 @@ class ChunkedMessage:
     to that message. Taking the next chunk may yield to the event loop and may raise EtcdError. The
     sender takes a chunk only after it has sent the previous one, and always calls ``close``.
 
-    Between chunks, a sender may call ``feed``, if there is one, to take as many of the next bytes as
-    its client can accept: see ``ResponseStream.feed``. That may yield and raise in the same way.
+    Between chunks, a sender may call ``feed``, if there is one, to take as many of the next bytes
+    as its client can accept: see ``ResponseStream.feed``. That may yield and raise in the same way.
     """
 
     __slots__ = ("_release", "chunks", "feed", "length")
