@@ -15,6 +15,7 @@ from anchor.fsm.encoding.records import (
     expiry_of,
     header_bytes,
     unpack_header,
+    value_of,
 )
 
 if TYPE_CHECKING:
@@ -30,7 +31,6 @@ BLOCK_TAG = b"\x12"
 
 _SHORT_BITS = 14  # of a varint with two bytes
 _SHORT = 1 << _SHORT_BITS
-_LOW_MASK = _SHORT - 1
 _upper_varint = lru_cache(maxsize=4096)(varint)
 _unpack_revisions = struct.Struct(">17x3Q").unpack_from  # version, create and mod revision
 
@@ -54,55 +54,39 @@ def record_lease(record: bytes) -> int:
 
 
 def encode_key_values(batch: Iterable[Record]) -> bytes:
-    """Encode records as a block of ``KeyValue`` fields. Raises MalformedStateError.
-
-    Neighbouring keys often have the same sizes, and the same header if one transaction created
-    them. Each of these is encoded only when it differs from that of the previous record.
-    """
+    """Encode records as a block of ``KeyValue`` fields. Raises MalformedStateError."""
     parts: list[bytes] = []
     short, continued = _short_varints()
-    header, value_start, key_bytes, value_bytes = None, HEADER_WITH_REVISIONS_BYTES, -1, -1
-    key_prefix = numbers = value_prefix = lease = b""
-    key_field_bytes = header_fields_bytes = value_field_bytes = 0
     for key, record in batch:
-        if (start := record[:value_start]) != header:
-            if len(start) == HEADER_WITH_REVISIONS_BYTES and start[0] == FORMAT_WITH_REVISIONS:
-                version, created, modified = _unpack_revisions(start)
-                header, value_start, lease = start, HEADER_WITH_REVISIONS_BYTES, b""
-            else:
-                _, _, version, created, modified = unpack_header(record)
-                value_start, lease = header_bytes(record), _lease_field(record)
-                header = record[:value_start]
-            # Revisions rarely repeat, but their upper bits do.
-            created_bytes = modified_bytes = (
-                short[created]
-                if created < _SHORT
-                else continued[created & _LOW_MASK] + _upper_varint(created >> _SHORT_BITS)
+        value = record[HEADER_WITH_REVISIONS_BYTES:]
+        if len(record) >= HEADER_WITH_REVISIONS_BYTES and record[0] == FORMAT_WITH_REVISIONS:
+            version, created, modified = _unpack_revisions(record)
+            lease = b""
+        else:
+            _, _, version, created, modified = unpack_header(record)
+            value, lease = value_of(record), _lease_field(record)
+        # Revisions rarely repeat, but their upper bits do.
+        created_bytes = modified_bytes = (
+            short[created]
+            if created < _SHORT
+            else continued[created & _SHORT - 1] + _upper_varint(created >> _SHORT_BITS)
+        )
+        if modified != created:
+            modified_bytes = (
+                short[modified]
+                if modified < _SHORT
+                else continued[modified & _SHORT - 1] + _upper_varint(modified >> _SHORT_BITS)
             )
-            if modified != created:
-                modified_bytes = (
-                    short[modified]
-                    if modified < _SHORT
-                    else continued[modified & _LOW_MASK] + _upper_varint(modified >> _SHORT_BITS)
-                )
-            numbers = b"".join((
-                b"\x10", created_bytes,
-                b"\x18", modified_bytes,
-                b"\x20", short[version] if version < _SHORT else varint(version),
-            ))  # fmt: skip
-            header_fields_bytes = len(numbers) + len(lease)
-        if len(key) != key_bytes:
-            key_bytes = len(key)
-            key_prefix = b"\x0a" + (short[key_bytes] if key_bytes < _SHORT else varint(key_bytes))
-            key_field_bytes = len(key_prefix) + key_bytes
-        value = record[value_start:]
-        if len(value) != value_bytes:
-            value_bytes = len(value)
-            value_prefix = _value_prefix(value_bytes)
-            value_field_bytes = len(value_prefix) + value_bytes
-        size = key_field_bytes + header_fields_bytes + value_field_bytes
-        length = short[size] if size < _SHORT else varint(size)
-        parts += BLOCK_TAG, length, key_prefix, key, numbers, value_prefix, value, lease
+        key_bytes, value_bytes = len(key), len(value)
+        head = b"".join((
+            b"\x0a", short[key_bytes] if key_bytes < _SHORT else varint(key_bytes), key,
+            b"\x10", created_bytes,
+            b"\x18", modified_bytes,
+            b"\x20", short[version] if version < _SHORT else varint(version),
+            _value_prefix(value_bytes),
+        ))  # fmt: skip
+        size = len(head) + value_bytes + len(lease)
+        parts += BLOCK_TAG, short[size] if size < _SHORT else varint(size), head, value, lease
     return b"".join(parts)
 
 
