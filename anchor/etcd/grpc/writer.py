@@ -10,7 +10,6 @@ full, so PING acknowledgements and keepalives wait behind one batch or burst at 
 from __future__ import annotations
 
 from collections import deque
-from socket import SocketType
 from typing import TYPE_CHECKING
 
 import gevent
@@ -103,7 +102,7 @@ class ResponseWriter:
         # The kernel gathers the frames of a burst, which saves a copy. A TLS stream cannot do that.
         is_burst = self._streamed_bytes > 2 * _BATCH_BYTES and len(parts) <= _MAX_GATHERED_PARTS
         self._output, self._streamed_bytes = [], 0
-        if is_burst and isinstance(sock, SocketType):
+        if is_burst and hasattr(sock, "sendmsg"):
             size = sum(map(len, parts))
         else:
             parts = [b"".join(parts)]
