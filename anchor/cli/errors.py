@@ -7,7 +7,7 @@ import os
 import sys
 
 from anchor.cli import journal
-from anchor.cli.config.value_types import printable
+from anchor.cli.config.value_types import printable, printable_lines
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 
 _ENDPOINTS_HINT = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
@@ -19,12 +19,17 @@ _MAX_REASON_LENGTH = 10_000
 
 def print_error(line: str) -> None:
     """Print an error or warning as one line on standard error."""
-    message = f"anchor: {line}"
+    message = f"anchor: {printable(line)}"
     if journal.is_journal_stream(sys.stderr, os.environ):
         level = journal.WARNING if line.startswith("warning: ") else journal.ERROR
         message = journal.with_priority(message, level)
+    print_note(message)
+
+
+def print_note(text: str) -> None:
+    """Print on standard error. A failure is ignored, because there is nowhere to report it."""
     with contextlib.suppress(OSError, ValueError):
-        print(message, file=sys.stderr, flush=True)
+        print(printable_lines(text), file=sys.stderr, flush=True)
 
 
 def fail(subject: str, reason: str, code: int) -> int:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from anchor.cli.config.value_types import printable
 from anchor.client import ClientError, Refused
@@ -50,6 +51,13 @@ def write(output: bytes) -> None:
     sys.stdout.flush()
     sys.stdout.buffer.write(output)
     sys.stdout.buffer.flush()
+
+
+def write_keys(keys: Iterable[bytes]) -> None:
+    """Write one key per line. On a terminal, newlines and tabs within a key are escaped too."""
+    if sys.stdout.isatty():
+        keys = (os.fsencode(printable(os.fsdecode(key))) for key in keys)
+    write(b"".join(key + b"\n" for key in keys))
 
 
 def write_json(value: object) -> None:

@@ -12,9 +12,10 @@ import signal
 import sys
 
 from anchor.cli import manual
-from anchor.cli.errors import print_error
+from anchor.cli.errors import print_error, print_note
 from anchor.cli.parse import actions
 from anchor.cli.preflight import StartError
+from anchor.cli.stdout import OutputError, guarded_stdout
 
 OK, ERROR, USAGE, INTERRUPTED = 0, 1, 2, 130
 
@@ -38,12 +39,18 @@ def execute(plan: actions.Plan) -> int:
     try:
         if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:  # set by ``sanitize`` during start-up
             signal.signal(signal.SIGINT, signal.default_int_handler)
-        return _execute(plan)
+        if isinstance(plan, actions.RunNode | actions.RunCluster | actions.RunDashboard):
+            return _execute(plan)  # these write colors, and escape what they show themselves
+        with guarded_stdout():
+            return _execute(plan)
+    except OutputError as error:
+        print_error(str(error))
+        return ERROR
     except StartError as error:
         for line in error.lines:
             print_error(line)
         return ERROR
-    except BrokenPipeError:
+    except BrokenPipeError:  # the reader has seen enough, as in `ls | head`
         return ERROR
     except KeyboardInterrupt:
         return INTERRUPTED
@@ -74,7 +81,7 @@ def _execute(plan: actions.Plan) -> int:
         for line in plan.lines:
             print_error(line)
         if plan.hint:
-            print(plan.hint, file=sys.stderr)
+            print_note(plan.hint)
         return USAGE
     client_plan = plan.source if isinstance(plan, actions.RunSnapshot) else plan
     if isinstance(client_plan, actions.RunSubcommand | actions.RunDashboard):

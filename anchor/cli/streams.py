@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import contextmanager, suppress
+from io import BufferedWriter
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+from anchor.cli.stdout import GuardedOutput
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
@@ -38,7 +40,11 @@ def open_output(name: str) -> Iterator[BinaryIO]:
         sys.stdout.buffer.flush()
     elif path.exists() and not path.is_file():
         with path.open("wb") as opened:
-            yield opened
+            if opened.isatty():
+                with BufferedWriter(GuardedOutput(opened.fileno(), name, "utf-8")) as terminal:
+                    yield terminal
+            else:
+                yield opened
     else:
         with atomic_write(path) as file:
             yield file

@@ -6,9 +6,8 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
-from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write
+from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write, write_keys
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
@@ -59,9 +58,6 @@ def list_keys(client: Client, plan: RunSubcommand) -> int:
         page = client.keys(
             prefix, after=after, consistency=plan.consistency, revision=plan.revision
         )
-        keys = [entry.key for entry in page.entries]
-        if sys.stdout.isatty():
-            keys = [printable(os.fsdecode(key)).encode() for key in keys]
-        write(b"".join(key + b"\n" for key in keys))
+        write_keys(entry.key for entry in page.entries)
         after = page.next
     return OK

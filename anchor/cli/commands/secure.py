@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import os
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.errors import fail
+from anchor.cli.errors import fail, print_note
 from anchor.cli.output import ERROR, OK
 from anchor.security import pki_directory
 from anchor.security.default_directory import linked_directory, set_default_directory
@@ -45,7 +44,7 @@ def run(plan: RunSecure) -> int:
     else:
         print(f"{action} {', '.join(map(_display_path, paths))}.\n{_next_steps(plan)}", flush=True)
     if warning:
-        print(warning, file=sys.stderr, flush=True)
+        print_note(warning)
     return OK
 
 
