@@ -148,6 +148,8 @@ class Settings:
     replace: bool = False
     replace_lost: bool = False
     bootstrap_expect: int = 0
+    is_alone: bool = False
+    """Whether the operator has stated that no cluster exists that this node could belong to."""
     credentials: CredentialFiles | None = None
     is_permissive: bool = False
     """Whether the node also accepts plaintext connections."""

@@ -163,7 +163,7 @@ class ConnectionPool:
     ) -> None:
         self._connect = connect
         self._max_idle = max_idle
-        self._closed = False
+        self.is_closed = False
         self.forked()
         reset_after_fork(self)
 
@@ -215,11 +215,20 @@ class ConnectionPool:
     def close(self) -> None:
         """Close the idle connections. Those in use are closed when their exchange ends."""
         with self._lock:
-            self._closed = True
+            self.is_closed = True
             idle = [connection for pooled in self._idle.values() for _, connection in pooled]
             self._idle.clear()
         for connection in idle:
             connection.close()
+
+    def disable(self, reason: str) -> None:
+        """Close the pool, and fail every later exchange with NotSent."""
+
+        async def refuse(endpoint: str, _timeout: float) -> Connection:
+            raise NotSent(f"{endpoint}: {reason}")
+
+        self._connect = refuse
+        self.close()
 
     def _reuse(self, endpoint: str) -> Connection | None:
         """Return the most recently used idle connection that is still open, if any."""
@@ -236,7 +245,7 @@ class ConnectionPool:
     def _return_to_pool(self, endpoint: str, connection: Connection) -> None:
         with self._lock:
             pooled = self._idle.setdefault(endpoint, [])
-            if not self._closed and len(pooled) < self._max_idle:
+            if not self.is_closed and len(pooled) < self._max_idle:
                 pooled.append((time.monotonic(), connection))
                 return
         connection.close()

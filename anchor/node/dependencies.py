@@ -32,6 +32,7 @@ class JoinOptions:
     replace: bool = False  # replace the member with the same id, whose disk is lost
     bootstrap_expect: int = 0  # bootstrap together with this many nodes; 0 only joins
     replace_lost: bool = False  # like ``replace``, but only if no data can be lost
+    is_alone: bool = False  # bootstrap without waiting for an existing cluster to make contact
 
 
 @dataclass(frozen=True, slots=True)

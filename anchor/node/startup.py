@@ -163,7 +163,11 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
 
 def _join_options(settings: Settings) -> JoinOptions:
     return JoinOptions(
-        settings.learner, settings.replace, settings.bootstrap_expect, settings.replace_lost
+        settings.learner,
+        settings.replace,
+        settings.bootstrap_expect,
+        settings.replace_lost,
+        settings.is_alone,
     )
 
 

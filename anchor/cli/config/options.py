@@ -71,7 +71,8 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "peer addresses of the cluster to join; without them, a new node bootstraps a "
            "single-node cluster", "list"),
     Option("bootstrap-expect", "N", value_types.integer(1, 9), _NODE,
-           "bootstrap a new cluster once the N nodes listed in --peers are running", "number"),
+           "bootstrap a new cluster once the N nodes listed in --peers are running; 1 without "
+           "--peers bootstraps at once", "number"),
     Option("learner", "", value_types.boolean, _NODE,
            "join as a non-voting member, without automatic promotion", "switch"),
     Option("replace", "", value_types.boolean, _NODE,
@@ -298,3 +299,4 @@ TOKEN_VARIABLE = "ANCHOR_TOKEN"  # noqa: S105 - a variable name
 # Not options, but no reason for a warning: the command of ``watch`` or ``lock`` may run anchor.
 INTERNAL_VARIABLES = {SUPERVISED_VARIABLE, WATCH_KEY, WATCH_REVISION, WATCH_CHANGED}
 INTERNAL_VARIABLES |= {LOCK_TOKEN_VARIABLE, TOKEN_VARIABLE}
+INTERNAL_VARIABLES |= {"ANCHOR_BINARY"}  # names the server for anchor.testing

@@ -115,6 +115,7 @@ def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
         replace_lost=sources.get("replace-lost", False),
         # With --bootstrap-expect 1, the listed node bootstraps alone and all others join it.
         bootstrap_expect=expected if expected > 1 else 0,
+        is_alone=_is_alone(sources),
         credentials=tls.credentials(sources),
         is_permissive=sources.get("secure-mode") == "permissive",
         **_common_settings(sources),
@@ -124,9 +125,16 @@ def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
     return RunNode(settings, (*warnings, *address_warnings))
 
 
+def _is_alone(sources: Sources) -> bool:
+    """Return whether the node has ``--bootstrap-expect 1`` and no ``--peers``."""
+    return bool(sources.get("bootstrap-expect") == 1) and sources.is_unset("peers")
+
+
 def _check_joining(sources: Sources) -> None:
     """Check that the join options have ``--peers``, and that a learner does not bootstrap."""
     for name in ("bootstrap-expect", "learner", "replace", "replace-lost"):
+        if name == "bootstrap-expect" and _is_alone(sources):
+            continue
         if sources.get(name) and sources.is_unset("peers") and sources.all_read:
             sources.add_problem(
                 f"{sources.label(name)}: requires --peers with the other nodes' addresses"

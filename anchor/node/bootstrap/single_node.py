@@ -10,7 +10,7 @@ intended recipient (``Transport.claim``). Therefore:
 
 1. The node waits briefly, and never bootstraps once a cluster has contacted it as a member. If the
    contact stops, the node was either removed or is unreachable. Only an operator can tell which,
-   and must restart it.
+   and must restart it. ``--bootstrap-expect 1`` states that the node is new, and skips the wait.
 2. The other members may have been down during that wait. While the node is its cluster's only
    member and another cluster contacts it, it serves only stale reads and reports why.
 3. The same applies while its ``--peers`` are in another cluster, which happens if it was once
@@ -104,11 +104,13 @@ class SingleNodeGuard:
 
     def run(self) -> None:
         """Bootstrap, unless an existing cluster makes contact; then wait to be added to it."""
-        _log.info(
-            "no peers configured; bootstrapping a new cluster unless an existing one contacts "
-            "this node"
-        )
-        deps, listen_until = self._deps, self._clock() + LISTEN_SECONDS
+        deps, listen_until = self._deps, self._clock()
+        if not deps.join_options.is_alone:
+            listen_until += LISTEN_SECONDS
+            _log.info(
+                "no peers configured; bootstrapping a new cluster unless an existing one contacts "
+                "this node"
+            )
         while True:
             claim, has_listened = self._transport.claim, self._clock() >= listen_until
             step = next_step(claim, deps.local_member.incarnation, has_listened=has_listened)

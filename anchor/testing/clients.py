@@ -1,0 +1,55 @@
+"""The clients that a node or cluster has handed out, and closes with itself."""
+
+from __future__ import annotations
+
+import weakref
+from typing import TYPE_CHECKING, Any
+
+from anchor.client import Client
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from anchor.client import aio
+    from anchor.client.connections import ConnectionPool
+
+
+class Clients:
+    """Creates clients for URLs. With an explicit scheme, no default credentials apply."""
+
+    def __init__(self, urls: Sequence[str]) -> None:
+        self._urls = urls
+        self._open: dict[ConnectionPool, Client | aio.Client] = {}
+        self._pools: weakref.WeakSet[ConnectionPool] = weakref.WeakSet()  # also of closed clients
+
+    def blocking(self, options: dict[str, Any]) -> Client:
+        client = Client(self._urls, **options)
+        self._add(client._operations._connections, client)  # noqa: SLF001 - not public
+        return client
+
+    def asynchronous(self, options: dict[str, Any]) -> aio.Client:
+        from anchor.client import aio  # noqa: PLC0415 - importing asyncio is slow
+
+        client = aio.Client(self._urls, **options)
+        self._add(client._connections, client)  # noqa: SLF001 - not public
+        return client
+
+    def _add(self, pool: ConnectionPool, client: Client | aio.Client) -> None:
+        for each in list(self._open):
+            if each.is_closed:
+                self._open.pop(each, None)
+        self._open[pool] = client
+        self._pools.add(pool)
+
+    def close(self, *, deletes_sessions: bool) -> None:
+        """Disconnect all clients for good, so that a leftover thread cannot reach a later node.
+
+        The sessions of asyncio clients always remain, because no event loop may be running.
+        """
+        clients, self._open = self._open, {}
+        for client in clients.values():
+            if deletes_sessions and isinstance(client, Client):
+                client.close()
+        for pool in list(self._pools):
+            pool.disable("this client was closed together with its node or test")
+        self._pools.clear()

@@ -1,0 +1,84 @@
+"""The pytest plugin. pytest loads it in every run, so it imports nothing until a fixture is used.
+
+Each pytest process, and so each xdist worker, has its own nodes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+
+    from anchor.client import Client, aio
+    from anchor.testing.cluster import Cluster
+    from anchor.testing.node import Node
+    from anchor.testing.reuse import ReusedCluster
+
+_REUSED = pytest.StashKey[dict[int, "ReusedCluster"]]()  # by size
+_LENT = pytest.StashKey[list[tuple[str, "Cluster"]]]()  # with the fixture's name
+
+
+@pytest.fixture
+def anchor_node(request: pytest.FixtureRequest) -> Iterator[Node]:
+    """A real anchor node that is empty for each test."""
+    with _lend(request, 1) as cluster:
+        yield cluster.nodes[0]
+
+
+@pytest.fixture
+def anchor_client(anchor_node: Node) -> Client:
+    """A blocking client for ``anchor_node``."""
+    return anchor_node.client()
+
+
+@pytest.fixture
+def anchor_async_client(anchor_node: Node) -> aio.Client:
+    """An asyncio client for ``anchor_node``. It works in any event loop."""
+    return anchor_node.async_client()
+
+
+@pytest.fixture
+def anchor_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """Three real anchor nodes that are empty and healthy for each test."""
+    with _lend(request, 3) as cluster:
+        yield cluster
+
+
+@contextlib.contextmanager
+def _lend(request: pytest.FixtureRequest, size: int) -> Iterator[Cluster]:
+    from anchor.testing.errors import ServerError  # noqa: PLC0415 - see the module's docstring
+    from anchor.testing.reuse import ReusedCluster  # noqa: PLC0415 - the same
+
+    reused = request.config.stash.setdefault(_REUSED, {}).setdefault(size, ReusedCluster(size))
+    with contextlib.ExitStack() as stack:
+        try:
+            cluster = stack.enter_context(reused.lend())
+        except ServerError as error:
+            raise pytest.fail.Exception(str(error), pytrace=False) from None
+        lent = request.node.stash.setdefault(_LENT, [])
+        lent.append((request.fixturename, cluster))
+        stack.callback(lent.clear)
+        yield cluster
+
+
+@pytest.hookimpl(hookwrapper=True)  # the older kind of wrapper, which pytest 7 has too
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Add the nodes' logs to the report of a failed test."""
+    report: pytest.TestReport = (yield).get_result()
+    for fixture, cluster in item.stash.get(_LENT, []) if report.failed else ():
+        for node in cluster.nodes:
+            try:
+                log = node.logs().rstrip() or "(nothing was logged during this test)"
+            except RuntimeError as error:
+                log = str(error)
+            report.sections.append((f"Captured log of {fixture} {node.id}", log))
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """Stop the nodes."""
+    for reused in session.config.stash.get(_REUSED, {}).values():
+        reused.close()

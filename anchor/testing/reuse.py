@@ -1,0 +1,105 @@
+"""Lends one cluster to test after test, because emptying it is much faster than starting another.
+
+Emptying revokes all leases, which include sessions and hold all locks, deletes all keys, and
+compacts the history. A cluster is replaced by a new one, on other ports, whenever that might not be
+enough:
+
+- A node was stopped, killed, paused or closed, or does not respond, or the members have changed.
+- A session is left while a client is waiting for a change. That may be a thread that waits for a
+  lock, and it would take the lock during the next test.
+- Something is written while the cluster is being emptied.
+"""
+
+# ruff: noqa: SLF001 - this uses the parts of Node and Cluster that are not public
+
+from __future__ import annotations
+
+import contextlib
+import re
+from typing import TYPE_CHECKING, Any
+
+from anchor.testing import probe
+from anchor.testing.cluster import Cluster
+from anchor.testing.errors import ServerError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from anchor.testing.node import Node
+
+MAX_LEASES = 200  # revoking more takes longer than starting a new node
+
+_WATCHERS = re.compile(r"^anchor_mvcc_watchers (?!0\.0$)", re.MULTILINE)
+
+
+class ReusedCluster:
+    """A cluster of ``size`` nodes that is started on first use."""
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self._cluster: Cluster | None = None
+
+    @contextlib.contextmanager
+    def lend(self) -> Iterator[Cluster]:
+        """Provide an empty, ready cluster. Afterwards, its clients are disconnected."""
+        cluster = self._take()
+        try:
+            yield cluster
+        finally:
+            if any(node._interruptions or node._is_closed for node in cluster.nodes):
+                self.close()
+            for owner in (cluster, *cluster.nodes):
+                owner._clients.close(deletes_sessions=self._cluster is not None)
+
+    def close(self) -> None:
+        cluster, self._cluster = self._cluster, None
+        if cluster is not None:
+            cluster.close()
+
+    def _take(self) -> Cluster:
+        if self._cluster is not None:
+            with contextlib.suppress(ServerError):
+                for node in self._cluster.nodes:
+                    node._request("clear_log")
+                _empty(self._cluster)
+                return self._cluster
+            self.close()
+        self._cluster = Cluster(self._size).__enter__()
+        return self._cluster
+
+
+def _empty(cluster: Cluster) -> None:
+    """Remove everything that clients have stored. Raises ServerError if that is not enough."""
+    first = cluster.nodes[0]
+    leases = _call(first, "POST", "/v3/lease/leases", {}).get("leases", ())
+    if len(leases) > MAX_LEASES or (leases and any(map(_has_watchers, cluster.nodes))):
+        raise ServerError("a client may still be waiting for a lock")
+    for lease in leases:
+        probe.request(first.url, "POST", "/v3/lease/revoke", lease)  # it may just have expired
+    while _call(first, "DELETE", "/kv?all=true").get("next") is not None:
+        pass
+    status = _call(first, "GET", "/status")
+    if status["oldest_revision"] < status["revision"]:
+        _call(first, "POST", "/compact", {"revision": status["revision"]})
+    for node in cluster.nodes:
+        _check_empty(node, {other.id for other in cluster.nodes if other is not node})
+
+
+def _check_empty(node: Node, peers: set[str]) -> None:
+    _call(node, "GET", "/readyz")
+    # After this linearizable read, stale reads on the node see no old keys either.
+    keys = _call(node, "GET", "/kv?limit=1")["entries"]
+    status = _call(node, "GET", "/status")
+    if keys or status["sessions"] or {peer["id"] for peer in status["peers"]} != peers:
+        raise ServerError(f"{node.id} is not empty, or has other members")
+
+
+def _has_watchers(node: Node) -> bool:
+    return bool(_WATCHERS.search(probe.request(node.url, "GET", "/metrics").text))
+
+
+def _call(node: Node, method: str, path: str, content: object = None) -> dict[str, Any]:
+    reply = probe.request(node.url, method, path, content)
+    if reply.status != 200:
+        raise ServerError(f"{method} {path} failed on {node.id}: {reply.text}")
+    return reply.fields
