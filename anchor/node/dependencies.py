@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from anchor.fsm import Compact
@@ -11,6 +11,7 @@ from anchor.settings import NEWEST_PROTOCOL
 
 NO_COMPACTION = Compact()
 NO_BACKUPS = BackupOptions()
+from anchor.node.sync import Signal
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -59,3 +60,4 @@ class NodeDependencies:
     remove_dead_after_seconds: float = 0.0  # 0: never
     max_protocol: int = NEWEST_PROTOCOL
     backups: BackupOptions = NO_BACKUPS
+    work_signal: Signal = field(default_factory=Signal)  # wakes the loop that runs the replica

@@ -53,7 +53,7 @@ from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.pipeline import RequestPipeline
 from anchor.node.snapshots.sending import SnapshotSender
 from anchor.node.snapshots.snapshots import SnapshotManager
-from anchor.node.sync import Signal, Timer
+from anchor.node.sync import Timer
 from anchor.node.watch.fan_out import WatchHub
 from anchor.node.watch.leader_loss import LeaderLossGuard
 from anchor.node.work_loop import WorkLoop
@@ -98,7 +98,7 @@ class Node(Queries):
         self._fatal = fatal
         self._transport = deps.transport
         self.raft = deps.raft
-        signal = Signal()
+        signal = deps.work_signal
         timer = Timer(QUIET_SECONDS, signal.set)
         policies = (
             IntervalPolicy(GroupCommitPolicy(timer.set), timer.set),

@@ -22,11 +22,9 @@ _SERVER_MODULES = ("anchor.cli", "falcon", "gevent", "gunicorn", "hpack", "rocks
 _DROPPED_PREFIXES = (
     "ANCHOR_", "NOTIFY_SOCKET", "WATCHDOG_", "JOURNAL_STREAM", "PYTHON", "COVERAGE_", "COV_CORE_",
 )  # fmt: skip
-# These decide where Python finds modules and bytecode.
-_KEPT = {
-    "PYTHONDONTWRITEBYTECODE", "PYTHONHOME", "PYTHONNOUSERSITE", "PYTHONPATH",
-    "PYTHONPYCACHEPREFIX", "PYTHONUSERBASE",
-}  # fmt: skip
+# These decide where Python finds modules and bytecode. PYTHONDONTWRITEBYTECODE is not among them,
+# because every node would then compile the server again, which takes longer than its start.
+_KEPT = {"PYTHONHOME", "PYTHONNOUSERSITE", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "PYTHONUSERBASE"}
 
 
 class Server(NamedTuple):

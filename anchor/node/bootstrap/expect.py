@@ -206,6 +206,7 @@ class ExpectBootstrap:
             gevent.sleep(JOINED_POLL_SECONDS)
         if deps.raft.term == 1:
             deps.raft.campaign()
+            deps.work_signal.set()
 
     def _copy_initial_configuration(self, others: Iterable[Identification]) -> None:
         """Enter the cluster if another node reports an initial configuration with this node."""
@@ -247,12 +248,14 @@ def bootstrap_single_node(deps: NodeDependencies, detail: str) -> None:
     )
     cluster_id = write_initial_configuration(deps, configuration)
     deps.raft.campaign()
+    deps.work_signal.set()
     deps.events.emit("membership", f"bootstrapped cluster {cluster_id}; {detail}")
 
 
 def write_initial_configuration(deps: NodeDependencies, initial: Configuration) -> str:
     """Make log entry 1 durable and then the cluster id, which is returned."""
     last_index = deps.raft.bootstrap(initial).last_index
+    deps.work_signal.set()
     while deps.raft.log.persisted_index < last_index:
         gevent.sleep(PERSIST_POLL_SECONDS)
     cluster_id = cluster_id_of(initial)

@@ -582,3 +582,9 @@ def test_two_word_subcommands_are_found_among_flags() -> None:
     shown = plan("member promote --help")
     assert isinstance(shown, Show)
     assert "member promote ID" in shown.text
+
+
+def test_only_bootstrap_expect_1_without_peers_says_that_a_node_is_alone():
+    assert node("--id a --bootstrap-expect 1").is_alone
+    assert not node("--id a").is_alone
+    assert not node("--id a --bootstrap-expect 1 --peers 127.0.0.1:7001").is_alone

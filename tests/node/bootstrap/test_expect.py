@@ -23,6 +23,7 @@ from anchor.node.bootstrap.expect import (
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
 from anchor.node.startup import _resume_bootstrap
+from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory
@@ -242,6 +243,7 @@ def bootstrap_of(network: Network) -> tuple[ExpectBootstrap, Raft, Disk]:
     raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
     disk = Disk(raft)
     deps = SimpleNamespace(
+        work_signal=Signal(),
         peers=("anchor:7001",),
         local_member=N1,
         raft=raft,

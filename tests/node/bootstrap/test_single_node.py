@@ -13,8 +13,10 @@ import pytest
 from anchor.fsm import encode_batch, encode_put
 from anchor.node.bootstrap import single_node
 from anchor.node.bootstrap.single_node import CLAIM_TTL_SECONDS, SingleNodeGuard, Step, next_step
+from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
 from anchor.node.monitoring.timing import TimedMachine
+from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory
@@ -32,7 +34,7 @@ LOST_INCARNATION = 99  # the incarnation of the previous disk
 class World:
     """Node n1 on an empty disk, with a clock that advances whenever it is read."""
 
-    def __init__(self, directory: DataDirectory, *peers: str) -> None:
+    def __init__(self, directory: DataDirectory, *peers: str, is_alone=False) -> None:
         self.now = 0.0
         self.directory = directory
         self.raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
@@ -50,6 +52,8 @@ class World:
             peers=peers,
             election_timeout_seconds=1.0,
             max_protocol=NEWEST_PROTOCOL,
+            join_options=JoinOptions(is_alone=is_alone),
+            work_signal=Signal(),
         )
         self.guard = SingleNodeGuard(deps, self.clock)
 
@@ -94,6 +98,13 @@ def world(tmp_path: Path) -> Iterator[World]:
     """A node without peers."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         yield World(directory)
+
+
+def test_node_that_is_told_it_is_alone_bootstraps_without_the_wait(world):
+    alone = World(world.directory, is_alone=True)
+    alone.bootstrap()
+    assert alone.now < single_node.LISTEN_SECONDS
+    assert alone.raft.committed_configuration.voters == {"n1"}
 
 
 def test_node_that_no_cluster_contacts_bootstraps_once_after_a_wait(world: World) -> None:
