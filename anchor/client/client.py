@@ -143,6 +143,24 @@ class Client:
         """
         return Lock(self._operations.holding(name, value, ttl), wait, on_lost)
 
+    def semaphore(  # noqa: PLR0913 - the lock's options
+        self,
+        name: str | bytes,
+        limit: int,
+        *,
+        wait: float | None = None,
+        ttl: float = LOCK_TTL_SECONDS,
+        value: str | bytes | None = None,
+        on_lost: Callable[[], None] | None = None,
+    ) -> Lock:
+        """Return a lock that up to ``limit`` clients can hold at once, granted in arrival order.
+
+        The result stands for one holder, so each thread needs its own. If the contenders for a name
+        give different limits, no holder's limit is exceeded; ``lock`` has a limit of 1. The other
+        arguments are those of ``lock``.
+        """
+        return Lock(self._operations.holding(name, value, ttl, limit), wait, on_lost)
+
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
         """Return an election. The winner leads until it resigns or is dead for ``ttl`` seconds."""
         return Election(self._operations, name, ttl)

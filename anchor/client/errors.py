@@ -27,14 +27,18 @@ class Locked(ClientError):  # noqa: N818 - reads better in an except
     """Another client still held the lock when ``wait`` expired.
 
     ``holder`` is the holder's value, or None if it is unknown. ``key`` is the holder's queue key,
-    which identifies a holder whose value is empty.
+    which identifies a holder whose value is empty. A semaphore can have a ``holder_count`` above 1;
+    ``holder`` and ``key`` then belong to the oldest holder.
     """
 
-    def __init__(self, holder: bytes | None, key: bytes = b"") -> None:
+    def __init__(self, holder: bytes | None, key: bytes = b"", holder_count: int = 1) -> None:
         name = "" if not holder else f" by {_quote(holder)}"
         if key and not holder:
             name = f" by the owner of the key {_quote(key)}"
+        if holder_count > 1:
+            name += f" and {holder_count - 1} more"
         super().__init__(f"the lock is held{name}")
+        self.holder_count = holder_count
         self.holder = holder
         self.key = key
 

@@ -25,6 +25,9 @@ class Lock(Held):
     ``token`` is a fencing token that increases with each holder. Pass it to the guarded resource,
     which must reject tokens lower than one it has seen, because a paused holder may not know that
     it lost the lock. A running holder sees ``lost`` before another client can acquire the lock.
+
+    The holders of a semaphore overlap, so their tokens only give their order of arrival. Guard
+    their writes with ``condition``.
     """
 
     def __init__(

@@ -87,6 +87,10 @@ class BlockingClient:
         """Return a lock."""
         return BlockingLock(self._loop, self._operations.lock(*arguments, **keywords))
 
+    def semaphore(self, *arguments: Any, **keywords: Any) -> BlockingLock:
+        """Return a semaphore."""
+        return BlockingLock(self._loop, self._operations.semaphore(*arguments, **keywords))
+
     def election(self, *arguments: Any, **keywords: Any) -> BlockingElection:
         """Return an election."""
         return BlockingElection(self._loop, self._operations.election(*arguments, **keywords))

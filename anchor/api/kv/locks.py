@@ -44,8 +44,14 @@ class LocksResource:
 
     def _describe_lock(self, lock: Lock) -> dict[str, object]:
         name, encoding = bytes_to_text(lock.name)
-        holder, *waiting = map(self._describe_queue_entry, lock.queue)
-        return {"name": name, "name_encoding": encoding, "holder": holder, "waiting": waiting}
+        queue, count = [self._describe_queue_entry(each) for each in lock.queue], lock.holder_count
+        return {
+            "name": name,
+            "name_encoding": encoding,
+            "holder": queue[0],
+            "holders": queue[:count],
+            "waiting": queue[count:],
+        }
 
     def _describe_queue_entry(self, entry: LockQueueEntry) -> dict[str, object]:
         key, key_encoding = bytes_to_text(entry.key)
@@ -56,5 +62,6 @@ class LocksResource:
             "value": value,
             "encoding": encoding,
             "token": entry.token,
+            "limit": entry.limit,
             **describe_current_expiry(entry.expiry, self._store),
         }

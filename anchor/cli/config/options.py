@@ -223,6 +223,10 @@ LOCK_TTL_OPTION = Option(
     "ttl", "TIME", value_types.milliseconds(1000, 86_400_000, default_unit_ms=1000), _CLIENT,
     "session TTL: how long others wait after the holder dies (default 15s)",
 )  # fmt: skip
+LOCK_LIMIT_OPTION = Option(
+    "limit", "N", value_types.integer(1, 100_000), _CLIENT,
+    "how many clients may hold the lock at once (default 1)",
+)  # fmt: skip
 VALUE_OPTION = Option(
     "value", "TEXT", str, _CLIENT,
     "identifies the holder to other clients (default: process ID and host name)",

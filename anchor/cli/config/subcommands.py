@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from anchor.cli.config.options import (
     GRANT_OPTIONS,
+    LOCK_LIMIT_OPTION,
     LOCK_TTL_OPTION,
     LOCK_WAIT_OPTION,
     REVISION_OPTION,
@@ -68,8 +69,9 @@ SUBCOMMANDS = {
         "token, which increases with each new holder; systems that the command writes to should "
         "reject lower tokens (see 'help locks'). If the lock is lost, the command is terminated "
         "before another client can acquire it. Exits with the command's exit code, or with 6 if "
-        "--wait expires.",
-        options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
+        "--wait expires. With --limit N, the lock is a semaphore: up to N commands run at once, "
+        "and their tokens only give their order of arrival.",
+        options=(LOCK_LIMIT_OPTION, LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
     ),
     "elect": Subcommand(
         "elect NAME -- COMMAND...", (1, 1), "run a command while elected",

@@ -69,6 +69,7 @@ class RunSubcommand:
     revision: int | None = None
     since: int | None = None
     ttl_ms: int | None = None
+    limit: int = 1
     value: str | None = None
     grants: Mapping[str, object] | None = None
     command: tuple[str, ...] = ()

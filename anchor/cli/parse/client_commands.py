@@ -22,6 +22,7 @@ _ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
 _FIELDS = {name: name for name in ("endpoints", "consistency", "revision", "since", "value")}
 _FIELDS |= {f"{name}_ms": name for name in ("timeout", "wait", "ttl")}
 _FIELDS["connect_timeout_ms"] = "timeout"
+_FIELDS["limit"] = "limit"
 
 MEMBERSHIP_TIMEOUT_MS = 35_000
 """Exceeds the node's 30 s timeout for a membership change, so that its response arrives."""

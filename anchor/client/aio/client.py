@@ -80,6 +80,19 @@ class Client(Operations[Watch]):
         """Return a lock for ``async with`` or ``acquire``; see ``anchor.client.Client.lock``."""
         return Lock(self.holding(name, value, ttl), wait, on_lost)
 
+    def semaphore(  # noqa: PLR0913 - the lock's options
+        self,
+        name: str | bytes,
+        limit: int,
+        *,
+        wait: float | None = None,
+        ttl: float = LOCK_TTL_SECONDS,
+        value: str | bytes | None = None,
+        on_lost: Callable[[], None] | None = None,
+    ) -> Lock:
+        """Return a lock for up to ``limit`` holders; see ``anchor.client.Client.semaphore``."""
+        return Lock(self.holding(name, value, ttl, limit), wait, on_lost)
+
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
         """Return an election; see ``anchor.client.Client.election``."""
         return Election(self, name, ttl)

@@ -12,6 +12,16 @@ revision is the fencing token. It increases with each holder, even across a clus
    the holder gives up before anyone else can get the lock.
 4. A client that gives up, or does not know whether it was queued, deletes its session and with it
    the key. If that request fails too, both expire.
+
+A semaphore is a lock with a limit above 1: the first keys up to that limit hold it (see
+:mod:`anchor.client.core.lock_queue`). It adds these rules, so that a release wakes two waiters
+however many there are:
+
+5. The first waiter watches all holders, because the release of any of them admits it.
+6. A waiter that becomes a holder writes its key again, which tells its successor that it is now
+   the first waiter.
+7. A dead or paused waiter cannot do that, so the nth waiter also reads the queue after every n
+   polls. The rate of these reads grows only with the logarithm of the number of waiters.
 """
 
 from __future__ import annotations
@@ -19,15 +29,20 @@ from __future__ import annotations
 import contextlib
 import json
 import math
-from typing import TYPE_CHECKING, Any, NamedTuple
-from urllib.parse import urlencode
+import threading
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
 from anchor.client.connections import Request
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.core.responses import SessionLost, is_transient, revision_of
+from anchor.client.core.lock_queue import (
+    LockQueue,  # noqa: TC001 - earlier releases defined both classes here
+    QueueSnapshot,  # noqa: TC001
+    check_limit,
+    limit_key,
+)
+from anchor.client.core.responses import SessionLost, is_transient
 from anchor.client.core.retry import TimeBudget
-from anchor.client.entries import entry_of, page_of, path_of
 from anchor.client.errors import ClientError, Compacted, Locked
 from anchor.client.sessions import open_session
 from anchor.client.transactions import Key, outcome_of
@@ -35,9 +50,7 @@ from anchor.client.transactions import Key, outcome_of
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from anchor.client.connections import Response
     from anchor.client.core.retry import Caller
-    from anchor.client.entries import Entry, ListedKey
     from anchor.client.sessions import Session
     from anchor.client.transactions import Condition, Outcome
 
@@ -57,57 +70,10 @@ _POLL_FRACTION = 1 / 10
 _REQUEST_FRACTION = 1 / 5
 """Fractions of the TTL for one long poll on the preceding key, and for its whole request."""
 
+_MAX_REREAD_SECONDS = 2.0
+"""The longest interval at which a semaphore's first waiter reads the queue, whatever the TTL."""
+
 RELEASE_SECONDS = 5.0
-
-_ACCEPT_JSON = {"Accept": "application/json"}
-
-
-class QueueSnapshot(NamedTuple):
-    """A lock's holder followed by its waiters, as of ``revision`` or slightly later."""
-
-    entries: list[ListedKey]
-    revision: int
-
-
-class LockQueue:
-    """Reads a lock's queue. ``timeouts`` are the client's ``timeout`` and ``patience``."""
-
-    def __init__(self, caller: Caller, name: str | bytes, seconds: tuple[float, float]) -> None:
-        if not name:
-            raise ValueError("the lock name must not be empty")
-        self.prefix = (name.encode() if isinstance(name, str) else name) + b"/"
-        self.timeouts = seconds
-        self._caller = caller
-
-    async def read(self) -> QueueSnapshot:
-        """Return the queue, ignoring unrelated keys under the lock's name."""
-        entries: list[ListedKey] = []
-        revision = 0
-        after: bytes | None = b""
-        while after is not None:
-            query = urlencode({"prefix": self.prefix, "after": after})
-            page = page_of(await self._call(Request("GET", f"/kv?{query}")))
-            entries += [each for each in page.entries if self._is_queue_entry(each)]
-            revision = revision or page.revision
-            after = page.next
-        return QueueSnapshot(sorted(entries, key=lambda each: each.create_revision), revision)
-
-    async def first(self) -> Entry | None:
-        """Return the holder's entry, or None if the lock is free."""
-        while entries := (await self.read()).entries:
-            path = path_of(entries[0].key)
-            response = await self._call(Request("GET", path, None, _ACCEPT_JSON))
-            if response.status != 404:
-                return entry_of(response)
-        return None
-
-    def _is_queue_entry(self, listed: ListedKey) -> bool:
-        """Return whether the key is named after its session. etcd clients omit leading zeros."""
-        session = (listed.session or "").encode()
-        return bool(session) and listed.key[len(self.prefix) :] in {session, session.lstrip(b"0")}
-
-    async def _call(self, request: Request) -> Response:
-        return await self._caller.call(request, TimeBudget.start(*self.timeouts))
 
 
 class QueueEntryLost(Exception):  # noqa: N818 - control flow, not an error
@@ -122,13 +88,21 @@ class LockProtocol:
     """
 
     def __init__(
-        self, caller: Caller, queue: LockQueue, value: str | bytes, ttl_seconds: float
+        self,
+        caller: Caller,
+        queue: LockQueue,
+        value: str | bytes,
+        ttl_seconds: float,
+        limit: int = 1,
     ) -> None:
+        check_limit(limit)
         self.token = 0
         self._caller = caller
         self._queue = queue
         self._value = value
         self._ttl_seconds = ttl_seconds
+        self._limit = limit
+        self._acquiring = threading.Lock()  # never waited for
         self._session: Session | None = None
         self._lost_session: Session | None = None  # the last session that lost the lock
         reset_after_fork(self)
@@ -136,6 +110,7 @@ class LockProtocol:
     def forked(self) -> None:
         """Drop the session: the lock belongs to the parent process."""
         self._session = None
+        self._acquiring = threading.Lock()
 
     @property
     def seconds_left(self) -> float:
@@ -164,8 +139,12 @@ class LockProtocol:
 
     async def acquire(self, wait_seconds: float | None) -> None:
         """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError."""
-        if self._session is not None or self.token:
-            raise RuntimeError("this lock is already held or being acquired; release it first")
+        acquiring = self._acquiring
+        if self._session is not None or self.token or not acquiring.acquire(blocking=False):
+            raise RuntimeError(
+                "this lock is already held or being acquired; release it first, or call lock() or "
+                "semaphore() separately in each thread or task"
+            )
         deadline = math.inf if wait_seconds is None else clock() + wait_seconds
         try:
             while not await self._wait_in_queue(deadline):
@@ -173,9 +152,11 @@ class LockProtocol:
         except BaseException:
             await self.release()
             raise
+        finally:
+            acquiring.release()
 
     async def _wait_in_queue(self, deadline: float) -> bool:
-        """Join the queue and wait to reach its head; return False if the entry was lost."""
+        """Join the queue and wait to become a holder; return False if the entry was lost."""
         try:
             session = await self._enqueue()
             while not self.token:
@@ -190,11 +171,12 @@ class LockProtocol:
                 if not own:
                     return False
                 position = snapshot.entries.index(own[0])
-                if position == 0:
-                    self.token = own[0].create_revision
-                else:
-                    predecessor = snapshot.entries[position - 1]
-                    await self._wait_for_deletion(predecessor, snapshot.revision, session, deadline)
+                if position >= len(snapshot.holders):
+                    await self._wait_for_change(snapshot, position, session, deadline)
+                    continue
+                if snapshot.may_share(position + 1):
+                    await self._renew(session, wakes_successor=True)
+                self.token = own[0].create_revision
         except QueueEntryLost:
             return False
         return self.seconds_left > 0
@@ -204,9 +186,11 @@ class LockProtocol:
         budget = TimeBudget.start(*self._queue.timeouts)
         self._session = session = await open_session(self._caller, self._ttl_seconds, budget)
         self._key = self._queue_key(session)
-        put = {**Key(self._key).put(self._value), "session": session.id}
+        puts = [self._put_entry(session)]
+        if self._limit > 1:
+            puts.append({**Key(limit_key(self._key, self._limit)).put(b""), "session": session.id})
         is_empty = Key(self._queue.prefix).unused_prefix()
-        transaction = {"if": [is_empty], "then": [put], "else": [put]}
+        transaction = {"if": [is_empty], "then": puts, "else": puts}
         outcome = await self._transact(transaction, session, budget)
         if outcome.succeeded:
             self.token = outcome.revision
@@ -215,50 +199,60 @@ class LockProtocol:
     def _queue_key(self, session: Session) -> bytes:
         return self._queue.prefix + session.id[:16].encode()
 
-    async def _wait_for_deletion(
-        self, predecessor: ListedKey, revision: int, session: Session, deadline: float
-    ) -> None:
-        """Wait until ``predecessor``, which existed at ``revision``, is deleted; renew meanwhile.
+    def _put_entry(self, session: Session) -> Mapping[str, Any]:
+        return {**Key(self._queue_key(session)).put(self._value), "session": session.id}
 
-        May return early. Raises QueueEntryLost, Locked or another ClientError.
+    async def _wait_for_change(
+        self, snapshot: QueueSnapshot, position: int, session: Session, deadline: float
+    ) -> None:
+        """Wait until the queue should be read again, and renew meanwhile.
+
+        Raises QueueEntryLost, Locked or another ClientError.
         """
-        ttl_seconds = self._ttl_seconds
+        predecessor, revision = snapshot.entries[position - 1], snapshot.revision
+        poll_seconds = _POLL_FRACTION * self._ttl_seconds
+        request_seconds = _REQUEST_FRACTION * self._ttl_seconds
+        reread_at, watches_holders = math.inf, False
+        if snapshot.may_share(position):
+            rank = position - len(snapshot.holders) + 1  # among the waiters
+            reread_at = clock() + rank * min(poll_seconds, _MAX_REREAD_SECONDS)
+            watches_holders = rank == 1
         while True:
             await self._renew_when_due(session)
             if clock() >= deadline:
                 await self._give_up()
                 return
-            seconds = min(_POLL_FRACTION * ttl_seconds, deadline - clock())
-            wait = f"?wait={max(0, round(1000 * seconds))}ms&since={revision}"
-            request = Request("GET", path_of(predecessor.key) + wait, None, _ACCEPT_JSON)
-            budget = TimeBudget.start(
-                _REQUEST_FRACTION * ttl_seconds, _REQUEST_FRACTION * ttl_seconds
-            )
+            if clock() >= reread_at:
+                return
+            seconds = min(poll_seconds, min(deadline, reread_at) - clock())
+            budget = TimeBudget.start(request_seconds, request_seconds)
             try:
-                response = await self._caller.call(request, budget)
+                if watches_holders:
+                    watches_holders = False  # if the watch fails, poll until the next read
+                    if await self._queue.wait_for_release(snapshot, seconds, budget):
+                        return
+                    continue
+                unchanged_at = await self._queue.poll(predecessor, revision, seconds, budget)
             except Compacted:
                 return
             except ClientError as error:
                 if not is_transient(error):
                     raise
                 continue  # the next renewal decides whether the entry is lost
-            if (
-                response.status == 404
-                or entry_of(response).create_revision != predecessor.create_revision
-            ):
-                return  # deleted, or recreated behind this client's entry
-            revision = max(revision, revision_of(response))
+            if unchanged_at is None:
+                return
+            revision = unchanged_at
 
     async def _give_up(self) -> None:
-        """Raise Locked with the holder's value, unless this client has just become the holder."""
+        """Raise Locked with the first holder's value, unless this client has just become one."""
         try:
-            first = await self._queue.first()
+            first, holders = await self._queue.read_holders()
         except ClientError:
-            first = None
+            raise Locked(None) from None
         if first is None:
             raise Locked(None)
-        if first.key != self._key:
-            raise Locked(first.value, first.key)
+        if self._key not in holders:
+            raise Locked(first.value, first.key, len(holders))
 
     async def keep_alive(self, is_released: Callable[[float], Awaitable[bool]]) -> bool:
         """Renew the lock until it is released (return True) or lost (return False).
@@ -281,16 +275,18 @@ class LockProtocol:
         if _seconds_to_renewal(session) <= 0:
             await self._renew(session)
 
-    async def _renew(self, session: Session) -> None:
+    async def _renew(self, session: Session, *, wakes_successor: bool = False) -> None:
         """Renew the session. Raises QueueEntryLost.
 
         The session is dropped if another client may already hold the lock.
         """
         deadline = session.used_at + SAFE_FRACTION * session.ttl_seconds
         budget = TimeBudget(clock(), deadline, deadline)
+        transaction: dict[str, Any] = {"if": [Key(self._queue_key(session)).version != 0]}
+        if wakes_successor:
+            transaction["then"] = [self._put_entry(session)]
         try:
-            exists = Key(self._queue_key(session)).version != 0
-            outcome = await self._transact({"if": [exists]}, session, budget)
+            outcome = await self._transact(transaction, session, budget)
         except ClientError:
             raise QueueEntryLost from None
         if not outcome.succeeded:

@@ -16,7 +16,8 @@ from anchor.client.clock import clock
 from anchor.client.connections import ConnectionBroken, NotSent, Request
 from anchor.client.core.elections import LeaderObserver
 from anchor.client.core.idempotent_writes import IdempotentWriter
-from anchor.client.core.lock_protocol import LockProtocol, LockQueue
+from anchor.client.core.lock_protocol import LockProtocol
+from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.members import members_in, peers_in
 from anchor.client.core.responses import TryAgain, json_object, mod_index_of, not_anchor
 from anchor.client.core.retry import MEMBERS, STATUS, RetryingCaller, TimeBudget
@@ -264,10 +265,10 @@ class Operations(Generic[W]):
         """Return a reader for a lock's queue of holder and waiters."""
         return LockQueue(self._caller, name, (self.timeout, self.patience))
 
-    def holding(self, name: str | bytes, value: str | bytes | None, ttl: float) -> LockProtocol:
+    def holding(self, name: str | bytes, value: str | bytes | None, ttl: float, limit: int = 1) -> LockProtocol:
         """Return the object that acquires and renews a lock; ``value`` identifies the holder."""
         holder = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
-        return LockProtocol(self._caller, self.lines_of(name), holder, ttl)
+        return LockProtocol(self._caller, self.lines_of(name), holder, ttl, limit)
 
     def observe_leader(self, name: str | bytes) -> LeaderObserver:
         """Return an observer of a lock's successive holders."""

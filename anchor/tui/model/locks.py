@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class LockEntry(NamedTuple):
-    """The holder of a lock, or one of its waiters.
+    """A holder of a lock, or one of its waiters.
 
     ``label`` is the value that the client stored, or None if it is long. ``token`` is the fencing
     token. ``seconds_left`` is the time until its session expires unless it is renewed.
@@ -40,11 +40,12 @@ def parse_locks(document: Mapping[str, Any]) -> LockPage:
 
 def _queue_of(lock: Mapping[str, Any]) -> Iterator[LockEntry]:
     name = bytes_of(lock["name"], lock["name_encoding"])
-    for entry in (lock["holder"], *lock["waiting"]):
+    holders = lock.get("holders") or [lock["holder"]]  # earlier releases list only one
+    for position, entry in enumerate((*holders, *lock["waiting"])):
         value = entry["value"]
         yield LockEntry(
             lock=name,
-            holds=entry is lock["holder"],
+            holds=position < len(holders),
             label=None if value is None else bytes_of(value, entry["encoding"]),
             token=int(entry["token"]),
             seconds_left=seconds_left_in(entry) or 0.0,

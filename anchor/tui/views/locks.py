@@ -1,4 +1,4 @@
-"""The locks screen: each lock's holder, followed by its waiters in order."""
+"""The locks screen: each lock's holders, followed by its waiters in order."""
 
 from __future__ import annotations
 

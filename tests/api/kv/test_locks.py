@@ -54,6 +54,7 @@ def test_a_lock_lists_its_holder_and_waiters_in_order(client: TestClient) -> Non
         "value": "ann",
         "encoding": "utf-8",
         "token": 2,
+        "limit": 1,
         "ends": {"session": sessions[0][:16], "seconds_left": 60.0},
     }
     assert response.headers["x-revision"] == "4"

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, Key, Locked
-from anchor.client.core.lock_protocol import LockQueue
+from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.retry import RetryingCaller
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.clients.test_python_client import endpoints, paused
@@ -99,16 +99,16 @@ def test_waiter_that_times_out_as_the_lock_is_released_acquires_it(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It used to get an error that named itself as the holder."""
-    original_first = LockQueue.first
+    read_holders = LockQueue.read_holders
 
-    async def first_after_release(lines: LockQueue) -> Entry | None:
+    async def read_after_release(lines: LockQueue) -> tuple[Entry | None, list[bytes]]:
         other.release()
-        return await original_first(lines)
+        return await read_holders(lines)
 
     with Client(endpoints(cluster)) as client:
         other = client.lock("just then", value="ann")
         other.acquire()
-        monkeypatch.setattr(LockQueue, "first", first_after_release)
+        monkeypatch.setattr(LockQueue, "read_holders", read_after_release)
         with client.lock("just then", wait=0, value="bob") as lock:
             assert lock.token
 

@@ -25,7 +25,7 @@ LOCKS = (
     Mutant(
         "lock-queue-by-key",
         "the lock queue is ordered by key instead of by create revision",
-        "client/core/lock_protocol.py",
+        "client/core/lock_queue.py",
         "key=lambda each: each.create_revision",
         "key=lambda each: each.key",
         Simulated(plans.LOCK_CONTENTION, "lock granted out of order"),
