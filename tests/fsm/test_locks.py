@@ -1,9 +1,22 @@
-"""The cost of listing locks."""
+"""Listing locks: who holds them, and what it costs."""
 
 from __future__ import annotations
 
 from anchor.fsm import Lifetime, ListQuery, Status, Write, list_locks, session_id
 from tests.fsm.driver import TOKEN, Driver
+
+
+def test_holders_are_the_head_of_the_queue_within_every_holders_limit() -> None:
+    for limits, holder_count in (((3, 3), 2), ((2, 9, 9), 2), ((9, 9, 2), 2), ((1, 9), 1)):
+        driver = Driver(has_revisions=True)
+        for limit in limits:
+            number = driver.open()
+            lifetime = Lifetime(session=session_id(number, TOKEN))
+            for suffix in (b"", b".limit=%d" % limit if limit > 1 else b".other"):
+                driver.apply_write(Write(b"n/%016x%b" % (number, suffix), b"", lifetime=lifetime))
+        (lock,) = filter(None, list_locks(driver.store, ListQuery()))
+        assert tuple(entry.limit for entry in lock.queue) == limits
+        assert lock.holder_count == holder_count
 
 
 def test_listing_locks_reads_one_key_per_session() -> None:

@@ -282,6 +282,13 @@ LOCK_CONTENTION = Plan(  # several clients contend for one lock, and are paused 
     fault_phase_ms=20_000.0,
 )
 
+SEMAPHORE_CONTENTION = Plan(  # the same for a semaphore, whose clients disagree on the limit
+    1,
+    clients=1,
+    lock_clients=5,
+    lock_limits=(2, 3, 3),
+)
+
 COMPACTIONS = Plan(  # operators compact the history repeatedly
     0,
     think_ms=20.0,

@@ -31,7 +31,7 @@ These properties are checked:
 - A reference model applies the committed log. Revisions, historical reads, watch events and the
   ranges returned to etcd clients must match the model.
 - Locks are acquired with the real client code. They are mutually exclusive and fair, and every
-  waiter eventually acquires the lock.
+  waiter eventually acquires the lock. A semaphore never has more holders than any holder's limit.
 - At the end, the history of all clients must be linearizable across all keys: no acknowledged write
   is lost or applied twice, no read is stale, and no transaction is partially visible.
 

@@ -36,6 +36,7 @@ _RETENTION_LIMITS = (
     Compact(kept_bytes=4000),
     Compact(kept_ms=1000, kept_revisions=30, kept_bytes=10_000),
 )
+_LOCK_LIMITS = ((1,), (1,), (1,), (2,), (3, 2), (2, 2, 1))
 MANY_SESSIONS = 100
 # Minimum lock TTL, in one-way latencies. Reaching the head of the queue takes several requests of
 # up to four hops each, so a client with a shorter TTL would never acquire the lock.
@@ -69,6 +70,7 @@ class Plan:
     purges_sessions: bool = False  # whether every session ends as a large one does
     etcd_clients: int = 0  # clients that use the etcd API
     lock_clients: int = 0
+    lock_limits: tuple[int, ...] = (1,)  # assigned to lock clients round-robin
     lock_ttl_ms: int = 1500  # TTL of the lock
     protocol_version: int = NEWEST_PROTOCOL  # at the start of the run
     history: Compact = KEEP_ALL_HISTORY  # the leader's history retention limits
@@ -136,6 +138,7 @@ def generate_plan(seed: int) -> Plan:
         ttl_holders=rng.choice((0, 0, 2, 3)),
         key_ttl_ms=rng.choice((1000, 1000, 3000)),
         lock_clients=rng.choice((0, 0, 0, 0, 0, 0, 2, 3)),
+        lock_limits=random.Random(f"{seed} lock limits").choice(_LOCK_LIMITS),
         lock_ttl_ms=rng.choice((1000, 2000)),
         etcd_clients=rng.choice((0, 0, 1, 2)),
         distance_ms=rng.choice((0.0, 0.0, 0.0, 20.0, 100.0)),

@@ -44,6 +44,7 @@ EXPECTED_EVENTS = [
     "read served locally",
     "replayed",
     "rounds overlap",
+    "semaphore: shared",
     "session expired",
     "snapshot installed",
     "transaction done",

@@ -265,7 +265,9 @@ class Operations(Generic[W]):
         """Return a reader for a lock's queue of holder and waiters."""
         return LockQueue(self._caller, name, (self.timeout, self.patience))
 
-    def holding(self, name: str | bytes, value: str | bytes | None, ttl: float, limit: int = 1) -> LockProtocol:
+    def holding(
+        self, name: str | bytes, value: str | bytes | None, ttl: float, limit: int = 1
+    ) -> LockProtocol:
         """Return the object that acquires and renews a lock; ``value`` identifies the holder."""
         holder = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
         return LockProtocol(self._caller, self.lines_of(name), holder, ttl, limit)

@@ -92,6 +92,24 @@ def test_expired_wait_exits_with_6_and_names_the_holder(endpoint: str) -> None:
     assert result.stderr == b"anchor: lock busy: the lock is held by 'ann'\n"
 
 
+def test_limit_admits_that_many_holders(endpoint: str) -> None:
+    command = "lock", "pool", "--limit", "2", "--wait", "0", "--endpoints", endpoint, "--", "echo"
+    with Client(endpoint) as client, client.semaphore("pool", 2, value="ann"):
+        assert run(*command, "in").stdout == b"in\n"
+        with client.semaphore("pool", 2):
+            result = run(*command, "in")
+    assert (result.returncode, result.stdout) == (6, b"")
+    assert result.stderr == b"anchor: lock pool: the lock is held by 'ann' and 1 more\n"
+
+
+def test_limit_is_a_positive_number_and_does_not_apply_to_elections() -> None:
+    for limit in ("0", "1.5", "many", "100001"):
+        plan = parse_command_line(["lock", "n", "--limit", limit, "--", "x"], {}, "anchor")
+        assert "must be a number from 1 to 100000" in str(plan)
+    plan = parse_command_line(["elect", "n", "--limit", "2", "--", "x"], {}, "anchor")
+    assert isinstance(plan, UsageErrors)
+
+
 def test_lost_lock_kills_a_process_group_that_ignores_sigterm(
     endpoint: str, tmp_path: Path
 ) -> None:

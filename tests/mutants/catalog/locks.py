@@ -1,4 +1,4 @@
-"""Faults in the mutual exclusion and fairness of locks."""
+"""Faults in the mutual exclusion and fairness of locks and semaphores."""
 
 from __future__ import annotations
 
@@ -45,6 +45,22 @@ LOCKS = (
         "        except BaseException:\n            await self.release()\n            raise",
         "        except BaseException:\n            self._session = None\n            raise",
         Simulated(plans.LOCK_CONTENTION, "session leaked"),
+    ),
+    Mutant(
+        "semaphore-ignores-other-limits",
+        "a client joins the holders although that exceeds the limit of one of them",
+        "client/core/lock_queue.py",
+        "lowest = min(lowest, limit)",
+        "lowest = limit",
+        Simulated(plans.SEMAPHORE_CONTENTION, "lock granted out of order"),
+    ),
+    Mutant(
+        "semaphore-slot-outlasts-its-session",
+        "a holder keeps working after its slot has gone to another client",
+        "client/core/lock_protocol.py",
+        "self._seconds_until(GRACE_FRACTION)",
+        "self._seconds_until(self._limit * GRACE_FRACTION)",
+        Simulated(plans.SEMAPHORE_CONTENTION, "more holders than the limit"),
     ),
     Mutant(
         "reacquired-lock-counts-as-lost",

@@ -94,6 +94,8 @@ class RequestHandler:
         elif path.startswith("/sessions/"):
             close = CloseSession(*parse_session_id(path.rpartition("/")[2].encode()))
             node.write(encode_command(close), None, self)
+        elif path == "/watch":  # the transport attaches the stream
+            node.read(Consistency.LINEARIZABLE, self)
         elif path == "/txn":
             self._transact()
         else:

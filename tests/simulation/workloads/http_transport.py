@@ -17,6 +17,7 @@ from anchor.client.connections import (
     Response,
 )
 from tests.simulation.workloads.http_handler import RequestHandler
+from tests.simulation.workloads.http_stream import PrefixStream
 from tests.simulation.workloads.process import Signal
 from tests.simulation.world.network import LOCAL_LATENCY_MS
 
@@ -81,6 +82,12 @@ class SimulatedConnections:
             raise response
         if 400 <= response.status < 500:
             self._closed.add(request.headers.get("X-Session", ""))
+        if request.is_streaming and response.status == 200:
+            node = self._cluster.nodes[endpoint]
+            if not node.up:
+                raise ConnectionBroken("the connection broke")
+            stream = PrefixStream(self._process, node, request.path, self._deliver)
+            return Response(200, response.headers, b"", stream)
         return response
 
     def _deliver(self, action: Callable[..., None], *arguments: object) -> None:

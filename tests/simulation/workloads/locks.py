@@ -3,6 +3,8 @@
 Each client runs the real :mod:`anchor.client.core.lock_protocol` in a simulated process that has
 its own clock and is occasionally paused or killed. Two clients must never both believe that they
 hold the lock, waiters must acquire it in order, and the lock must never become unobtainable.
+With limits above 1 the lock is a semaphore, and the holders must never outnumber the limit of any
+of them.
 
 If the cluster's clocks jump, a session can expire early. Two clients may then both believe that
 they hold the lock, and only the fencing token distinguishes them.
@@ -13,7 +15,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, cast
 
 from anchor.client.clock import clock
-from anchor.client.core.lock_protocol import GRACE_FRACTION, SAFE_FRACTION, LockProtocol, LockQueue
+from anchor.client.core.lock_protocol import GRACE_FRACTION, SAFE_FRACTION, LockProtocol
+from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.retry import RetryingCaller
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import ClientError, Locked
@@ -46,6 +49,7 @@ class FencedResource:
         self._is_exclusive = plan.min_lifetime_ms(
             plan.lock_ttl_ms
         ) > SAFE_FRACTION * plan.lock_ttl_ms / (1 - DRIFT)
+        self._is_semaphore = max(plan.lock_limits) > 1  # holders overlap, so tokens fence nothing
         self._last_token = 0  # the last token granted to any client
         self._highest_token = 0  # the highest token seen in a write
 
@@ -57,8 +61,12 @@ class FencedResource:
             client.known_token = client.token
             self._check_new_holder(client)
         if self._is_exclusive:
-            others = [each.id for each in self.clients if each is not client and each.may_write()]
-            require(not others, "two lock holders", client.id, *others)
+            others = [each for each in self.clients if each is not client and each.may_write()]
+            claim = "more holders than the limit" if self._is_semaphore else "two lock holders"
+            limit = min(each.limit for each in (client, *others))
+            require(len(others) < limit, claim, client.id, *(each.id for each in others))
+            if others:
+                client.count("semaphore: shared")
 
     def _check_new_holder(self, client: LockClient) -> None:
         """Check that the lock is granted in queue order and that tokens increase."""
@@ -66,7 +74,7 @@ class FencedResource:
         creators = [
             after.value.decode()
             for revision, key, after, before in reversed(model.changes)
-            if revision == token and key.startswith(prefix) and after and not before
+            if revision == token and key.startswith(prefix) and after and after.value and not before
         ]
         require(
             creators == [client.id],
@@ -75,15 +83,20 @@ class FencedResource:
             token,
             creators,
         )
-        queue = [each.create_revision for key, each in model.keys.items() if key.startswith(prefix)]
+        limits = {each.id.encode(): each.limit for each in self.clients}
+        ahead = [
+            each.value
+            for key, each in model.keys.items()
+            if key.startswith(prefix) and each.value and each.create_revision < token
+        ]
         require(
-            min(queue, default=token) >= token,
-            "lock granted out of order",
+            len(ahead) < min([client.limit, *(limits[each] for each in ahead)]),
+            "lock granted out of order",  # it took the slot of an earlier contender
             client.id,
             token,
-            *queue,
+            *ahead,
         )
-        if self._is_exclusive:
+        if self._is_exclusive and not self._is_semaphore:
             require(
                 token > self._last_token,
                 "fencing token regressed",
@@ -95,10 +108,10 @@ class FencedResource:
 
     def write(self, client: LockClient, token: int) -> None:
         """Receive a write, possibly long after it was sent."""
-        if token >= self._highest_token:
+        if self._is_semaphore or token >= self._highest_token:
             self._highest_token = token
             return
-        client.on_write_rejected()
+        client.count("lock: write fenced off")
         has_lock = token == client.token and client.seconds_left
         require(not (has_lock and self._is_exclusive), "lock holder fenced off", client.id, token)
 
@@ -115,6 +128,7 @@ class LockClient(Process):
         resource: FencedResource,
     ) -> None:
         super().__init__(f"locker {number}", cluster.agenda, cluster.trace)
+        self.limit = plan.lock_limits[number % len(plan.lock_limits)]
         self.known_token = 0
         self.is_done = False
         self.rate.default = 1 + rng.uniform(-DRIFT, DRIFT)
@@ -156,9 +170,9 @@ class LockClient(Process):
         """Check the lock's invariants after each step."""
         self._resource.check(self)
 
-    def on_write_rejected(self) -> None:
-        """Count a write that the resource rejected."""
-        self._cluster.trace.count("lock: write fenced off")
+    def count(self, event: str) -> None:
+        """Count an event that the resource observed."""
+        self._cluster.trace.count(event)
 
     # ----------------------------------------------------------------- faults
 
@@ -195,7 +209,7 @@ class LockClient(Process):
             endpoints, connections, self._rng, self.sleep_for, discovers_members=False
         )
         lines = LockQueue(calls, LOCK_NAME, (CALL_TIMEOUT_SECONDS, CALL_TIMEOUT_SECONDS))
-        holding = self._holding = LockProtocol(calls, lines, self.id, self._ttl_seconds)
+        holding = self._holding = LockProtocol(calls, lines, self.id, self._ttl_seconds, self.limit)
         while not self.is_done:
             if await self._acquire(holding, blocking=self._is_stopping or self._rng.random() < 0.7):
                 is_last = self._is_stopping

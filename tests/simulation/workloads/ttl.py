@@ -78,6 +78,7 @@ class ExpiryModel:
                 value=None if after is None else after.value.decode(),
                 etag=None if after is None else after.mod_index,
                 revision=revision,
+                transaction=f"others at {revision}",
             )
             for revision, key, after, _ in self._model.changes
             if not key.startswith(CLIENT_KEY_PREFIX)
