@@ -10,6 +10,7 @@
         entry = client.entry("greeting")
         client.put_if("greeting", b"hi", mod_index=entry.mod_index)  # compare-and-swap
         client.keys("greet").entries  # the keys with this prefix
+        list(client.items("greet"))   # the same with their values
         client.delete("greeting")
         with client.watch(prefix="greet") as changes:
             for change in changes:    # blocks until the next change
@@ -42,7 +43,7 @@ Guarantees
 - A :class:`Client` can be shared by threads and greenlets, and used after a fork. It keeps
   connections open and reuses them.
 
-Keys and values are bytes. Strings are encoded as UTF-8.
+Keys and values are bytes. Strings are encoded as UTF-8, and other types raise TypeError.
 
 asyncio
 =======
@@ -61,6 +62,7 @@ paths and names of earlier releases importable.
 from anchor.client import compat
 from anchor.client.client import Client
 from anchor.client.core.elections import Leader
+from anchor.client.core.log_index import LogIndex
 from anchor.client.entries import Change, Entry, KeyPage, ListedKey
 from anchor.client.errors import (
     BadCredentials,
@@ -73,6 +75,7 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
+from anchor.client.items.blocking import Items
 from anchor.client.lock import Election, Lock
 from anchor.client.transactions import Key, Outcome, Result
 from anchor.client.watch import Watch
@@ -86,12 +89,14 @@ __all__ = [
     "Compacted",
     "Election",
     "Entry",
+    "Items",
     "Key",
     "KeyPage",
     "Leader",
     "ListedKey",
     "Lock",
     "Locked",
+    "LogIndex",
     "NoLeader",
     "Outcome",
     "PreconditionFailed",

@@ -13,6 +13,7 @@ from anchor.client.core.credentials import find_credentials
 from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
 from anchor.client.core.operations import TIMEOUT_SECONDS, Operations
 from anchor.client.endpoints import parse_endpoints
+from anchor.client.items.blocking import Items
 from anchor.client.lock import Election, Lock
 from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
 from anchor.client.watch import Watch
@@ -125,6 +126,21 @@ class Client:
     @patience.setter
     def patience(self, seconds: float) -> None:
         self._operations.patience = seconds
+
+    def items(
+        self,
+        prefix: str | bytes = b"",
+        *,
+        consistency: str | None = None,
+        revision: int | None = None,
+        timeout: float | None = None,
+    ) -> Items:
+        """Return an iterator over the entries below a prefix, in key order and at one revision.
+
+        That is the current revision or ``revision``, and the iterator's ``revision`` reports it.
+        Entries are read in pages, the first one by this call; ``timeout`` applies to each page.
+        """
+        return Items(self._operations.item_reader(prefix, revision, consistency, timeout))
 
     def lock(
         self,

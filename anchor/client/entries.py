@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote_from_bytes
 
+from anchor.client.core.arguments import to_bytes
+from anchor.client.core.log_index import LogIndex
 from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor, revision_of
 
 if TYPE_CHECKING:
@@ -93,7 +95,7 @@ class KeyPage:
 
 def path_of(key: str | bytes) -> str:
     """Return the URL path of a key."""
-    raw = key.encode() if isinstance(key, str) else key
+    raw = to_bytes(key, "key")
     if not raw:
         raise ValueError("a key must have at least one byte")
     return "/kv/" + quote_from_bytes(raw, safe="/")
@@ -103,26 +105,31 @@ def page_of(response: Response) -> KeyPage:
     """Parse a listing response. Raises Refused (``not_anchor``)."""
     fields = json_object(response)
     try:
-        next_key = fields["next"]
         return KeyPage(
             tuple(map(_parse_listed_key, fields["entries"])),
-            None if next_key is None else bytes_of(next_key, fields["next_encoding"]),
+            next_key_in(fields),
             revision_of(response),
         )
     except PARSE_ERRORS:
         raise not_anchor(response) from None
 
 
+def next_key_in(fields: dict[str, Any]) -> bytes | None:
+    """Return the key after which a listing continues, or None. Raises KeyError or ValueError."""
+    return None if fields["next"] is None else bytes_of(fields["next"], fields["next_encoding"])
+
+
 def _parse_listed_key(entry: dict[str, Any]) -> ListedKey:
     if "prefix" in entry:
         return ListedKey(bytes_of(entry["prefix"], entry["key_encoding"]), is_prefix=True)
+    mod_revision = int(entry.get("mod_revision", 0))
     return ListedKey(
         bytes_of(entry["key"], entry["key_encoding"]),
-        mod_index=int(entry["mod_index"]),
+        mod_index=LogIndex(entry["mod_index"], mod_revision),
         version=int(entry["version"]),
         size_bytes=int(entry["size_bytes"]),
         create_revision=int(entry.get("create_revision", 0)),
-        mod_revision=int(entry.get("mod_revision", 0)),
+        mod_revision=mod_revision,
         seconds_left=seconds_left_in(entry),
         session=(entry.get("ends") or {}).get("session"),
     )
@@ -145,14 +152,16 @@ def entry_of(response: Response) -> Entry:
 
 def entry_in(fields: dict[str, Any], key: bytes) -> Entry:
     """Parse the JSON fields of an entry. Raises KeyError, TypeError or ValueError."""
+    create_revision = int(fields.get("create_revision", 0))
+    mod_revision = int(fields.get("mod_revision", 0))
     return Entry(
         key,
         bytes_of(fields["value"], fields.get("encoding", "utf-8")),
-        int(fields["create_index"]),
-        int(fields["mod_index"]),
+        LogIndex(fields["create_index"], create_revision),
+        LogIndex(fields["mod_index"], mod_revision),
         int(fields["version"]),
-        int(fields.get("create_revision", 0)),
-        int(fields.get("mod_revision", 0)),
+        create_revision,
+        mod_revision,
     )
 
 

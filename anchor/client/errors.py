@@ -6,6 +6,14 @@ from __future__ import annotations
 class ClientError(Exception):
     """The base class of all client errors."""
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickle without calling ``__init__``, whose arguments differ from ``args``."""
+        return _restore, (type(self), self.args), vars(self)
+
+
+def _restore(kind: type[ClientError], args: tuple[object, ...]) -> ClientError:
+    return kind.__new__(kind, *args)
+
 
 class Unreachable(ClientError):  # noqa: N818 - reads better in an except
     """No endpoint responded in time. A write that raises this had no effect."""

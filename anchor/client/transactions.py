@@ -16,18 +16,22 @@ Conditions and operations are dicts in the JSON format of ``POST /txn``, so pars
 from __future__ import annotations
 
 import base64
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
+from anchor.client.core.arguments import check_seconds, to_bytes, to_revision, wrong_type
+from anchor.client.core.log_index import LogIndex
 from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
 from anchor.client.entries import Entry, bytes_of, entry_in
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from anchor.client.connections import Response
 
     Json: TypeAlias = Mapping[str, Any]
+
+_REVISION_FIELDS = ("create_revision", "mod_revision")
+_TEXT_FIELDS = ("key", "put", "delete", "get", "value")
 
 
 class Condition(dict[str, Any]):
@@ -61,11 +65,15 @@ class Compared:
         return self._compared(">", other)
 
     def _compared(self, relation: str, other: object) -> Condition:
-        if self._name == "value" and isinstance(other, str | bytes):
-            wanted, encoding = _text("encoding", other)
+        if self._name == "value" and isinstance(other, str | bytes | bytearray | memoryview):
+            wanted, encoding = _text("encoding", to_bytes(other, "value"))
             return Condition({**self._key, "value": {relation: wanted}, **encoding})
-        if self._name == "value" or type(other) is not int:
-            raise TypeError(f"{self._name} cannot be compared to {other!r}")
+        if self._name == "value" or type(other) not in {int, LogIndex}:
+            accepted = "str or bytes" if self._name == "value" else "an int"
+            actual = type(other).__name__
+            raise TypeError(f"{self._name} cannot be compared to {actual}, only to {accepted}")
+        if self._name in _REVISION_FIELDS:
+            other = to_revision(other, self._name)
         return Condition({**self._key, self._name: {relation: other}})
 
 
@@ -87,7 +95,7 @@ class Key:
     )
 
     def __init__(self, key: str | bytes) -> None:
-        self._text, self._encoding = _text("key_encoding", key)
+        self._text, self._encoding = _text("key_encoding", to_bytes(key, "key"))
         key_fields = self._with_key("key")
         self.version = Compared(key_fields, "version")
         self.value = Compared(key_fields, "value")
@@ -101,8 +109,8 @@ class Key:
 
     def put(self, value: str | bytes, *, ttl: float | None = None) -> Json:
         """Return an operation that sets the value, with a ``ttl`` in seconds if given."""
-        text, encoding = _text("encoding", value)
-        expiry = {} if ttl is None else {"ttl": f"{ttl:.3f}s"}
+        text, encoding = _text("encoding", to_bytes(value, "value"))
+        expiry = {} if ttl is None else {"ttl": ttl_text(ttl)}
         return {**self._with_key("put"), "value": text, **encoding, **expiry}
 
     def delete(self) -> Json:
@@ -146,6 +154,36 @@ class Outcome:
     results: tuple[Result, ...]
 
 
+def ttl_text(seconds: float) -> str:
+    """Return a TTL as the API's duration. Raises TypeError."""
+    check_seconds(seconds, "ttl")
+    return f"{seconds:.3f}s"
+
+
+def checked_part(part: Iterable[Json], name: str) -> list[Json]:
+    """Return the conditions or operations of the argument ``name`` as JSON. Raises TypeError."""
+    if isinstance(part, Mapping | str | bytes) or not isinstance(part, Iterable):
+        raise wrong_type(part, name, "a list of conditions or operations")
+    return [_checked_step(each, name) for each in part]
+
+
+def _checked_step(step: object, name: str) -> Json:
+    """Check a condition or operation, which the caller may have written as a dict."""
+    if not isinstance(step, Mapping):
+        raise wrong_type(step, f"an element of {name}", "a condition or an operation of a Key")
+    return {field: _checked_field(field, content) for field, content in step.items()}
+
+
+def _checked_field(field: str, content: object) -> object:
+    if isinstance(content, Mapping) and field in {"value", *_REVISION_FIELDS}:  # a comparison
+        return {relation: _checked_field(field, each) for relation, each in content.items()}
+    if field in _REVISION_FIELDS:
+        return to_revision(content, field)
+    if field in _TEXT_FIELDS and not isinstance(content, str):
+        raise wrong_type(content, f'"{field}" in a dict', "str", "; Key() also accepts bytes")
+    return content
+
+
 def outcome_of(response: Response) -> Outcome:
     """Parse a transaction response. Raises Refused (``not_anchor``)."""
     fields = json_object(response)
@@ -164,9 +202,8 @@ def _result_of(fields: dict[str, Any]) -> Result:
     return Result(key, version=fields.get("version", 0), deleted=fields.get("deleted", 0))
 
 
-def _text(field: str, value: str | bytes) -> tuple[str, dict[str, str]]:
+def _text(field: str, raw: bytes) -> tuple[str, dict[str, str]]:
     """Encode content for JSON as UTF-8 text, or as base64 with ``field`` set to "base64"."""
-    raw = value.encode() if isinstance(value, str) else value
     try:
         return raw.decode(), {}
     except UnicodeDecodeError:

@@ -12,6 +12,7 @@ from anchor.fsm.encoding.records import (
     FORMAT_WITH_REVISIONS,
     HEADER_WITH_REVISIONS_BYTES,
     KEY_PREFIX,
+    decode_value,
     expires,
     expiry_of,
     header_bytes,
@@ -22,7 +23,7 @@ from anchor.fsm.encoding.records import (
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.fsm.encoding.records import Expiry
+    from anchor.fsm.encoding.records import Expiry, KeyValue
 
 
 class ListQuery(NamedTuple):
@@ -31,10 +32,11 @@ class ListQuery(NamedTuple):
     prefix: bytes = b""
     after: bytes = b""
     delimiter: bytes = b""
+    with_values: bool = False
 
 
 class ListedKey(NamedTuple):
-    """A key with its metadata, without the value."""
+    """A key with its metadata."""
 
     name: bytes
     mod_index: int
@@ -43,6 +45,7 @@ class ListedKey(NamedTuple):
     create_revision: int
     mod_revision: int
     expiry: Expiry | None = None  # None if the key is permanent
+    entry: KeyValue | None = None  # only if the query asks for values
 
 
 class CommonPrefix(NamedTuple):
@@ -60,7 +63,7 @@ class IterableStore(Protocol):
 
 def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | CommonPrefix]:
     """Yield the matching keys and common prefixes in order. Each item costs a few µs."""
-    prefix, after, delimiter = query
+    prefix, after, delimiter, with_values = query
     stored_prefix = KEY_PREFIX + prefix
     start: bytes | None = KEY_PREFIX + after + b"\0" if after else b""
     if after and (common := _common_prefix(after, prefix, delimiter)):
@@ -79,7 +82,8 @@ def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | Co
             else:
                 size_bytes = len(record) - header_bytes(record)
                 expiry = expiry_of(record) if expires(record) else None
-            fields = key, mod_index, version, size_bytes, create_revision, mod_revision, expiry
+            full = decode_value(record) if with_values else None
+            fields = key, mod_index, version, size_bytes, create_revision, mod_revision, expiry, full
             yield tuple.__new__(ListedKey, fields)  # twice as fast as ListedKey(...)
 
 

@@ -83,6 +83,10 @@ class BlockingClient:
         """Start a watch immediately, as the blocking client does."""
         return BlockingWatch(self._loop, self._operations.watch(*arguments, **keywords))
 
+    def items(self, *arguments: Any, **keywords: Any) -> BlockingWatch:
+        """Read the first page immediately, as the blocking client does."""
+        return BlockingWatch(self._loop, self._operations.items(*arguments, **keywords))
+
     def lock(self, *arguments: Any, **keywords: Any) -> BlockingLock:
         """Return a lock."""
         return BlockingLock(self._loop, self._operations.lock(*arguments, **keywords))
@@ -148,7 +152,7 @@ class BlockingElection:
 
 
 class BlockingWatch:
-    """An asyncio watch or leader observer as a blocking iterator."""
+    """An asyncio watch, leader observer or ``Items`` as a blocking iterator."""
 
     def __init__(self, loop: BackgroundLoop, watch: Any) -> None:
         self._loop = loop

@@ -1,4 +1,4 @@
-"""``GET /kv``: lists keys in order, one page at a time."""
+"""``GET /kv``: lists keys in order, with or without their values, one page at a time."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.listing import KeyPage, LockPage
 
 MAX_PAGE_SIZE = 1000
-_PARAMETERS = ("prefix", "after", "limit", "delimiter", "revision")
+_PARAMETERS = ("prefix", "after", "limit", "delimiter", "revision", "values")
 _LIMIT = re.compile(rb"[1-9][0-9]{0,3}")
 
 
@@ -39,9 +39,15 @@ class Listing:
     def __call__(self, query: bytes, consistency: Consistency) -> Response:
         """Return one page; raises Problem or NodeError."""
         parameters = parse_query(query, _PARAMETERS)
-        keys = ListQuery(*(parameters.get(name, b"") for name in ("prefix", "after", "delimiter")))
+        prefix, after = parameters.get("prefix", b""), parameters.get("after", b"")
+        if parameters.get("values", b"false") not in {b"true", b"false"}:
+            raise bad_request("values is not true or false")
+        with_values = parameters.get("values") == b"true"
+        keys = ListQuery(prefix, after, parameters.get("delimiter", b""), with_values)
         limit = parse_limit(parameters)
         revision = self.requested_revision(parameters)
+        if with_values:  # The client needs this page's revision to read the next one.
+            require_revisions(self._store, self._timeout)
         page = self._store.keys(keys, limit, consistency, self._timeout, revision)
         describe_expiry_of = (
             describe_expiry
@@ -66,9 +72,15 @@ def _encode_entry(
     name, encoding = bytes_to_text(listed.name)
     if not isinstance(listed, ListedKey):
         return f'{{"prefix": {encode_basestring(name)}, "key_encoding": "{encoding}"}}'
-    _, mod_index, version, size_bytes, create_revision, mod_revision, expiry = listed
+    _, mod_index, version, size_bytes, create_revision, mod_revision, expiry, entry = listed
     more = None if expiry is None else describe_expiry_of(expiry)
     end = ", " + json.dumps(more, ensure_ascii=False)[1:] if more else "}"
+    if entry is not None:
+        value, value_encoding = bytes_to_text(entry.value)
+        end = (
+            f', "create_index": {entry.create_index}, "value": {encode_basestring(value)}, '
+            f'"encoding": "{value_encoding}"{end}'
+        )
     return (
         f'{{"key": {encode_basestring(name)}, "key_encoding": "{encoding}", '
         f'"mod_index": {mod_index}, "version": {version}, "size_bytes": {size_bytes}, '

@@ -14,7 +14,9 @@ It has the same names, arguments, errors, results and guarantees as :class:`anch
 with these differences:
 
 - Blocking methods are coroutines. Callbacks (``on_lost``, ``on_quiet``) are ordinary functions.
-- A watch starts when its ``async with`` is entered, or when the first change is awaited.
+- A watch, or ``items``, starts when it is awaited, entered with ``async with`` or first iterated.
+- Locks, campaigns and watches work in ``async with``, with or without ``await``. Awaiting a lock
+  acquires it.
 - Any call can be canceled, for example by ``asyncio.timeout``. A canceled write may have been
   applied, as with :class:`~anchor.client.CommitUnknown`; later writes are unaffected. A watch
   continues with the next change.
@@ -34,6 +36,7 @@ from anchor.client import (
     Leader,
     ListedKey,
     Locked,
+    LogIndex,
     NoLeader,
     Outcome,
     PreconditionFailed,
@@ -43,6 +46,7 @@ from anchor.client import (
     compat,
 )
 from anchor.client.aio.client import Client
+from anchor.client.aio.items import Items
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.watch import Watch
 
@@ -55,12 +59,14 @@ __all__ = [
     "Compacted",
     "Election",
     "Entry",
+    "Items",
     "Key",
     "KeyPage",
     "Leader",
     "ListedKey",
     "Lock",
     "Locked",
+    "LogIndex",
     "NoLeader",
     "Outcome",
     "PreconditionFailed",

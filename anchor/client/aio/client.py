@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from anchor.client.aio.connection import connect
+from anchor.client.aio.items import Items
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.watch import Watch
 from anchor.client.connections import ConnectionPool
@@ -67,6 +68,17 @@ class Client(Operations[Watch]):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    def items(
+        self,
+        prefix: str | bytes = b"",
+        *,
+        consistency: str | None = None,
+        revision: int | None = None,
+        timeout: float | None = None,
+    ) -> Items:
+        """Return an iterator for ``async for``; see ``anchor.client.Client.items``."""
+        return Items(self.item_reader(prefix, revision, consistency, timeout))
 
     def lock(
         self,

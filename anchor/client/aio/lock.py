@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Self
 
+from anchor.client.aio.awaitable import ContextCoroutine
 from anchor.client.aio.watch import Leaders
+from anchor.client.core.arguments import check_seconds, to_bytes
 from anchor.client.core.elections import leader_of
 from anchor.client.core.lock_protocol import Held
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
 
     from anchor.client.core.elections import Leader
     from anchor.client.core.lock_protocol import LockProtocol
@@ -18,13 +20,25 @@ if TYPE_CHECKING:
 
 
 class Lock(Held):
-    """See :class:`anchor.client.Lock`. ``on_lost`` is called in the event loop."""
+    """See :class:`anchor.client.Lock`. ``await`` acquires it and returns it.
+
+    ``on_lost`` is called in the event loop.
+    """
 
     def __init__(
         self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], None] | None
     ) -> None:
         super().__init__(holding, wait, on_lost)
         self._keepalive_task: asyncio.Task[None] | None = None
+        self._is_awaited = False  # acquired by ``await``, so ``async with`` takes it over
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self._acquire_for_await().__await__()
+
+    async def _acquire_for_await(self) -> Self:
+        await self.__aenter__()
+        self._is_awaited = True
+        return self
 
     async def acquire(self) -> None:
         """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
@@ -33,6 +47,7 @@ class Lock(Held):
 
     async def release(self) -> None:
         """Release the lock."""
+        self._is_awaited = False
         task, self._keepalive_task = self._keepalive_task, None
         try:
             if task is not None:
@@ -42,7 +57,9 @@ class Lock(Held):
             await self._protocol.release()
 
     async def __aenter__(self) -> Self:
-        await self.acquire()
+        if not self._is_awaited:
+            await self.acquire()
+        self._is_awaited = False
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -70,20 +87,31 @@ class Election:
 
     def __init__(self, asking: Operations[Any], name: str | bytes, ttl: float) -> None:
         self._operations = asking
-        self._name = name
+        self._name = to_bytes(name, "name")
+        check_seconds(ttl, "ttl")
         self._ttl = ttl
         self._leadership: Leadership | None = None
 
-    async def campaign(
+    def __await__(self) -> Generator[Any, None, Self]:
+        """Return the election at once. Only ``campaign`` waits."""
+        yield from ()
+        return self
+
+    def campaign(
         self,
         value: str | bytes,
         *,
         wait: float | None = None,
         on_lost: Callable[[], None] | None = None,
-    ) -> Leadership:
-        """Wait until elected. ``value`` identifies this candidate to the others."""
+    ) -> ContextCoroutine[Leadership]:
+        """Wait until elected, with ``await`` or ``async with``, which resigns at its end.
+
+        ``value`` identifies this candidate to the others.
+        """
         protocol = self._operations.holding(self._name, value, self._ttl)
-        leadership = Leadership(protocol, wait, on_lost)
+        return ContextCoroutine(self._win(Leadership(protocol, wait, on_lost)))
+
+    async def _win(self, leadership: Leadership) -> Leadership:
         await leadership.acquire()
         self._leadership = leadership
         return leadership

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
+from anchor.client.aio.awaitable import AwaitsToSelf
 from anchor.client.core.elections import Leader
 from anchor.client.entries import Change
 
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class _Iterator(Generic[T]):
+class _Iterator(AwaitsToSelf, Generic[T]):
     """An asynchronous iterator that yields events until it is closed."""
 
     def __init__(self, source: EventSource[T]) -> None:

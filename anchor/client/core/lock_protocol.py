@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
 from anchor.client.connections import Request
+from anchor.client.core.arguments import check_seconds, to_bytes
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.lock_queue import (
     LockQueue,  # noqa: TC001 - earlier releases defined both classes here
@@ -99,7 +100,8 @@ class LockProtocol:
         self.token = 0
         self._caller = caller
         self._queue = queue
-        self._value = value
+        self._value = to_bytes(value, "value")
+        check_seconds(ttl_seconds, "ttl")
         self._ttl_seconds = ttl_seconds
         self._limit = limit
         self._acquiring = threading.Lock()  # never waited for
@@ -329,6 +331,8 @@ class Held:
     def __init__(
         self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], None] | None
     ) -> None:
+        if wait is not None:
+            check_seconds(wait, "wait")
         self._protocol = holding
         self._wait = wait
         self._on_lost = on_lost

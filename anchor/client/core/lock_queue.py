@@ -19,6 +19,7 @@ from urllib.parse import urlencode
 
 from anchor.client.clock import clock
 from anchor.client.connections import Request
+from anchor.client.core.arguments import to_bytes
 from anchor.client.core.responses import PARSE_ERRORS, not_anchor, revision_of
 from anchor.client.core.retry import TimeBudget
 from anchor.client.entries import change_of, entry_of, page_of, path_of
@@ -78,9 +79,10 @@ class LockQueue:
     """Reads a lock's queue. ``timeouts`` are the client's ``timeout`` and ``patience``."""
 
     def __init__(self, caller: Caller, name: str | bytes, seconds: tuple[float, float]) -> None:
+        name = to_bytes(name, "name")
         if not name:
             raise ValueError("the lock name must not be empty")
-        self.prefix = (name.encode() if isinstance(name, str) else name) + b"/"
+        self.prefix = name + b"/"
         self.timeouts = seconds
         self._caller = caller
 

@@ -9,17 +9,26 @@ import json
 import os
 import random
 import socket
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
 
 from anchor.client.clock import clock
 from anchor.client.connections import ConnectionBroken, NotSent, Request
+from anchor.client.core.arguments import check_seconds, to_bytes, to_int, to_revision
 from anchor.client.core.elections import LeaderObserver
 from anchor.client.core.idempotent_writes import IdempotentWriter
 from anchor.client.core.lock_protocol import LockProtocol
 from anchor.client.core.lock_queue import LockQueue
+from anchor.client.core.log_index import LogIndex
 from anchor.client.core.members import members_in, peers_in
-from anchor.client.core.responses import TryAgain, json_object, mod_index_of, not_anchor
+from anchor.client.core.responses import (
+    TryAgain,
+    json_object,
+    mod_index_of,
+    not_anchor,
+    revision_of,
+)
 from anchor.client.core.retry import MEMBERS, STATUS, RetryingCaller, TimeBudget
 from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
@@ -31,8 +40,9 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
+from anchor.client.items.reader import ItemReader
 from anchor.client.sessions import MAX_TTL_SECONDS, TTL_SECONDS, SessionPool
-from anchor.client.transactions import Outcome, outcome_of
+from anchor.client.transactions import Outcome, checked_part, outcome_of, ttl_text
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -66,6 +76,8 @@ class Operations(Generic[W]):
         credentials: Credentials | None,
         make_watch: Callable[[ResumingWatch], W],
     ) -> None:
+        check_seconds(timeout, "timeout")
+        check_seconds(patience, "patience")
         self.endpoints = endpoints
         self.timeout = timeout
         self.patience = patience
@@ -143,12 +155,29 @@ class Operations(Generic[W]):
         ``next`` is not None, pass it as ``after`` to get the next page. ``revision`` lists the keys
         at that revision.
         """
-        parameters = {"prefix": prefix, "after": after, "limit": str(limit), "delimiter": delimiter}
+        parameters = {
+            "prefix": to_bytes(prefix, "prefix"),
+            **_given(after=after),
+            "limit": str(limit),
+            **_given(delimiter=delimiter),
+        }
         if revision is not None:
-            parameters["revision"] = str(revision)
+            parameters["revision"] = str(to_revision(revision, "revision"))
         query = urlencode({name: value for name, value in parameters.items() if value})
         headers = {} if consistency is None else {"X-Consistency": consistency}
         return page_of(await self._call(Request("GET", f"/kv?{query}", None, headers), timeout))
+
+    def item_reader(
+        self,
+        prefix: str | bytes,
+        revision: int | None = None,
+        consistency: str | None = None,
+        timeout: float | None = None,
+    ) -> ItemReader:
+        """Return a reader for the entries below a prefix. ``timeout`` applies to each request."""
+        at = None if revision is None else to_revision(revision, "revision")
+        call = partial(self._call, timeout=timeout)
+        return ItemReader(call, to_bytes(prefix, "prefix"), at, consistency)
 
     async def put(
         self,
@@ -157,12 +186,12 @@ class Operations(Generic[W]):
         *,
         ttl: float | None = None,
         timeout: float | None = None,
-    ) -> int:
-        """Set a key's value and return its new ``mod_index``.
+    ) -> LogIndex:
+        """Set a key's value and return its new ``mod_index``, which also has the ``revision``.
 
         With ``ttl``, the key expires that many seconds after this write.
         """
-        return await self._put(Request("PUT", _path(key, ttl), _body(value)), timeout)
+        return await self._put(Request("PUT", _path(key, ttl), to_bytes(value, "value")), timeout)
 
     async def put_if(
         self,
@@ -172,13 +201,13 @@ class Operations(Generic[W]):
         *,
         ttl: float | None = None,
         timeout: float | None = None,
-    ) -> int:
+    ) -> LogIndex:
         """Compare-and-swap: ``put`` only if the key has this ``mod_index`` (0: does not exist).
 
         Returns the new ``mod_index``. Raises PreconditionFailed with the current one.
         """
-        request = Request("PUT", _path(key, ttl), _body(value))
-        if mod_index == 0:
+        request = Request("PUT", _path(key, ttl), to_bytes(value, "value"))
+        if to_int(mod_index, "mod_index") == 0:
             return await self._put(request.with_headers(If_None_Match="*"), timeout)
         return await self._put(request.with_headers(If_Match=_etag(mod_index)), timeout)
 
@@ -199,6 +228,7 @@ class Operations(Generic[W]):
         This is not atomic: keys are deleted in batches of a few thousand, each with its own
         ``timeout``. Readers can see a partial result, and an error leaves the remaining keys.
         """
+        prefix = to_bytes(prefix, "prefix")
         if not prefix:
             raise ValueError("an empty prefix would delete all keys")
         request = Request("DELETE", f"/kv?{urlencode({'prefix': prefix})}")
@@ -225,13 +255,13 @@ class Operations(Generic[W]):
 
         Build conditions and operations with :class:`~anchor.client.transactions.Key`.
         """
-        parts = {"if": if_, "then": then, "else": else_}
-        body = {name: [dict(each) for each in part] for name, part in parts.items()}
+        parts = {"if_": if_, "then": then, "else_": else_}
+        body = {name.rstrip("_"): checked_part(part, name) for name, part in parts.items()}
         return outcome_of(await self._transact(json.dumps(body).encode(), timeout))
 
     async def txn_json(self, transaction: bytes, *, timeout: float | None = None) -> dict[str, Any]:
         """Run a transaction given as the JSON body of ``POST /txn``; return the JSON response."""
-        return json_object(await self._transact(transaction, timeout))
+        return json_object(await self._transact(to_bytes(transaction, "transaction"), timeout))
 
     def watch(  # noqa: PLR0913 - the watch options and two callbacks
         self,
@@ -254,10 +284,9 @@ class Operations(Generic[W]):
         """
         if key is not None and prefix is not None:
             raise ValueError("watch either a key or a prefix")
-        parameters = {"key": key, "prefix": prefix, "previous": "true" if previous else None}
+        query = _given(key=key, prefix=prefix, previous="true" if previous else None)
         if since is not None:
-            parameters["since"] = str(since)
-        query = {name: value for name, value in parameters.items() if value is not None}
+            query["since"] = b"%d" % to_revision(since, "since")
         timeouts = (self.timeout, self.patience)
         return self._make_watch(ResumingWatch(self._caller, query, timeouts, on_lost, on_quiet))
 
@@ -287,7 +316,7 @@ class Operations(Generic[W]):
         more may follow.
         """
         headers = {"Content-Type": "application/x-ndjson"}
-        await self._call(Request("POST", "/kv", lines, headers), timeout)
+        await self._call(Request("POST", "/kv", to_bytes(lines, "lines"), headers), timeout)
 
     # ----------------------------------------------------------------- cluster
 
@@ -399,6 +428,8 @@ class Operations(Generic[W]):
         timeout: float | None = None,
     ) -> dict[str, Any]:
         """Send a request to a user or token route; see the manual's security page."""
+        if content is not None and isinstance(content.get("revision"), LogIndex):
+            content = {**content, "revision": to_revision(content["revision"], "revision")}
         body = None if content is None else json.dumps(content).encode()
         response = await self._call(Request(method, path, body), timeout)
         if response.status == 404:
@@ -424,19 +455,21 @@ class Operations(Generic[W]):
     async def _write(self, request: Request, timeout: float | None) -> Response:
         response = await self._send_write(request, self._budget(timeout))
         if response.status == 412:
-            raise PreconditionFailed(mod_index_of(response))
+            # The response names the current revision, not that of the key's last write.
+            mod_index = mod_index_of(response)
+            raise PreconditionFailed(None if mod_index is None else LogIndex(mod_index))
         return response
 
     async def _transact(self, transaction: bytes, timeout: float | None) -> Response:
         headers = {"Content-Type": "application/json"}
         return await self._write(Request("POST", "/txn", transaction, headers), timeout)
 
-    async def _put(self, request: Request, timeout: float | None) -> int:
+    async def _put(self, request: Request, timeout: float | None) -> LogIndex:
         response = await self._write(request, timeout)
         mod_index = mod_index_of(response)
         if mod_index is None:
             raise CommitUnknown("the response has no ETag; is this an anchor node?")
-        return mod_index
+        return LogIndex(mod_index, revision_of(response))
 
     async def _read(
         self,
@@ -448,7 +481,9 @@ class Operations(Generic[W]):
     ) -> Response | None:
         if consistency is not None:
             headers["X_Consistency"] = consistency
-        path = _path(key) if revision is None else f"{_path(key)}?revision={revision}"
+        path = _path(key)
+        if revision is not None:
+            path += f"?revision={to_revision(revision, 'revision')}"
         response = await self._call(Request("GET", path).with_headers(**headers), timeout)
         return None if response.status == 404 else response
 
@@ -456,7 +491,10 @@ class Operations(Generic[W]):
         return TimeBudget.start(self._seconds(timeout), self.patience)
 
     def _seconds(self, timeout: float | None) -> float:
-        return self.timeout if timeout is None else timeout
+        if timeout is None:
+            return self.timeout
+        check_seconds(timeout, "timeout")
+        return timeout
 
     async def _status_of_leader(
         self, leader: str, known_status: dict[str, Any], budget: TimeBudget
@@ -484,14 +522,15 @@ class Operations(Generic[W]):
 
 def _path(key: str | bytes, ttl_seconds: float | None = None) -> str:
     path = path_of(key)
-    return path if ttl_seconds is None else f"{path}?ttl={ttl_seconds:.3f}s"
+    return path if ttl_seconds is None else f"{path}?ttl={ttl_text(ttl_seconds)}"
 
 
-def _body(value: str | bytes) -> bytes:
-    return value.encode() if isinstance(value, str) else value
+def _given(**arguments: str | bytes | None) -> dict[str, bytes]:
+    """Return the optional arguments that are not None, as bytes. Raises TypeError."""
+    return {name: to_bytes(each, name) for name, each in arguments.items() if each is not None}
 
 
 def _etag(mod_index: int) -> str:
-    if mod_index < 1:
+    if to_int(mod_index, "mod_index") < 1:
         raise ValueError("mod_index must be at least 1")
     return f'"{mod_index}"'

@@ -37,6 +37,9 @@ CHUNK_BYTES = 64 << 10
 PAGE_BYTES = 16 << 20
 """A page ends after this many bytes of values, because listing a key reads its value."""
 
+VALUES_PAGE_BYTES = 1 << 20
+"""A page that includes the values ends after this many bytes of keys and values."""
+
 
 class ReadPosition(NamedTuple):
     """The node's applied position at a read. ``as_of`` is a requested earlier revision, or 0."""
@@ -59,13 +62,15 @@ def page_of(
 ) -> KeyPage:
     """Take up to ``limit`` keys, or fewer if their values are large."""
     page: list[ListedKey | CommonPrefix] = []
-    value_bytes = 0
+    read_bytes = kept_bytes = 0
     for item in keys:
-        if len(page) == limit or value_bytes > PAGE_BYTES:
+        if len(page) == limit or read_bytes > PAGE_BYTES or kept_bytes > VALUES_PAGE_BYTES:
             return KeyPage(page, page[-1].name, position)
         page.append(item)
         if isinstance(item, ListedKey):
-            value_bytes += item.size_bytes
+            read_bytes += item.size_bytes
+            if item.entry is not None:
+                kept_bytes += len(item.name) + item.size_bytes
     return KeyPage(page, None, position)
 
 

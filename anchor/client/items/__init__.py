@@ -1,0 +1,1 @@
+"""``Client.items``: the logic and the blocking iterator. ``aio.items`` has the asyncio one."""

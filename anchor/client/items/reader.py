@@ -1,0 +1,127 @@
+"""Reads the entries below a prefix at one revision, a page at a time.
+
+The first page fixes the revision, and every later request names it and the last key received. A
+node keeps nothing between pages, so any node can serve the next one, and a reader that is abandoned
+needs no cleanup. The node bounds a page by its number of keys and by its size in bytes.
+
+A node of an older release cannot list values. The reader then lists the keys and reads each one at
+the same revision.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+from urllib.parse import urlencode
+
+from anchor.client.connections import Request
+from anchor.client.core.responses import (
+    PARSE_ERRORS,
+    UPGRADING,
+    json_object,
+    not_anchor,
+    revision_of,
+)
+from anchor.client.entries import Entry, bytes_of, entry_in, entry_of, next_key_in, path_of
+from anchor.client.errors import Compacted, Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from anchor.client.connections import Response
+
+_VALUES_UNSUPPORTED = "there is no parameter 'values'"
+_TOO_OLD = "items() needs revisions, which this cluster is too old for; upgrade all of its nodes"
+
+
+class ItemReader:
+    """Yields entries in key order. The caller must serialize calls.
+
+    A call that fails or is canceled loses nothing, and can be repeated.
+    """
+
+    def __init__(
+        self,
+        call: Callable[[Request], Awaitable[Response]],
+        prefix: bytes,
+        revision: int | None,
+        consistency: str | None,
+    ) -> None:
+        self._call = call
+        self._prefix = prefix
+        self._revision = revision
+        self._headers = {} if consistency is None else {"X-Consistency": consistency}
+        self._has_started = False
+        self._lists_values = True
+        self._after: bytes | None = b""  # None after the last page
+        self._page: deque[Entry | bytes] = deque()  # bytes are a key whose value is not read yet
+
+    @property
+    def revision(self) -> int:
+        """The revision of the snapshot. Raises RuntimeError if it is not known yet."""
+        if self._revision is None:
+            raise RuntimeError("the revision is not known yet; use `await client.items(...)`")
+        return self._revision
+
+    async def start(self) -> None:
+        """Read the first page, unless that was done. Raises ClientError."""
+        if not self._has_started:
+            await self._read_page(b"")
+
+    async def next(self) -> Entry | None:
+        """Return the next entry, or None after the last. Raises ClientError."""
+        while not self._page:
+            if self._after is None:
+                return None
+            await self._read_page(self._after)
+        entry = self._page[0]
+        if isinstance(entry, bytes):
+            path = f"{path_of(entry)}?revision={self._revision}"
+            entry = entry_of(await self._get(path))
+        self._page.popleft()
+        return entry
+
+    async def _read_page(self, after: bytes) -> None:
+        response = await self._list(after)
+        fields = json_object(response)
+        page: deque[Entry | bytes] = deque()
+        try:
+            for listed in fields["entries"]:
+                key = bytes_of(listed["key"], listed["key_encoding"])
+                page.append(entry_in(listed, key) if self._lists_values else key)
+            next_key = next_key_in(fields)
+        except PARSE_ERRORS:
+            raise not_anchor(response) from None
+        revision = revision_of(response)
+        if not revision:
+            raise Refused(UPGRADING, _TOO_OLD, 503)
+        if self._revision not in {None, revision} or (next_key is not None and next_key <= after):
+            raise not_anchor(response)
+        self._page, self._after, self._revision = page, next_key, revision
+        self._has_started = True
+
+    async def _list(self, after: bytes) -> Response:
+        path = f"/kv?{urlencode({'prefix': self._prefix, 'after': after})}"
+        if self._revision is not None:
+            path += f"&revision={self._revision}"
+        if self._lists_values:
+            try:
+                return await self._get(f"{path}&values=true")
+            except Refused as error:
+                if not error.detail.startswith(_VALUES_UNSUPPORTED):
+                    raise
+            self._lists_values = False
+        return await self._get(path)
+
+    async def _get(self, path: str) -> Response:
+        headers = {"Accept": "application/json", **self._headers}
+        try:
+            return await self._call(Request("GET", path, None, headers))
+        except Compacted as error:
+            if not self._has_started:
+                raise
+            detail = (
+                f"revision {self._revision} was compacted before all items were read; "
+                "call items() again to read a newer snapshot"
+            )
+            raise Compacted(detail, error.oldest_revision) from None
