@@ -46,6 +46,15 @@ def list_keys(client: TestClient, query: str = "") -> Any:
 # --------------------------------------------------------------------------- listing
 
 
+def test_listing_includes_values_only_on_request(client: TestClient) -> None:
+    put_all(client, "a")
+    (plain,) = list_keys(client, "values=false")["entries"]
+    assert "value" not in plain
+    added = {"value": "value", "encoding": "utf-8", "create_index": plain["mod_index"]}
+    assert list_keys(client, "values=true")["entries"] == [plain | added]
+    assert client.simulate_get("/kv", query_string="values=1").status_code == 400
+
+
 def test_keys_are_listed_in_order_with_their_metadata(client: TestClient) -> None:
     """Binary keys are in base64."""
     put_all(client, "b", "a", "%FF")

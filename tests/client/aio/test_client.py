@@ -33,13 +33,16 @@ if TYPE_CHECKING:
 
 def test_both_clients_have_the_same_methods_and_signatures() -> None:
     assert aio.__all__ == anchor.client.__all__
-    not_coroutines = {"watch", "lock", "election", "observe"}
+    not_coroutines = {"watch", "items", "lock", "election", "observe"}
     for kind in ("Client", "Watch", "Lock", "Election"):
         one, other = getattr(anchor.client, kind), getattr(aio, kind)
         for name, method in inspect.getmembers(one, inspect.isfunction):
             if name.startswith("_") or name == "forked":
                 continue
             same = getattr(other, name)
+            if name == "campaign":  # it returns a coroutine that is also a context manager
+                assert inspect.signature(same).parameters == inspect.signature(method).parameters
+                continue
             assert inspect.signature(same) == inspect.signature(method), name
             assert inspect.iscoroutinefunction(same) == (name not in not_coroutines)
 

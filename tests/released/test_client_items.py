@@ -1,0 +1,31 @@
+"""``Client.items`` against the released servers, which cannot list values."""
+
+from __future__ import annotations
+
+import pytest
+
+from anchor.client import Client, Refused
+from tests.cluster.processes import eventually, running_cluster
+
+
+@pytest.mark.system
+def test_items_work_with_every_release_that_has_revisions(tmp_path, released, sources):
+    with running_cluster(tmp_path, 1, sources=sources) as cluster:
+        (node,) = cluster.nodes
+        eventually(
+            "the release's protocol is enabled",
+            lambda: node.status()["protocol_version"] == released.protocol,
+        )
+        with Client(f"127.0.0.1:{node.http_port}") as client:
+            client.put("app/a", "1", ttl=600 if released.protocol > 3 else None)
+            index = client.put(b"app/\xff", b"\xfe")
+            if released.protocol == 3:
+                with pytest.raises(Refused, match="too old"):
+                    client.items("app/")
+                with pytest.raises(ValueError, match="revision is unknown"):
+                    client.get("app/a", revision=index)
+                return
+            expected = [client.entry("app/a"), client.entry(b"app/\xff")]
+            items = client.items("app/")
+            client.delete_prefix("app/")
+            assert (items.revision, list(items)) == (index.revision, expected)
