@@ -83,7 +83,16 @@ def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | Co
                 size_bytes = len(record) - header_bytes(record)
                 expiry = expiry_of(record) if expires(record) else None
             full = decode_value(record) if with_values else None
-            fields = key, mod_index, version, size_bytes, create_revision, mod_revision, expiry, full
+            fields = (
+                key,
+                mod_index,
+                version,
+                size_bytes,
+                create_revision,
+                mod_revision,
+                expiry,
+                full,
+            )
             yield tuple.__new__(ListedKey, fields)  # twice as fast as ListedKey(...)
 
 

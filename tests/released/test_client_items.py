@@ -10,8 +10,8 @@ from tests.cluster.processes import eventually, running_cluster
 
 @pytest.mark.system
 def test_items_work_with_every_release_that_has_revisions(tmp_path, released, sources):
-    with running_cluster(tmp_path, 1, sources=sources) as cluster:
-        (node,) = cluster.nodes
+    with running_cluster(tmp_path, 3, sources=sources) as cluster:
+        node = cluster.leader()
         eventually(
             "the release's protocol is enabled",
             lambda: node.status()["protocol_version"] == released.protocol,

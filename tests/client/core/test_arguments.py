@@ -93,7 +93,13 @@ def test_log_index_behaves_as_an_int():
     for same in (*pickled, copy.copy(index), copy.deepcopy(index)):
         assert (same, same.revision) == (12, 7)
     shifted = index + 1, 1 + index, index - 2, index - 9, LogIndex(12) + 1
-    assert [(each, each.revision) for each in shifted] == [(13, 8), (13, 8), (10, 5), (3, 0), (13, 0)]
+    assert [(each, each.revision) for each in shifted] == [
+        (13, 8),
+        (13, 8),
+        (10, 5),
+        (3, 0),
+        (13, 0),
+    ]
     assert (index + 0.5, index - 0.5, 20 - index) == (12.5, 11.5, 8)
     assert type(index - LogIndex(2, 1)) is int
 
