@@ -80,5 +80,4 @@ class NodeResources:
         self.wide_connections: WeakKeyDictionary[Any, float] = WeakKeyDictionary()
         self.write_throttle = WriteThrottle()
         self.sending_time = TimeSlice()
-        self.long_burst_owner: object = None  # the one connection that has a long burst unwritten
         self.received_bytes = self.sent_bytes = 0  # since the start, for the metrics

@@ -122,7 +122,6 @@ class Connection(ReceiveFlowControl):
         if not self.is_socket_full:
             with suppress(OSError):
                 self.client.socket.send(b"".join(self._output))
-            self._end_burst()
         self._output = []
         self._readable.stop()
         self._resume_timer.stop()

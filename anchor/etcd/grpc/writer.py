@@ -21,7 +21,7 @@ from anchor.etcd.grpc.call import EMPTY, PLAIN_HTTP
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.http2.frames import DEFAULT_FRAME_BYTES, INTERNAL_ERROR, NO_ERROR, rst_stream
 from anchor.http2.grpc_framing import PREFIX_BYTES
-from anchor.system.yielding import contention, yield_to_loop
+from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from anchor.etcd.grpc.call import Call
     from anchor.etcd.grpc.headers import Request
     from anchor.etcd.grpc.socket_protocol import ClientSocket
-    from anchor.etcd.responses.chunked import Feed
     from anchor.http2.connection import Http2Connection
 
 MIN_BYTES_PER_SECOND = 16 << 10
@@ -40,9 +39,7 @@ RESPONSE_LAG_SECONDS = 30.0
 CONTENDED_LAG_SECONDS = 2.0  # while other calls wait for the memory that its response holds
 _BATCH_BYTES = 64 << 10
 _BURST_BYTES = 384 << 10
-_LONG_BURST_BYTES = 1152 << 10  # for one connection of the node at a time
-_MAX_BURSTING_BYTES = 896 << 10  # of the node's response budget: 14 chunked responses
-_MAX_GATHERED_PARTS = 1024  # IOV_MAX
+_MAX_BURSTING_BYTES = 1 << 20  # of the node's response budget: 16 chunked responses
 _FRAME_COST_BYTES = 256  # the CPU time of a frame, expressed in bytes
 
 
@@ -55,7 +52,7 @@ class ResponseWriter:
         self.client = client
         self.resources = resources
         self._output: list[bytes | memoryview] = []  # frames that have not been written yet
-        self._streamed_bytes = 0  # of those, from ``try_send`` and ``_add_to_burst``
+        self._streamed_bytes = 0  # of those, from ``try_send`` and ``_try_burst``
         self._is_corked = True  # while received frames are processed; a flush follows
         self.is_socket_full = False  # a greenlet is writing the backlog
         self.is_closed = False
@@ -98,28 +95,19 @@ class ResponseWriter:
         """Write the buffered frames, and start a greenlet for what the socket does not accept."""
         if self.is_socket_full or self.is_closed or not self._output:
             return
-        parts, sock = self._output, self.client.socket
-        # The kernel gathers the frames of a burst, which saves a copy. A TLS stream cannot do that.
-        is_burst = self._streamed_bytes > 2 * _BATCH_BYTES and len(parts) <= _MAX_GATHERED_PARTS
-        self._output, self._streamed_bytes = [], 0
-        if is_burst and hasattr(sock, "sendmsg"):
-            size = sum(map(len, parts))
-        else:
-            parts = [b"".join(parts)]
-            size = len(parts[0])
+        data, self._output = b"".join(self._output), []
         try:
-            sent = sock.send(parts[0]) if len(parts) == 1 else sock.sendmsg(parts)
+            sent = self.client.socket.send(data)
         except BlockingIOError:
             sent = 0
         except OSError:
             self.close()
             return
         self.resources.sent_bytes += sent
-        if sent < size:
+        if sent < len(data):
             self.is_socket_full = True
-            gevent.spawn(self._write_backlog, b"".join(parts)[sent:])
+            gevent.spawn(self._write_backlog, data[sent:])
         else:
-            self._end_burst()
             self.on_flushed()
 
     def _write_backlog(self, data: bytes) -> None:
@@ -134,8 +122,6 @@ class ResponseWriter:
             self._output = []
             self.close()
             return
-        finally:
-            self._end_burst()
         self.is_socket_full = False
         if not self.is_closed:
             self.resume_sending()
@@ -173,7 +159,7 @@ class ResponseWriter:
 
     def _on_streamed(self, size: int, max_bytes: int, *, is_first: bool) -> None:
         """Count bytes just added to the output. Flush now above ``max_bytes``, or else soon."""
-        self._streamed_bytes += size
+        self._streamed_bytes = size if is_first else self._streamed_bytes + size
         if self._streamed_bytes > max_bytes:
             self.flush()
         elif is_first and not self._is_corked:
@@ -222,7 +208,7 @@ class ResponseWriter:
         """
         if isinstance(message, ChunkedMessage):
             try:
-                return self._send_chunks(call, message.length, message.chunks, message.feed)
+                return self._send_chunks(call, message.length, message.chunks)
             finally:
                 message.close()
         if call.is_closed:
@@ -235,9 +221,7 @@ class ResponseWriter:
         self._maybe_yield(size)
         return True
 
-    def _send_chunks(
-        self, call: Call, length: int, chunks: Iterable[bytes], feed: Feed | None = None
-    ) -> bool:
+    def _send_chunks(self, call: Call, length: int, chunks: Iterable[bytes]) -> bool:
         if call.is_closed:
             return False
         if not call.headers_sent:
@@ -256,8 +240,6 @@ class ResponseWriter:
             if not all(self._send_part(call, part) for part in parts):
                 return False
             prefix = b""
-            if feed is not None:
-                remaining -= self._send_bursts(call, feed)
         if remaining:
             raise RuntimeError(f"the chunks of a response do not add up to its {length} bytes")
         return self._send_part(call, prefix)
@@ -266,8 +248,7 @@ class ResponseWriter:
         """Wait until the socket has taken these bytes. Return False if the call ends first."""
         if data and not call.is_small:
             self.resources.sending_time.wait()  # then this greenlet can usually send at once
-            if len(data) <= min(self._burst_room(call), _BATCH_BYTES + PREFIX_BYTES):
-                self._add_to_burst(call, memoryview(data))
+            if self._try_burst(call, data):
                 return not call.is_closed
         if data and not call.is_closed:
             sent = call.sent = call.sent or Event()
@@ -278,61 +259,26 @@ class ResponseWriter:
             sent.wait()
         return not call.is_closed
 
-    def _send_bursts(self, call: Call, feed: Feed) -> int:
-        """Send blocks without copying them into chunks, while that needs no waiting for the client.
+    def _try_burst(self, call: Call, data: bytes) -> bool:
+        """Buffer a chunk of a unary response whose client keeps up. Otherwise return False.
 
-        Return the number of bytes. The rest stays with the producer, so a call that then stalls
-        holds one chunk, however fast it was before.
+        Several chunks then share a system call. A client that stops reading leaves the burst in
+        the connection's backlog, so there are no bursts while many responses are unsent.
         """
-        sent_bytes, sending_time = 0, self.resources.sending_time
-
-        def take(block: bytes, offset: int) -> int:
-            nonlocal sent_bytes
-            data = memoryview(block)[offset : offset + self._burst_room(call)]
-            if data:
-                self._add_to_burst(call, data)
-            sent_bytes += len(data)
-            return len(data)
-
-        feed(take, lambda: sending_time.has_time and self._burst_room(call) > 0)
-        return sent_bytes
-
-    def _burst_room(self, call: Call) -> int:
-        """Return how many bytes of a unary response may be buffered now, if its client keeps up.
-
-        Several blocks then share a system call. A client that stops reading leaves the burst in
-        the connection's backlog, so there are no bursts while many responses are unsent, and only
-        one long one.
-        """
-        if self.blocked or self.is_socket_full or self.is_closed or call.is_closed:
-            return 0
-        if call.requests is not None or self.resources.responses.used_bytes > _MAX_BURSTING_BYTES:
-            return 0
-        free_bytes = self._burst_bytes() + _BATCH_BYTES - self._streamed_bytes
-        return max(0, min(call.send_window, self.http.send_window, free_bytes))
-
-    def _add_to_burst(self, call: Call, data: memoryview) -> None:
         http, output, size = self.http, self._output, len(data)
+        if self.blocked or self.is_socket_full or self.is_closed or call.is_closed:
+            return False
+        if size > min(call.send_window, http.send_window, _BATCH_BYTES + PREFIX_BYTES):
+            return False
+        if call.requests is not None or self.resources.responses.used_bytes > _MAX_BURSTING_BYTES:
+            return False
         http.use_send_windows(call, size)
         is_first = not output
-        frames.add_data(output, call.stream_id, data, http.max_send_frame_bytes)
+        frames.add_data(output, call.stream_id, memoryview(data), http.max_send_frame_bytes)
         call.sent_bytes += size
         self._sent_bytes += size
-        max_bytes = self._burst_bytes()
-        if self._streamed_bytes + size > _BURST_BYTES and max_bytes == _LONG_BURST_BYTES:
-            self.resources.long_burst_owner = self
-        self._on_streamed(size, max_bytes, is_first=is_first)
-
-    def _burst_bytes(self) -> int:
-        """Return the size above which a burst is written without waiting for further blocks."""
-        is_taken = self.resources.long_burst_owner not in {None, self}
-        # Long bursts make pages 5% faster, but puts beside a listing 10% slower.
-        return _BURST_BYTES if is_taken or contention.has_recent_write() else _LONG_BURST_BYTES
-
-    def _end_burst(self) -> None:
-        """Let any connection have a long burst, now that this one's is written or dropped."""
-        if self.resources.long_burst_owner is self:
-            self.resources.long_burst_owner = None
+        self._on_streamed(size, _BURST_BYTES, is_first=is_first)
+        return True
 
     def stop_sending(self, call: Call) -> None:
         """Drop the unsent bytes of a call, and wake its greenlet."""

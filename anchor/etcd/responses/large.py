@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from anchor.etcd.responses.key_values import Record
     from anchor.fsm.batches import Batch
     from anchor.node.reads.context import ReadContext
-    from anchor.node.reads.stream import Section, Sink
+    from anchor.node.reads.stream import Section
 
 _M = TypeVar("_M", bound="Message")
 
@@ -240,20 +240,13 @@ def serialize(result: Message | LargeResponse) -> bytes | ChunkedMessage:
             text = f"grpc: trying to send message larger than max ({length} vs. 2147483647)"
             raise EtcdError(Code.RESOURCE_EXHAUSTED, text)
     stream = ResponseStream(context, sections)
-    return ChunkedMessage(length, _iter_chunks(stream), stream.close, partial(_feed, stream))
+    return ChunkedMessage(length, _iter_chunks(stream), stream.close)
 
 
 def _iter_chunks(stream: ResponseStream) -> Iterator[bytes]:
     try:
         yield from stream
     except NodeError:  # Other errors would claim that a write had no effect.
-        raise server_error(Code.UNAVAILABLE, "request timed out") from None
-
-
-def _feed(stream: ResponseStream, sink: Sink, has_room: Callable[[], bool]) -> None:
-    try:
-        stream.feed(sink, has_room)
-    except NodeError:  # as above
         raise server_error(Code.UNAVAILABLE, "request timed out") from None
 
 

@@ -18,9 +18,6 @@ The function starts at the position that it is given, or at the beginning for No
 the same bytes every time, in any blocks, because a suspended response continues within a block.
 """
 
-Sink: TypeAlias = "Callable[[bytes, int], int]"
-"""Takes bytes of a block from an offset on, without blocking, and returns how many it took."""
-
 
 class ResponseStream:
     """An iterator over the chunks of a response. Raises a NodeError. Always ``close`` it."""
@@ -37,59 +34,46 @@ class ResponseStream:
         return self
 
     def __next__(self) -> bytes:
-        pieces, free_bytes = [], CHUNK_BYTES
-
-        def add(block: bytes, offset: int) -> int:
-            nonlocal free_bytes
-            piece = block[offset : offset + free_bytes]
+        context, pieces, free_bytes = self._context, [], CHUNK_BYTES
+        if self._index >= len(self._sections):
+            raise StopIteration
+        context.resume()
+        context.yielder.maybe_yield()
+        # A block that fills most of a chunk is sent as it is, without a copy.
+        while free_bytes > CHUNK_BYTES // 4 and self._index < len(self._sections):
+            piece = self._take(free_bytes)
             pieces.append(piece)
             free_bytes -= len(piece)
-            return len(piece)
-
-        # A block that fills most of a chunk is sent as it is, without a copy.
-        self.feed(add, lambda: free_bytes > CHUNK_BYTES // 4)
-        if not pieces:  # An empty chunk would end a chunked HTTP body.
+        if self._index >= len(self._sections):
+            context.close()
+        context.pause()
+        if free_bytes == CHUNK_BYTES:  # An empty chunk would end a chunked HTTP body.
             raise StopIteration
         return b"".join(pieces)
 
-    def feed(self, sink: Sink, has_room: Callable[[], bool]) -> None:
-        """Offer the next blocks to ``sink`` while it has room. What it leaves stays in the stream.
-
-        This may yield before each block, so the room can be gone when the block is offered.
-        """
-        context, end = self._context, len(self._sections)
-        if self._index >= end:
-            return
-        context.resume()
-        while self._index < end and has_room():
-            context.yielder.maybe_yield()
-            self._offer(sink)
-        if self._index >= end:
-            context.close()
-        context.pause()
-
-    def _offer(self, sink: Sink) -> None:
-        """Offer the rest of the current block, and advance by what is taken."""
+    def _take(self, size: int) -> bytes:
+        """Return up to ``size`` bytes of the current block, and advance."""
         section = self._sections[self._index]
         if isinstance(section, bytes):
-            if section:
-                self._offset += sink(section, self._offset)
+            piece: bytes = section[self._offset : self._offset + size]
+            self._offset += len(piece)
             if self._offset == len(section):
                 self._index, self._offset = self._index + 1, 0
-            return
+            return piece
         # The generator and its block live in the cache, so that suspending the response frees them.
         cache = self._context.cache
         blocks, current = cache.pop(self, None) or (section(self._position), None)
         current = current or next(blocks, None)
         if current is None:
             self._index, self._position = self._index + 1, None
-            return
+            return b""
         after, block = current
-        if self._offset < len(block):
-            self._offset += sink(block, self._offset)
+        piece = block[self._offset : self._offset + size]
+        self._offset += len(piece)
         if self._offset >= len(block):
             self._position, self._offset, current = after, self._offset - len(block), None
         cache[self] = blocks, current
+        return piece
 
     def close(self) -> None:
         """Release everything that the response holds. This is idempotent."""

@@ -96,7 +96,6 @@ class Server:
 
     def __init__(self) -> None:
         self.service = Service()
-        self.flush_soon = lambda each: each.flush()
         service: Any = self.service
         self.grpc = GrpcServer(service, Mock())
 
@@ -108,7 +107,7 @@ class Server:
         client_socket = Mock(
             socket=gevent_socket._sock,
             send=lambda data, **_: ours.sendall(data),
-            flush_soon=self.flush_soon,
+            flush_soon=lambda each: each.flush(),
         )
         with ours:
             with theirs:
