@@ -1,4 +1,4 @@
-"""The entry point of anchor.pyz: checks the interpreter and isolates it from installed packages.
+"""The entry point of anchor.pyz: finds the right interpreter and isolates it from other packages.
 
 This file must parse in Python 2.7 and later; the code after it needs the right version.
 """
@@ -9,6 +9,19 @@ import sys
 # Filled in by build_zipapp.py.
 BUILT_FOR = {}
 SUPPORTED = ""
+
+# Run by another interpreter with the archive as its argument. Prints the interpreter's own path,
+# without any shim or wrapper, if it matches the build.
+PROBE = """
+import os, sys, zipimport
+names = {"__name__": "probe"}
+exec(zipimport.zipimporter(sys.argv[1]).get_source("__main__"), names)
+if names["current_platform"]() == names["BUILT_FOR"]:
+    os.write(1, os.fsencode(sys.executable))
+"""
+PROBE_SECONDS = 20
+# An -X option that marks the second interpreter, so that it never starts a third.
+SWITCHED = "anchor_switched"
 
 
 def current_platform():
@@ -38,17 +51,62 @@ def describe(platform):
     return words if library in ("", platform["system"]) else "%s (%s)" % (words, library)
 
 
-def check():
-    """Exit with a one-line error unless the interpreter and platform match the build."""
-    if current_platform() == BUILT_FOR:
-        return
-    words = (
-        os.path.basename(sys.argv[0]),
-        describe(BUILT_FOR),
-        describe(current_platform()),
-        SUPPORTED,
-    )
-    sys.stderr.write("this %s is built for %s; you run %s; it can be built for %s\n" % words)
+def candidates():
+    """Yield the programs that may be the right interpreter: on the PATH, then pyenv's and uv's."""
+    import glob
+
+    version = "%d.%d" % tuple(BUILT_FOR["python"])
+    name = "python" + version
+    for directory in os.environ.get("PATH", os.defpath).split(os.pathsep):
+        if os.path.isabs(directory):
+            yield os.path.join(directory, name)
+    setting, home = os.environ.get, os.environ.get("HOME", "")
+    pyenv = setting("PYENV_ROOT") or os.path.join(home, ".pyenv")
+    data = setting("XDG_DATA_HOME") or os.path.join(home, ".local", "share")
+    uv = setting("UV_PYTHON_INSTALL_DIR") or os.path.join(data, "uv", "python")
+    for directory in filter(os.path.isabs, [os.path.join(pyenv, "versions"), uv]):
+        found = glob.glob(os.path.join(directory, "*", "bin", name))
+        for path in sorted(filter(os.path.exists, found), key=os.path.getmtime, reverse=True):
+            if os.stat(path).st_uid in (0, os.geteuid()):  # sudo may keep another user's HOME
+                yield path
+
+
+def probe(program):
+    """Return the interpreter that a program starts if it matches the build, or else None.
+
+    The name proves nothing: pyenv has a shim for each version, but only the selected ones work.
+    """
+    import select
+    import subprocess
+
+    command = [program, "-I", "-S", "-c", PROBE, sys.argv[0]]
+    with open(os.devnull, "r+b") as null:
+        try:
+            process = subprocess.Popen(command, stdin=null, stdout=subprocess.PIPE, stderr=null)
+        except OSError:
+            return None
+    with process.stdout as pipe:
+        has_answered = select.select([pipe], [], [], PROBE_SECONDS)[0]
+        python = os.read(pipe.fileno(), 4096) if has_answered else b""
+    process.kill()
+    process.wait()
+    return python if os.path.isfile(python) and os.access(python, os.X_OK) else None
+
+
+def switch_interpreter():
+    """Re-execute under the interpreter that the file is built for, or exit with one line."""
+    current = current_platform()
+    advice = "it can be built for " + SUPPORTED
+    if all(current[part] == BUILT_FOR[part] for part in ("system", "machine")):
+        if SWITCHED not in getattr(sys, "_xoptions", {}):
+            for program in filter(os.path.isfile, candidates()):
+                python = probe(program)
+                if python:
+                    os.execv(python, [python, "-I", "-S", "-X", SWITCHED] + sys.argv)
+        name = "python%d.%d" % tuple(BUILT_FOR["python"])
+        advice = "found no matching %s: install it, or rebuild the file; %s" % (name, advice)
+    words = (os.path.basename(sys.argv[0]), describe(BUILT_FOR), describe(current), advice)
+    sys.stderr.write("this %s is built for %s; you run %s; %s\n" % words)
     sys.exit(1)
 
 
@@ -75,7 +133,8 @@ def reset_sigint():
 
 def main():
     """Check the interpreter, then run launcher.py."""
-    check()
+    if current_platform() != BUILT_FOR:
+        switch_interpreter()
     reset_sigint()
     isolate()
     import launcher

@@ -160,7 +160,7 @@ def test_a_full_disk_is_skipped(pyz: Path, bare_environment: Environment, tmp_pa
 @pytest.mark.parametrize(
     ("what", "value", "complaint"),
     [
-        ("python", [3, 9], "is built for CPython 3.9 on"),
+        ("python", [3, 99], "found no matching python3.99: install it"),
         ("machine", "m68k", "m68k"),
         ("system", "plan9", "on plan9"),
         ("library", "x86_64-linux-musl", "(x86_64-linux-musl)"),

@@ -1,0 +1,74 @@
+"""Under another Python, the built file runs the right interpreter or names it."""
+
+from __future__ import annotations
+
+import subprocess
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.packaging.conftest import PYTHON
+from tests.packaging.test_interpreters import OTHERS, find_python
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@pytest.fixture(scope="module")
+def other():
+    return find_python(OTHERS[0])
+
+
+@pytest.fixture(scope="module")
+def cache(tmp_path_factory):
+    return tmp_path_factory.mktemp("cache")
+
+
+@pytest.fixture
+def start(pyz, cache, tmp_path):
+    """Run the file with the directories ``first`` and ``second`` as the whole PATH."""
+
+    def start(python, *arguments):
+        path = f"{tmp_path}/first:{tmp_path}/second:."
+        environment = {"PATH": path, "HOME": str(tmp_path), "SHIV_ROOT": str(cache)}
+        command = [python, pyz, *arguments]
+        return subprocess.run(
+            command, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False
+        )
+
+    return start
+
+
+def script(directory: Path, line: str) -> None:
+    """Create a shell script that has the name of the right interpreter."""
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / PYTHON.name).write_text(f"#!/bin/sh\n{line}\n")
+    (directory / PYTHON.name).chmod(0o755)
+
+
+@pytest.mark.parametrize(
+    "directory", ["second", ".pyenv/versions/3/bin", ".local/share/uv/python/cpython-3/bin"]
+)
+def test_the_right_interpreter_is_found_behind_a_failing_shim(other, start, tmp_path, directory):
+    script(tmp_path / "first", "echo 'pyenv: command not found' >&2; exit 127")
+    script(tmp_path / directory, f'exec {PYTHON} "$@"')
+    result = start(other, "--version")
+    assert (result.returncode, result.stderr) == (0, "")
+    assert result.stdout.startswith("anchor ")
+
+
+def test_an_old_python_passes_on_the_arguments_and_the_exit_status(start, tmp_path):
+    script(tmp_path / "first", f'exec {PYTHON} "$@"')
+    direct, switched = (start(python, "--no such") for python in (PYTHON, find_python("3.6")))
+    assert "--no such" in direct.stderr
+    assert (switched.returncode, switched.stderr) == (direct.returncode, direct.stderr)
+
+
+@pytest.mark.parametrize("line", ["exit 127", "echo hello", 'exec {0} "$@"', "printf %s {0}"])
+def test_without_the_right_interpreter_it_is_named(other, start, tmp_path, line):
+    """A program with only the right name causes no loop. The working directory is not searched."""
+    script(tmp_path / "first", line.format(other))
+    script(tmp_path, f'exec {PYTHON} "$@"')
+    result = start(other, "--version")
+    assert (result.returncode, result.stdout, result.stderr.count("\n")) == (1, "", 1)
+    assert f"found no matching {PYTHON.name}: install it" in result.stderr
