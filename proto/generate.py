@@ -24,6 +24,14 @@ PACKAGE_OF = {
     "fsm": "fsm",
 }
 PACKAGE_OF |= dict.fromkeys(("etcd", "lock", "election", "health"), "etcd")
+# protoc makes each module reject every protobuf older than protoc itself. The modules only pass a
+# serialized descriptor to functions that older versions have too, so the check is removed, and
+# tests/packaging/test_install.py runs them with the oldest version that pyproject.toml allows.
+VERSION_CHECK = re.compile(
+    r"^from google.protobuf import runtime_version .*\n"
+    r"|^_runtime_version.ValidateProtobufRuntimeVersion\([^)]*\)\n",
+    re.MULTILINE,
+)
 
 
 def generated() -> dict[Path, str]:
@@ -41,6 +49,7 @@ def generated() -> dict[Path, str]:
                 text = (Path(out) / f"{name}_pb2.{extension}").read_text()
                 # protoc ignores Python packages and imports sibling modules by their bare name.
                 text = re.sub(r"(?m)^(?=import \w+_pb2 )", f"from anchor.{package} ", text)
+                text = VERSION_CHECK.sub("", text)
                 texts[ROOT / "anchor" / package / f"{name}_pb2.{extension}"] = text
     return texts
 

@@ -51,7 +51,7 @@ class MetricsResource:
             self._registry = _registry(self)
         from prometheus_client import exposition  # noqa: PLC0415 - see above
 
-        resp.content_type = exposition.CONTENT_TYPE_PLAIN_0_0_4
+        resp.content_type = "text/plain; version=0.0.4; charset=utf-8"
         resp.set_header("Cache-Control", "no-store")
         resp.data = exposition.generate_latest(self._registry)
 
@@ -89,7 +89,7 @@ def _to_prometheus(values: Family) -> Metric:
 
     name, kind, help_text, labels = values.metric
     samples = [
-        (key if isinstance(key, tuple) else [key][: len(labels)], value)
+        ([*map(str, key if isinstance(key, tuple) else [key][: len(labels)])], value)
         for key, value in sorted(values.samples.items())
     ]
     if kind == "histogram":

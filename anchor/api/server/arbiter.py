@@ -48,6 +48,20 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
                 self.WORKERS.pop(pid).tmp.close()
                 self.on_worker_exit(pid, status)
 
+    def handle_chld(self, *signal_and_frame: object) -> None:
+        """Reap workers, but not in the middle of starting one.
+
+        Gunicorn 23 calls this as a signal handler, and later versions from the main loop.
+        """
+        if signal_and_frame and not self.is_stopping:
+            self.wakeup()
+        else:
+            self.reap_workers()
+
+    def murder_workers(self) -> None:
+        """Reap workers whenever the main loop wakes up. No worker is killed for being slow."""
+        self.reap_workers()
+
     def on_worker_exit(self, pid: int, status: int) -> None:
         """Halt the parent if the worker exited unexpectedly."""
         if not self.is_stopping:
@@ -57,6 +71,7 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
     def stop(self, graceful: bool = True) -> None:  # noqa: FBT001, FBT002 - Gunicorn's signature
         """Stop the worker and wait for it."""
         self.is_stopping = True
+        self.reap_workers()
         super().stop(graceful)
 
     def halt(self, reason: str | None = None, exit_status: int = 0) -> NoReturn:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
 from google.protobuf.descriptor import FieldDescriptor
 
 from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.etcd.gateway.encoding import is_repeated
 from anchor.fsm import MAX_OPERATIONS
 from anchor.system.json_limits import JsonLimitError, check_json_limits
 
@@ -148,7 +149,7 @@ def _message_fields(descriptor: Descriptor) -> dict[str, _Field]:
 
 def _field_reader(field: FieldDescriptor) -> _Reader:
     read = _value_reader(field)
-    if not field.is_repeated:
+    if not is_repeated(field):
         return read
 
     def read_all(parsed: Any) -> list[Any]:  # noqa: ANN401 - any JSON

@@ -47,10 +47,17 @@ def members_around(message: Message, number: int) -> tuple[list[str], list[str]]
     return before, after
 
 
+def is_repeated(field: Any) -> bool:  # noqa: ANN401 - the attributes depend on the version
+    """Whether a field is a list. protobuf 5 has only ``label``, and 7 only ``is_repeated``."""
+    if hasattr(field, "is_repeated"):
+        return bool(field.is_repeated)
+    return bool(field.label == FieldDescriptor.LABEL_REPEATED)
+
+
 def _cache_writer(field: FieldDescriptor) -> tuple[str, Callable[[Any], str]]:
     """Create and cache the JSON prefix and the writer of a field."""
     write = _value_writer(field)
-    if field.is_repeated:
+    if is_repeated(field):
         writer = f'"{field.name}":', lambda values: f"[{','.join(map(write, values))}]"
     else:
         writer = f'"{field.name}":', write

@@ -7,7 +7,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.gateway.encoding import encode_response, members_around, write_key_value
+from anchor.etcd.gateway.encoding import (
+    encode_response,
+    is_repeated,
+    members_around,
+    write_key_value,
+)
 from anchor.etcd.responses.key_values import split_block
 from anchor.etcd.responses.large import Keys, PartialMessage, Records
 from anchor.node.reads.stream import ResponseStream
@@ -37,7 +42,7 @@ def _add_sections(
         return
     field = part.message.DESCRIPTOR.fields_by_name[part.field]
     before, after = members_around(part.message, field.number)
-    opening, closing = ("[", "]") if field.is_repeated else ("", "")
+    opening, closing = ("[", "]") if is_repeated(field) else ("", "")
     sections.append(("{" + ",".join([*before, f'"{field.name}":{opening}'])).encode())
     if isinstance(part.content, Records):
         convert = _keys_to_json if isinstance(part.content, Keys) else _key_values_to_json
