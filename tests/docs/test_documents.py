@@ -36,7 +36,7 @@ def test_the_readme_marks_its_start_and_test_commands() -> None:
     """``.ci/run`` and ``test_readme.py`` find the commands by these markers."""
     pattern = r"^<!-- (\w+) -->\n```sh\n(.*?)\n```$"
     marked = dict(re.findall(pattern, README.read_text(), re.MULTILINE | re.DOTALL))
-    assert marked.keys() == {"start", "tests"}
+    assert marked.keys() == {"start", "tests", "client"}
     assert marked["tests"] == "python3 -m tests"
 
 

@@ -1,47 +1,232 @@
-"""Installation with pip, with only the declared dependencies."""
+"""Installation with pip: everything with the oldest allowed dependencies, or only the client."""
 
 from __future__ import annotations
 
 import ast
+import http.client
+import json
+import os
 import re
+import signal
+import ssl
+import subprocess
 import sys
+import tarfile
 import tomllib
-from importlib.metadata import packages_distributions
+from contextlib import ExitStack, closing
+from importlib.metadata import distributions, packages_distributions
+from importlib.util import find_spec
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.packaging.conftest import PYTHON, ROOT, copy_checkout, run, serve
+import grpc
+import pytest
+from packaging.requirements import Requirement
+from packaging.version import Version
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.settings import VERSION
+from tests.packaging import smoke
+from tests.packaging.conftest import PYTHON, ROOT, copy_checkout, run
+from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
+from tests.tiers import UNSUPPORTED
+from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
 AUTHOR = ("-c", "user.name=tests", "-c", "user.email=tests@localhost")
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+DEPENDENCIES = [Requirement(each) for each in PROJECT["dependencies"]]
+LOWER_BOUNDS = {
+    each.name: min(Version(bound.version) for bound in each.specifier) for each in DEPENDENCIES
+}
+APPLICATION_REQUIREMENTS = "gunicorn==23\ncryptography<46\nprotobuf<7\n"
+APPLICATION_TEST = """
+import importlib.util
+
+from anchor.client import aio
+
+def test_flag(anchor_client):
+    anchor_client.put("app/flag", "on")
+    assert anchor_client.get("app/flag") == b"on"
+    assert not importlib.util.find_spec("anchor.cli")
+"""
 
 
-def test_nodes_installed_from_a_git_url_serve(tmp_path: Path) -> None:
-    """After ``pip install git+URL`` in a new environment, ``anchor`` starts a cluster."""
+class Environment:
+    """A new, empty virtual environment. It borrows pip and pytest without installing them."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        run(PYTHON, "-m", "venv", "--without-pip", directory / "venv")
+        (self.packages,) = directory.glob("venv/lib/python*/site-packages")
+        tools = directory / "tools"
+        tools.mkdir()
+        for name in (
+            "pip",
+            "pytest",
+            "_pytest",
+            "py",
+            "pluggy",
+            "iniconfig",
+            "packaging",
+            "pygments",
+        ):
+            origin = Path(find_spec(name).origin)
+            source = origin.parent if origin.stem == "__init__" else origin
+            (tools / source.name).symlink_to(source)
+        unwanted = ("ANCHOR_", "PYTEST_", "PYTHON")
+        self.variables = {k: v for k, v in os.environ.items() if not k.startswith(unwanted)} | {
+            "PATH": f"{directory}/venv/bin:{os.environ['PATH']}",
+            "PYTHONPATH": str(tools),
+            "XDG_CONFIG_HOME": str(directory / "config"),
+        }
+
+    def shell(self, line: str, cwd: Path | None = None, status: int = 0, **variables: str) -> str:
+        """Run a command line, check its exit status and return its output."""
+        result = subprocess.run(
+            ["sh", "-c", line],
+            cwd=cwd or self.directory,
+            env=self.variables | variables,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
+        assert result.returncode == status, result.stdout
+        return result.stdout
+
+    def installed(self) -> dict[str, Version]:
+        """Return the version of each installed distribution."""
+        found = distributions(path=[str(self.packages)])
+        return {each.name.replace("_", "-").lower(): Version(each.version) for each in found}
+
+
+def test_the_readme_command_installs_only_the_client_and_the_fixtures(pyz, tmp_path):
+    new = Environment(tmp_path)
+    (command,) = re.findall(r"<!-- client -->\n```sh\n(.*)\n```", (ROOT / "README.md").read_text())
+    new.shell(command, cwd=ROOT, PIP_NO_INDEX="1")
+    assert new.installed() == {"anchor-client": Version(VERSION)}
+    assert not next(iter(distributions(path=[str(new.packages)]))).requires
+    contents = {path.name for path in (new.packages / "anchor").iterdir()} - {"__pycache__"}
+    assert contents == {"__init__.py", "py.typed", "client", "testing"}
+
+    (tmp_path / "test_application.py").write_text(APPLICATION_TEST)
+    output = new.shell("python3 -m pytest -q test_application.py", ANCHOR_BINARY=str(pyz.resolve()))
+    assert "1 passed" in output
+
+
+def test_the_source_distribution_of_the_client_gives_the_same_wheel(tmp_path):
+    def build(hook, project, output):
+        output.mkdir()
+        call = f"import sys; sys.path[0] = {str(project)!r}; import backend; backend.{hook}"
+        run(PYTHON, "-B", "-c", f"{call}({str(output)!r})")
+        return next(output.iterdir())
+
+    direct = build("build_wheel", ROOT / ".build/client", tmp_path / "direct")
+    with tarfile.open(build("build_sdist", ROOT / ".build/client", tmp_path / "sdist")) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4
+        archive.extractall(tmp_path)  # noqa: S202 - built above
+    indirect = build("build_wheel", tmp_path / f"anchor_client-{VERSION}", tmp_path / "indirect")
+    assert direct.read_bytes() == indirect.read_bytes()
+
+
+@pytest.mark.long
+@pytest.mark.skipif(
+    sys.version_info >= (3, 14), reason=f"{UNSUPPORTED}the oldest gevent needs an older Python"
+)
+def test_both_distributions_work_with_the_oldest_dependencies(tmp_path):
+    """They are installed from a git URL, as lines in the requirements of an application."""
     copy_checkout(tmp_path / "checkout")
     git = ("git", "-C", tmp_path / "checkout")
     run(*git, "init", "--quiet")
     run(*git, "add", "--all")
     run(*git, *AUTHOR, "commit", "--quiet", "--message=as it is now")
+    url = f"git+file://localhost{tmp_path}/checkout"
+    (tmp_path / "requirements.txt").write_text(
+        f"anchor-client @ {url}#subdirectory=.build/client\nanchor @ {url}\n"
+        + APPLICATION_REQUIREMENTS
+        + "".join(f"{name}=={version}\n" for name, version in LOWER_BOUNDS.items())
+    )
+    new = Environment(tmp_path)
+    new.shell("python3 -m pip install --no-compile -r requirements.txt")
+    assert LOWER_BOUNDS.items() <= new.installed().items()
 
-    run(PYTHON, "-m", "venv", "--without-pip", tmp_path / "new")  # use this environment's pip
-    pip = (sys.executable, "-m", "pip", "--python", tmp_path / "new/bin/python")
-    run(*pip, "install", "--no-compile", f"git+file://{tmp_path}/checkout")
-    serve(tmp_path / "new/bin/anchor", directory=tmp_path)
-    run(tmp_path / "new/bin/anchor", "help", "backups")  # the manual is installed, too
+    new.shell("anchor help backups")  # the manual is installed, too
+    assert "anchor_cluster" in new.shell("python3 -m pytest -q --fixtures tools/py.py")
+    check_secure_cluster(new)
+    # These depend most on the version of Gunicorn, and use this environment's other packages.
+    sockets = "tests/api/net/test_sockets.py -k 'malformed or continue or truncated or pipelined'"
+    new.shell(
+        f"{sys.executable} -m pytest -p no:cacheprovider --basetemp={tmp_path}/inner {sockets}",
+        cwd=ROOT,
+        PYTHONPATH=str(new.packages),
+    )
+
+    new.shell("python3 -m pip uninstall --yes anchor-client")
+    assert "install anchor again" in new.shell("anchor --version", status=1)
+
+
+def check_secure_cluster(new: Environment) -> None:
+    """Use three nodes with TLS and frontend processes over HTTP, gRPC and the dashboard."""
+    anchor, secure = str(new.directory / "venv/bin/anchor"), new.directory / "secure"
+    nodes = " ".join(f"--node node{number}=localhost" for number in (1, 2, 3))
+    new.shell(f"anchor secure new {secure} {nodes}")
+    base = consecutive_ports(3)
+    port = base + HTTP_PORT_OFFSET
+    flags = ["--cluster=3", f"--port={base}", "--workers=1", f"--secure={secure}"]
+    with ExitStack() as cleanup:
+        cleanup.callback(lambda: print(smoke.logs(new.directory)))
+        command = ["env", "-u", "PYTHONPATH", anchor, *flags]
+        cluster = smoke.start(command, new.directory, "cluster", cleanup, new.directory)
+        smoke.wait_for("the nodes", lambda: "nodes are ready" in cluster.log.read_text())
+        token = (secure / "admin.token").read_text().strip()
+
+        context = ssl.create_default_context(cafile=secure / "ca.crt")
+        web = http.client.HTTPSConnection("localhost", port, context=context, timeout=60)
+        cleanup.enter_context(closing(web))
+
+        def request(method, path, body=None):
+            web.request(method, path, body, {"Authorization": f"Bearer {token}"})
+            response = web.getresponse()
+            content = response.read()
+            assert response.status == 200, content
+            return content
+
+        request("PUT", "/kv/k", iter([b"in ", b"chunks"]))
+        assert request("GET", "/kv/k") == b"in chunks"
+        assert (
+            json.loads(request("POST", "/v3/kv/range", '{"key": "aw=="}'))["kvs"][0]["key"]
+            == "aw=="
+        )
+        assert b'status="200"' in request("GET", "/metrics")
+
+        trust = grpc.ssl_channel_credentials((secure / "ca.crt").read_bytes())
+        with grpc.secure_channel(f"localhost:{port + 1}", trust) as channel:
+            read = channel.unary_unary("/etcdserverpb.KV/Range")
+            reply = read(pb.RangeRequest(key=b"k").SerializeToString(), 60, [("token", token)])
+        assert pb.RangeResponse.FromString(reply).kvs[0].value == b"in chunks"
+
+        settings = {"PYTHONPATH": "", "XDG_CONFIG_HOME": new.variables["XDG_CONFIG_HOME"]}
+        arguments = ("dashboard", f"--endpoints=localhost:{port}")
+        with Terminal(*arguments, command=[anchor], **settings) as terminal:
+            terminal.shows("3 of 3 voters up")
+            terminal.type("q")
+            assert terminal.end() == 0
+        cluster.stop(signal.SIGINT)
+        assert "Traceback" not in cluster.log.read_text()
 
 
 def test_every_imported_package_is_a_declared_dependency() -> None:
     """A transitive dependency could disappear with the next version of its parent."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    declared = {re.split(r"[\[=]", each)[0] for each in project["dependencies"]}
+    declared = {each.name for each in DEPENDENCIES}
     owners = {
         name: {each.replace("_", "-") for each in distributions}
         for name, distributions in packages_distributions().items()
     }
-    imported = {name for path in (ROOT / "anchor").rglob("*.py") for name in imports(path)}
+    paths = set((ROOT / "anchor").rglob("*.py")) - {ROOT / "anchor/testing/plugin.py"}
+    imported = {name for path in paths for name in imports(path)}  # only pytest loads the plugin
     third_party = imported - sys.stdlib_module_names - {"anchor"}
     assert {"gevent", "google", "prometheus_client"} <= third_party
     assert {name for name in third_party if not declared & owners[name]} == set()

@@ -7,6 +7,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 from anchor.settings import VERSION
 
@@ -20,10 +21,11 @@ def pins(lock: str) -> set[str]:
     return set(re.findall(r"^(\S+==\S+)", LOCKS[lock], re.MULTILINE))
 
 
-def test_every_dependency_is_locked_at_its_declared_version() -> None:
+def test_every_dependency_is_locked_at_a_declared_version() -> None:
     """After changing pyproject.toml, run .build/lock."""
-    declared = {re.sub(r"\[.*\]", "", each) for each in PROJECT["project"]["dependencies"]}
-    assert declared <= pins("runtime")
+    locked = dict(pin.split("==") for pin in pins("runtime"))
+    for declared in map(Requirement, PROJECT["project"]["dependencies"]):
+        assert locked[declared.name] in declared.specifier
     assert set(PROJECT["dependency-groups"]["build"]) <= pins("tools")
     assert set(PROJECT["dependency-groups"]["dev"]) <= pins("development")
     patroni = {re.sub(r"\[.*\]", "", each) for each in PROJECT["dependency-groups"]["patroni"]}
