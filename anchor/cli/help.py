@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 _SWITCH_HELP = {
     "--learner": "add it as a non-voting member",
     "--prefix": "treat KEY as a prefix",
+    "--dry-run": "list the keys that would be deleted, and delete nothing",
+    "--allow-empty-values": "accept an etcd export in which all values are empty",
     "--state": "permission to read status, events and metrics",
     "--compact": "permission to compact the history",
     "--admin": "all permissions",

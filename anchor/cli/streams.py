@@ -7,7 +7,7 @@ import sys
 from contextlib import contextmanager, suppress
 from io import BufferedWriter
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, cast
 
 from anchor.cli.stdout import GuardedOutput
 from anchor.system.fsync import atomic_write
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 STDIO = "-"
+SPOOL_MEMORY_BYTES = 16 << 20
 
 
 @contextmanager
@@ -26,6 +27,27 @@ def open_input(name: str) -> Iterator[BinaryIO]:
         return
     with Path(name).open("rb") as file:
         yield file
+
+
+@contextmanager
+def open_seekable(name: str) -> Iterator[BinaryIO]:
+    """Open an input that can be read twice. A pipe is copied to memory or to a temporary file."""
+    import tempfile  # noqa: PLC0415 - slow to import
+
+    with open_input(name) as file:
+        if file.seekable():
+            yield file
+            return
+        with tempfile.SpooledTemporaryFile(SPOOL_MEMORY_BYTES) as copy:
+            while chunk := file.read(1 << 20):
+                try:
+                    copy.write(chunk)
+                    copy.flush()
+                except OSError as error:
+                    reason = f"cannot buffer the input: {error.strerror}; set TMPDIR or use a file"
+                    raise OSError(error.errno, reason) from None
+            copy.seek(0)
+            yield cast("BinaryIO", copy)
 
 
 @contextmanager
@@ -62,5 +84,8 @@ def is_standard_output(name: str) -> bool:
 def file_size(file: BinaryIO) -> int | None:
     """Return the size of a file, or None for a stream or an empty file."""
     with suppress(OSError):
-        return os.fstat(file.fileno()).st_size or None
+        position = file.tell()
+        size = file.seek(0, os.SEEK_END)
+        file.seek(position)
+        return size or None
     return None

@@ -65,6 +65,11 @@ _REWORDED = tuple(
         ("recover --members one=127.0.0.1:9001 --yes --dir <files>/restored", "/words"),
     )
 )
+_ENDPOINTS = "--endpoints <node1>,<node2>,<node3>"
+_IMPORT_AND_EXPORT = (
+    Correction(f"export <files>/app/ {_ENDPOINTS}", "A prefix was taken for a file name."),
+    Correction(f"get partial {_ENDPOINTS}", "An invalid import file was applied in part."),
+)
 RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": (
         Correction(
@@ -74,6 +79,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         Correction("node2: GET /", "The root was a 404 and now lists the routes."),
         Correction("node2: DELETE /kv", "The route now deletes keys by prefix."),
         *_REWORDED,
+        *_IMPORT_AND_EXPORT,
     ),
     "48be48a": (
         Correction("node2: GET /", "The human-readable index was reworded.", "/body"),
@@ -86,6 +92,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
             for node in ("node1", "node2")
         ),
         *_REWORDED,
+        *_IMPORT_AND_EXPORT,
     ),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""

@@ -20,8 +20,8 @@ _ENV = (
     '" in it belongs in single quotes'
 )
 _CSV = (
-    "it looks like a table; `anchor.pyz import` takes those of two columns whose first line is "
-    "key,value, without blanks"
+    "it looks like a table; `anchor.pyz import` takes those whose header has the columns key "
+    "and value"
 )
 _MAP = "it is an object of many keys; convert it to one key per line: jq -c 'to_entries[]'"
 _TYPES = {int: "a number", float: "a number", bool: "true or false"}

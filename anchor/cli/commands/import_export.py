@@ -1,8 +1,9 @@
 """The ``import`` and ``export`` subcommands, which transfer keys and values as JSON lines.
 
-A file is imported in blocks of lines. After any failure, every acknowledged block was applied, and
-the block in flight may have been applied in part. A block is resent only if a node responded that
-it stopped processing it; otherwise a delayed copy could overwrite later writes.
+``import`` validates the whole file first, so a file that it rejects changes nothing. It then sends
+blocks of lines. After any failure, every acknowledged block was applied, and the block in flight
+may have been applied in part. A block is resent only if a node responded that it stopped processing
+it; otherwise a delayed copy could overwrite later writes.
 """
 
 from __future__ import annotations
@@ -11,18 +12,23 @@ import json
 import os
 import re
 from binascii import a2b_base64
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
+from urllib.parse import urlencode
 
+from anchor.cli.commands.export_target import PrefixDetector, check_target
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.importers import ImportFormatError, read_source
 from anchor.cli.output import ERROR, OK
 from anchor.cli.progress import Progress
-from anchor.cli.streams import STDIO, file_size, is_standard_output, open_input, open_output
-from anchor.client import ClientError, Refused
+from anchor.cli.streams import STDIO, file_size, is_standard_output, open_output, open_seekable
+from anchor.client import ClientError, PreconditionFailed, Refused
 from anchor.client.connections import Request
 from anchor.client.download import open_download
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -32,8 +38,7 @@ if TYPE_CHECKING:
     from anchor.client import Client
 
 BLOCK_BYTES = 1 << 20
-MAX_LINE_BYTES = 32 << 20
-"""Exceeds the size of the largest value in any encoding."""
+_IMPOSSIBLE_INDEX = 10**18
 
 _ETCD_WARNING = (
     "warning: import keeps neither etcd's revisions nor its leases: a running client that watches "
@@ -59,16 +64,59 @@ def transfer(client: Client, plan: RunSubcommand) -> int:
 def import_lines(client: Client, plan: RunSubcommand) -> None:
     """Import a file and print the count. Raises ClientError, OSError or ImportFormatError."""
     name = plan.operands[0]
-    with open_input(name) as file:
-        content = read_source(file, BLOCK_BYTES)
+    with open_seekable(name) as file:
+        content = _validated_source(client, plan, file)
         with Progress("importing", content.total_bytes or file_size(file)) as progress:
             applied = _send_blocks(client, name, content, progress)
-    summary = f"{applied} {content.unit}s are done"
-    if content.leased.count:
-        summary += f"; {content.leased.count} of them had leases and were imported without a TTL"
+    summary, findings = _done(applied, content.unit), content.findings
+    if findings.leased == 1:
+        summary += "; 1 of them had a lease and was imported without a TTL"
+    elif findings.leased:
+        summary += f"; {findings.leased} of them had leases and were imported without a TTL"
     print(summary, flush=True)
-    if content.leased.is_etcd:
+    for warning in findings.warnings:
+        print_error(f"warning: {warning}")
+    if findings.is_etcd:
         print_error(_ETCD_WARNING)
+
+
+def _validated_source(client: Client, plan: RunSubcommand, file: BinaryIO) -> ImportSource:
+    """Validate the whole file, and return its content from the start."""
+    from anchor.cli.importers.validation import validate  # noqa: PLC0415 - imports the node's parser
+
+    start, allowed = file.tell(), plan.allow_empty_values
+    read = partial(read_source, file, BLOCK_BYTES, plan.operands[0], allow_empty_values=allowed)
+    try:
+        content = read()
+        if content.unit == "key":  # a snapshot is validated when it is opened
+            return content
+        with Progress("checking", file_size(file)) as progress:
+            large = validate(_with_progress(content.chunks, progress), content.unit)
+        if large is not None and not _accepts(client, large.key, large.size_bytes):
+            raise ImportFormatError(  # noqa: TRY301 - gets the same suffix
+                f"{content.unit} {large.number}: the value has {large.size_bytes} bytes, more than "
+                "the node accepts; start the nodes with a higher --max-value-bytes"
+            )
+    except ImportFormatError as error:
+        raise ImportFormatError(f"{error}; nothing was imported") from None
+    file.seek(start)
+    return read()
+
+
+def _with_progress(blocks: Iterable[bytes], progress: Progress) -> Iterator[bytes]:
+    for block in blocks:
+        progress.add(len(block))
+        yield block
+
+
+def _accepts(client: Client, key: bytes, size_bytes: int) -> bool:
+    """Test the node's value limit with a write whose condition cannot hold."""
+    try:
+        with suppress(PreconditionFailed):
+            client.put_if(key, bytes(size_bytes), _IMPOSSIBLE_INDEX)
+    except Refused as error:
+        return error.code != "value_too_large"  # the import itself reports other errors
+    return True
 
 
 def _send_blocks(client: Client, name: str, content: ImportSource, progress: Progress) -> int:
@@ -76,11 +124,10 @@ def _send_blocks(client: Client, name: str, content: ImportSource, progress: Pro
     applied = in_flight = 0
     block = b""
     try:
-        for block in _blocks(content.chunks):
+        for block in _with_progress(content.chunks, progress):
             in_flight = block.count(b"\n")
             client.load(block)
             applied, in_flight = applied + in_flight, 0
-            progress.add(len(block))
     except (ClientError, ImportFormatError, KeyboardInterrupt) as failure:
         error: BaseException = failure
         if isinstance(failure, Refused):
@@ -89,22 +136,6 @@ def _send_blocks(client: Client, name: str, content: ImportSource, progress: Pro
         _report_progress(name, content, applied, in_flight)
         raise error from None
     return applied
-
-
-def _blocks(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Regroup the chunks into blocks of whole lines, about 1 MiB each."""
-    rest = b""
-    for chunk in chunks:
-        block, newline, tail = chunk.rpartition(b"\n")
-        if newline:
-            yield rest + block + newline
-            rest = tail
-        else:
-            rest += chunk
-            if len(rest) > MAX_LINE_BYTES:
-                raise ImportFormatError("the next line is longer than the limit of 32 MiB")
-    if rest:
-        yield rest + b"\n"
 
 
 def _locate_error(error: Refused, unit: str, count_before: int, block: bytes) -> Refused:
@@ -123,12 +154,16 @@ def _locate_error(error: Refused, unit: str, count_before: int, block: bytes) ->
     return Refused(error.code, detail, error.status)
 
 
+def _done(count: int, unit: str) -> str:
+    return f"{counted(count, f'{unit} is', f'{unit}s are')} done"
+
+
 def _report_progress(name: str, content: ImportSource, applied: int, in_flight: int) -> None:
-    message = f"{applied} {content.unit}s are done"
+    message = _done(applied, content.unit)
     if in_flight:
         message += f", and possibly some of the next {in_flight}"
     if applied or in_flight:
-        advice = f"skip the first {applied}" if content.is_verbatim else None
+        advice = f"skip the first {applied}" if content.is_json_lines else None
         message += f"; to resume, {advice or 'import the whole file again'}"
     fail(f"import {name}", message, 1)
 
@@ -137,22 +172,24 @@ def export_lines(client: Client, plan: RunSubcommand) -> None:
     """Export to a file or to standard output. Raises ClientError or OSError."""
     name = plan.operands[0] if plan.operands else STDIO
     os.umask(0o077)  # an export is as sensitive as a data directory
+    check_target(name, plan.prefix)
+    detector = PrefixDetector(name, plan.prefix)
     with open_output(name) as output:
-        count = _export(client, plan, output)
+        count = _export(client, plan, output, detector)
     if not is_standard_output(name) and Path(name).is_file():
-        print(f"{printable(name)}: {count} keys", flush=True)
+        print(f"{printable(name)}: {counted(count, 'key')}", flush=True)
 
 
-def _export(client: Client, plan: RunSubcommand, output: BinaryIO) -> int:
+def _export(client: Client, plan: RunSubcommand, output: BinaryIO, detector: PrefixDetector) -> int:
     """Stream the export to ``output`` and return the number of lines."""
     accept = {"Accept": "application/x-ndjson", "X-Consistency": plan.consistency}
-    path = "/kv" if plan.revision is None else f"/kv?revision={plan.revision}"
+    parameters = {"prefix": os.fsencode(plan.prefix or "") or None, "revision": plan.revision}
+    query = urlencode({name: value for name, value in parameters.items() if value is not None})
+    request = Request("GET", f"/kv?{query}" if query else "/kv", headers=accept)
     count = 0
-    with (
-        open_download(client, Request("GET", path, headers=accept)) as download,
-        Progress("exporting") as progress,
-    ):
+    with open_download(client, request) as download, Progress("exporting") as progress:
         while chunk := download.read(1 << 16):
+            detector.inspect(chunk)
             output.write(chunk)
             count += chunk.count(b"\n")
             progress.add(len(chunk))

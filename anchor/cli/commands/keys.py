@@ -6,6 +6,7 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands import prefixes
 from anchor.cli.errors import fail
 from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write, write_keys
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
@@ -16,7 +17,9 @@ if TYPE_CHECKING:
 
 
 def get(client: Client, plan: RunSubcommand) -> int:
-    """Print a value."""
+    """Print a value, or all keys and values with a prefix."""
+    if plan.as_prefix:
+        return prefixes.get(client, plan)
     key = os.fsencode(plan.operands[0])
     value = client.get(key, consistency=plan.consistency, revision=plan.revision)
     if value is None:
@@ -43,9 +46,10 @@ def put(client: Client, plan: RunSubcommand) -> int:
 def delete(client: Client, plan: RunSubcommand) -> int:
     """Delete a key, or all keys with a prefix."""
     key = os.fsencode(plan.operands[0])
+    if plan.is_dry_run:
+        return prefixes.preview_deletion(client, plan)
     if plan.as_prefix:
-        write(b"%d keys are deleted\n" % client.delete_prefix(key))
-        return OK
+        return prefixes.delete(client, plan)
     client.delete(key)
     return print_ok()
 

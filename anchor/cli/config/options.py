@@ -237,6 +237,11 @@ REVISION_OPTION = Option(
     "revision", "N", value_types.revision, _CLIENT, "read at this revision (default: the latest)",
 )  # fmt: skip
 
+# For ``export``.
+PREFIX_OPTION = Option(
+    "prefix", "PREFIX", str, _CLIENT, "export only the keys with this prefix (default: all keys)",
+)  # fmt: skip
+
 # For ``watch``.
 SINCE_OPTION = Option(
     "since", "N", value_types.revision, _CLIENT,

@@ -9,6 +9,7 @@ from anchor.cli.config.options import (
     LOCK_LIMIT_OPTION,
     LOCK_TTL_OPTION,
     LOCK_WAIT_OPTION,
+    PREFIX_OPTION,
     REVISION_OPTION,
     SINCE_OPTION,
     TTL_OPTION,
@@ -32,9 +33,11 @@ class Subcommand:
 
 SUBCOMMANDS = {
     "get": Subcommand(
-        "get KEY", (1, 1), "print a key's value",
-        "Writes the value to standard output unchanged; on a terminal a newline is added.",
-        options=(REVISION_OPTION,),
+        "get KEY", (1, 1), "print a key's value, or those of a prefix",
+        "Writes the value to standard output unchanged; on a terminal a newline is added. "
+        "--prefix prints all keys with the prefix and their values, at one revision and one per "
+        "line: as text on a terminal, otherwise as JSON in the format of export.",
+        ("--prefix",), (REVISION_OPTION,),
     ),
     "put": Subcommand(
         "put KEY [VALUE]", (1, 2), "set a key's value",
@@ -44,8 +47,9 @@ SUBCOMMANDS = {
     "del": Subcommand(
         "del KEY", (1, 1), "delete a key, or all keys with a prefix",
         "Deleting a missing key is not an error. --prefix deletes without confirmation and prints "
-        "the number of deleted keys.",
-        ("--prefix",),
+        "the number of deleted keys and the revision. The prefix app also matches apple/x, so "
+        "preview the keys with --dry-run.",
+        ("--prefix", "--dry-run"),
     ),
     "ls": Subcommand(
         "ls [PREFIX]", (0, 1), "list all keys, or the keys with a prefix",
@@ -89,16 +93,18 @@ SUBCOMMANDS = {
     "import": Subcommand(
         "import FILE", (1, 1), "write many keys from a file",
         'FILE has one JSON object per line, {"key": ..., "value": ...} or {"delete": ...}; \'-\' '
-        "reads standard input. Lines are applied in order; if the import fails, it reports how "
-        "many were applied. Also accepts Consul exports, etcd snapshots and exports, .env files, "
-        "and CSV files with the header key,value.",
+        "reads standard input. Also accepts Consul exports, etcd snapshots and exports, .env "
+        "files, and CSV files with the columns key and value (see 'help importing'). The whole "
+        "file is checked first, and nothing is written if it is invalid or incomplete. If the "
+        "cluster fails during the import, it reports how many lines were applied.",
+        ("--allow-empty-values",),
     ),
     "export": Subcommand(
-        "export [FILE]", (0, 1), "write all keys and values as JSON lines",
+        "export [FILE]", (0, 1), "write keys and values as JSON lines",
         "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
         "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
-        "is complete.",
-        options=(REVISION_OPTION,),
+        "is complete. Expiring keys are omitted.",
+        options=(PREFIX_OPTION, REVISION_OPTION),
     ),
     "status": Subcommand(
         "status", (0, 0), "show the status of each endpoint",

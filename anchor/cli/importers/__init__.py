@@ -1,32 +1,31 @@
 """Detects the format of an ``import`` file and converts it to JSON lines.
 
-==========================  ====================================================================
-``consul kv export``        an array of ``{"key", "flags", "value"}`` with base64 values; also
-                            the response to ``GET /v1/kv/?recurse``, with capitalized names
-``etcdctl get -w json``     ``{"header", "kvs"?: [{"key", "value"?}]}``, both in base64
-JSON array or multi-line    the objects of ``import``, as other tools print them
-objects                     (``json_exports.py`` reads these three formats)
-``etcdctl snapshot save``   etcd's database (``etcd_snapshot.py``)
-CSV                         two columns under the header ``key,value`` (``csv_env.py``)
-``.env``                    ``NAME=value``, if all common parsers agree on the value
-==========================  ====================================================================
+=================  =============================================================================
+``json_exports``   JSON lines, arrays and multi-line objects; the exports of Consul and etcd
+``etcd_snapshot``  etcd's database
+``csv_table``      a table with the columns ``key`` and ``value``
+``env_file``       ``NAME=value``
+``other_formats``  errors that name an unsupported format
+=================  =============================================================================
 
-Other formats, and invalid lines or elements, are sent unchanged, so that the node rejects them with
-an explanation and a hint. Conversion is streaming, because a file may be larger than memory.
+Conversion is streaming, because a file may be larger than memory, so an error can follow any number
+of valid lines. To write nothing in that case, read the file twice: pass the first conversion to
+``validation.validate``, and send the second.
 """
 
 from __future__ import annotations
 
-import codecs
 import json
-import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from anchor.api.kv.format_hints import is_utf_16
-from anchor.cli.importers.csv_env import CSV_START, ENV_START, convert_csv, convert_env
-from anchor.cli.importers.json_exports import ImportFormatError, LeaseCounter, convert_json
+from anchor.cli.importers.csv_table import convert_csv, find_header
+from anchor.cli.importers.env_file import ASSIGNMENT, IGNORED_LINE, convert_env
+from anchor.cli.importers.findings import Findings, ImportFormatError
+from anchor.cli.importers.json_exports import ETCD_START, JsonConverter, is_response
+from anchor.cli.importers.other_formats import SECTION, format_error, reject_binary
+from anchor.cli.importers.text import as_utf8
 from anchor.etcd.snapshot.bbolt import is_bbolt
 
 if TYPE_CHECKING:
@@ -35,69 +34,90 @@ if TYPE_CHECKING:
 
 __all__ = ["ImportFormatError", "ImportSource", "read_source"]
 
+_MIN_HEAD_BYTES = 4096
+_MAX_TITLE_LINES = 20
+_EXAMINED_CHARACTERS = 2000  # of each line, to detect the format
+
 
 @dataclass(frozen=True, slots=True)
 class ImportSource:
-    """An import file as chunks of JSON lines. Converted chunks consist of whole lines.
-
-    Iterating may raise ImportFormatError, after yielding everything before the error.
-    """
+    """An import file as chunks of whole JSON lines. Iterating may raise ImportFormatError."""
 
     chunks: Iterator[bytes]
+    findings: Findings
+    """Complete once all chunks were read."""
     unit: str = "line"
-    """What one JSON line represents in the file: a "line", an "element" or a "key"."""
-    is_verbatim: bool = True
+    """What one JSON line represents in the file: a "line", an "element" or a snapshot's "key"."""
+    is_json_lines: bool = False
+    """Whether the file can be cut at any line."""
     total_bytes: int | None = None
     """The expected total size of the lines, if it differs much from the file size."""
-    leased: LeaseCounter = field(default_factory=LeaseCounter)
 
 
-def read_source(file: BinaryIO, size: int) -> ImportSource:
-    """Detect the file's format and return its content in chunks of about ``size`` bytes."""
-    first = file.read(size)
-    if is_bbolt(first):
+def read_source(
+    file: BinaryIO, size: int, name: str = "", *, allow_empty_values: bool = False
+) -> ImportSource:
+    """Detect a file's format and return its content in chunks of about ``size`` bytes.
+
+    The content decides the format; ``name`` only distinguishes formats that look alike. Raises
+    ImportFormatError.
+    """
+    head = file.read(max(size, _MIN_HEAD_BYTES))
+    if is_bbolt(head):
         return _read_snapshot(file, size)
-    without_bom = first.removeprefix(codecs.BOM_UTF8)
-    remaining = iter(lambda: file.read(size), b"")
-    chunks, text = chain((without_bom,), remaining), without_bom.lstrip()
-    if is_utf_16(text[:4]):
-        return ImportSource(chain((first,), remaining))
-    if text[:1] == b"[" or (text[:1] == b"{" and _is_json_document(text)):
-        leased = LeaseCounter()
-        lines = _in_chunks(convert_json(chunks, leased), size)
-        return ImportSource(lines, "element", is_verbatim=False, leased=leased)
-    if CSV_START.match(text):
-        return ImportSource(_in_chunks(convert_csv(chunks), size), is_verbatim=False)
-    if ENV_START.match(re.sub(rb"\A(\s*#.*\n)+\s*", b"", text)):
-        return ImportSource(_in_chunks(convert_env(chunks), size), is_verbatim=False)
-    return ImportSource(chain((first,), remaining))
+    reject_binary(head)
+    head, rest = as_utf8(head, iter(lambda: file.read(size), b""))
+    chunks = chain((head[at : at + size] for at in range(0, len(head), size)), rest)
+    text, findings = head.decode(errors="replace"), Findings()
+    lines = [line[:_EXAMINED_CHARACTERS] for line in text.split("\n")]
+    number, first = _first_significant(lines)
+    if not text.strip() or (first[:1] in {"{", "["} and not SECTION.match(first)):
+        converter = JsonConverter(findings, allow_empty_values=allow_empty_values)
+        if _is_json_document(text.lstrip()):
+            return ImportSource(_in_chunks(converter.documents(chunks), size), findings, "element")
+        return ImportSource(converter.lines(chunks), findings, is_json_lines=True)
+    is_env = ASSIGNMENT.match(first) is not None
+    may_be_table = _is_separator_line(first) if is_env else not first.startswith("```")
+    if may_be_table and (header := find_header(lines[: number + _MAX_TITLE_LINES])):
+        return ImportSource(_in_chunks(convert_csv(chunks, header, findings), size), findings)
+    if is_env or not first:
+        return ImportSource(_in_chunks(convert_env(chunks, name), size), findings)
+    raise format_error(first, number, name)
+
+
+def _first_significant(lines: Iterable[str]) -> tuple[int, str]:
+    """Return the number and text of the first line that is neither empty nor a comment."""
+    numbered = enumerate(map(str.strip, lines), 1)
+    return next((each for each in numbered if not IGNORED_LINE.match(each[1])), (0, ""))
+
+
+def _is_separator_line(line: str) -> bool:
+    return line.lower().startswith("sep=") and len(line) <= len("sep=,")
 
 
 def _read_snapshot(file: BinaryIO, size: int) -> ImportSource:
     from anchor.cli.importers.etcd_snapshot import Snapshot  # noqa: PLC0415 - imports protobuf
 
-    if not file.seekable():
-        raise ImportFormatError(
-            "cannot read an etcd snapshot from a pipe; save it to a file and import that"
-        )
-    snapshot, leased = Snapshot(file), LeaseCounter(is_etcd=True)
-    lines = _in_chunks(snapshot.lines(leased), size)
-    return ImportSource(lines, "key", False, snapshot.total_bytes, leased)
+    snapshot, findings = Snapshot(file), Findings(is_etcd=True)
+    lines = _in_chunks(snapshot.lines(findings), size)
+    return ImportSource(lines, findings, "key", total_bytes=snapshot.total_bytes)
 
 
-def _is_json_document(text: bytes) -> bool:
-    """Return whether the text is etcd's JSON, or objects that are not one per line."""
-    if re.match(rb'\{\s*"(header|kvs)"\s*:', text):
+def _is_json_document(text: str) -> bool:
+    """Return whether the text is an array, etcd's JSON, or objects that are not one per line."""
+    if text.startswith("[") or ETCD_START.match(text):
         return True
-    line, has_newline, _ = text.partition(b"\n")
+    line, has_newline, _ = text.partition("\n")
     try:
-        json.loads(line)
+        fields = json.loads(line)
     except json.JSONDecodeError as error:
         has_second_object = error.msg == "Extra data" and error.doc[error.pos] == "{"
-        return has_second_object or (bool(has_newline) and error.pos >= len(error.doc.rstrip()))
+        is_unfinished = bool(has_newline) and error.pos >= len(error.doc.rstrip())
+        is_long_response = not has_newline and line.startswith('{"action"')
+        return line.startswith("{") and (has_second_object or is_unfinished or is_long_response)
     except (ValueError, RecursionError):
         return False
-    return False
+    return isinstance(fields, dict) and is_response(fields)
 
 
 def _in_chunks(lines: Iterable[bytes], size: int) -> Iterator[bytes]:
@@ -114,6 +134,7 @@ def _in_chunks(lines: Iterable[bytes], size: int) -> Iterator[bytes]:
                 chunk, size_bytes = [], 0
     except ImportFormatError as error:
         failure = error
-    yield b"".join(chunk)
+    if chunk:
+        yield b"".join(chunk)
     if failure is not None:
         raise failure

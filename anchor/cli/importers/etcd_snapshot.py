@@ -9,7 +9,7 @@ from __future__ import annotations
 from binascii import b2a_base64
 from typing import TYPE_CHECKING
 
-from anchor.cli.importers.json_exports import ImportFormatError
+from anchor.cli.importers.findings import ImportFormatError
 from anchor.cli.progress import Progress
 from anchor.etcd.snapshot.errors import SnapshotError
 from anchor.etcd.snapshot.reader import OversizedKeys, SnapshotReader
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import BinaryIO
 
-    from anchor.cli.importers.json_exports import LeaseCounter
+    from anchor.cli.importers.findings import Findings
 
 _SIZE_BITS = 32
 _LINE = b'{"key":"%b","value":"%b","key_encoding":"base64","encoding":"base64"}\n'
@@ -45,14 +45,14 @@ class Snapshot:
         sizes = sum(location % (1 << _SIZE_BITS) for location in self._locations)
         return sizes * 4 // 3 + len(_LINE) * len(self._locations)
 
-    def lines(self, leased: LeaseCounter) -> Iterator[bytes]:
+    def lines(self, findings: Findings) -> Iterator[bytes]:
         """Yield one JSON line per key, in creation order."""
         for location in self._locations:
             try:
                 record = self._reader.record_at(*divmod(location, 1 << _SIZE_BITS))
             except SnapshotError as error:  # the file has changed
                 raise ImportFormatError(str(error)) from None
-            leased.count += record.lease != 0
+            findings.leased += record.lease != 0
             yield _LINE % (_base64(record.key), _base64(record.value))
 
 

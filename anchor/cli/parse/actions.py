@@ -66,6 +66,9 @@ class RunSubcommand:
     as_json: bool = False
     as_learner: bool = False
     as_prefix: bool = False
+    prefix: str | None = None  # for ``export``, whose operand is a file
+    is_dry_run: bool = False
+    allow_empty_values: bool = False
     revision: int | None = None
     since: int | None = None
     ttl_ms: int | None = None

@@ -11,6 +11,7 @@ from anchor.cli.config.subcommands import SUBCOMMANDS, WITH_CONSISTENCY, WITH_JS
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import subcommand_help
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
+from anchor.cli.parse.file_names import looks_like_prefix, prefix_hint
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, credential_variables
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ _ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
 
 _FIELDS = {name: name for name in ("endpoints", "consistency", "revision", "since", "value")}
 _FIELDS |= {f"{name}_ms": name for name in ("timeout", "wait", "ttl")}
+_FIELDS["prefix"] = "prefix"
 _FIELDS["connect_timeout_ms"] = "timeout"
 _FIELDS["limit"] = "limit"
 
@@ -58,6 +60,7 @@ def parse(
         problems.append(f"--json: applies to status, members and leader, not to {subcommand}")
     as_prefix = "--prefix" in flags.switches
     problems += _operand_errors(subcommand, operands[:high], as_prefix=as_prefix)
+    problems += _export_errors(operands[:high]) if subcommand == "export" else []
     if problems:
         hint = f"Try: {program} {subcommand} --help"
         if high and flags.unknown and subcommand not in _ACCEPT_COMMAND:
@@ -72,6 +75,8 @@ def parse(
         as_json="--json" in flags.switches,
         as_learner="--learner" in flags.switches,
         as_prefix=as_prefix,
+        is_dry_run="--dry-run" in flags.switches,
+        allow_empty_values="--allow-empty-values" in flags.switches,
         command=command,
         grants=_grants(sources, flags.switches),
         warnings=tuple(unknown_variables(environ)),
@@ -110,6 +115,14 @@ def _split_command(
     if subcommand in _REQUIRE_COMMAND:
         problems.append(f"{subcommand}: usage: {SUBCOMMANDS[subcommand].synopsis}")
     return arguments, ()
+
+
+def _export_errors(operands: Sequence[str]) -> list[str]:
+    return [
+        f"export: '{printable(name, 80)}' is not a file name; {prefix_hint(name)}"
+        for name in operands
+        if looks_like_prefix(name)
+    ]
 
 
 def _operand_errors(subcommand: str, operands: Sequence[str], *, as_prefix: bool) -> list[str]:

@@ -22,6 +22,7 @@ from anchor.cli.config.value_types import printable
 from anchor.cli.help import offline_help
 from anchor.cli.parse.actions import Plan, RunRecover, RunSnapshot, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.client_commands import option_fields
+from anchor.cli.parse.file_names import looks_like_prefix
 from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, merge_sources
 
@@ -105,6 +106,9 @@ def _snapshot(
         return None
     if len(operands) != 1 and not flags.unknown:
         problems.append(f"snapshot {action}: usage: snapshot {action} FILE")
+    if action == "save" and operands and operands[0] and looks_like_prefix(operands[0]):
+        name = printable(operands[0], 80)
+        problems.append(f"snapshot save: {name} is not a file name; name the backup's file")
     try:
         file = value_types.directory(operands[0]) if operands else Path()
     except ValueError as error:

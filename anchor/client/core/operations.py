@@ -32,7 +32,7 @@ from anchor.client.core.responses import (
 from anchor.client.core.retry import MEMBERS, STATUS, RetryingCaller, TimeBudget
 from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
-from anchor.client.entries import Entry, KeyPage, entry_of, page_of, path_of
+from anchor.client.entries import DeletedCount, Entry, KeyPage, entry_of, page_of, path_of
 from anchor.client.errors import (
     ClientError,
     CommitUnknown,
@@ -222,8 +222,10 @@ class Operations(Generic[W]):
         headers = {"If-Match": _etag(mod_index)}
         await self._write(Request("DELETE", _path(key), None, headers), timeout)
 
-    async def delete_prefix(self, prefix: str | bytes, *, timeout: float | None = None) -> int:
-        """Delete all keys with a prefix and return their count.
+    async def delete_prefix(
+        self, prefix: str | bytes, *, timeout: float | None = None
+    ) -> DeletedCount:
+        """Delete all keys with a prefix and return their count, an ``int`` with a ``revision``.
 
         This is not atomic: keys are deleted in batches of a few thousand, each with its own
         ``timeout``. Readers can see a partial result, and an error leaves the remaining keys.
@@ -232,16 +234,20 @@ class Operations(Generic[W]):
         if not prefix:
             raise ValueError("an empty prefix would delete all keys")
         request = Request("DELETE", f"/kv?{urlencode({'prefix': prefix})}")
-        count = 0
+        count = first_revision = 0
         while True:
             response = await self._write(request, timeout)
             result = json_object(response)
             deleted = result.get("deleted")
-            if not isinstance(deleted, int):
+            revision = result.get("revision", 0)
+            if not isinstance(deleted, int) or not isinstance(revision, int):
                 raise not_anchor(response)
             count += deleted
+            first_revision = first_revision or revision
             if result.get("next") is None:
-                return count
+                total = DeletedCount(count)
+                total.first_revision, total.revision = first_revision, revision
+                return total
 
     async def txn(
         self,

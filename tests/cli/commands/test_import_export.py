@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli.commands import import_export
-from anchor.cli.importers import ImportFormatError
+from anchor.cli.importers import ImportFormatError, text
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.client import Client, CommitUnknown, Refused, Unreachable
 from tests.cli.processes import COMMAND, environment, run
@@ -88,28 +88,25 @@ def test_rejected_array_element_is_reported_with_its_position(
     assert message.endswith(": 4 elements are done; to resume, import the whole file again")
 
 
-def test_truncated_file_reports_the_position_and_the_progress(tmp_path: Path) -> None:
+def test_truncated_file_reports_the_position_and_sends_nothing(tmp_path: Path) -> None:
     file = tmp_path / "array"
     file.write_text('[{"key": "a", "value": "1"},\n {"key": "b", "val')
     with FakeNode(DONE) as node:
         result = run("import", str(file), "--endpoints", node.endpoint)
-    assert result.returncode == 1
-    progress, reason = result.stderr.decode().splitlines()
-    assert progress.endswith(": 1 elements are done; to resume, import the whole file again")
+    assert (result.returncode, node.seen) == (1, [])
+    (reason,) = result.stderr.decode().splitlines()
     assert reason.startswith("anchor: import: line 2, character 15: invalid JSON: Unterminated")
+    assert reason.endswith("; nothing was imported")
 
 
-def test_overlong_line_aborts_the_import(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_overlong_line_aborts_the_import(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The file may be larger than memory."""
-    monkeypatch.setattr(import_export, "MAX_LINE_BYTES", 1000)
+    monkeypatch.setattr(text, "MAX_LINE_BYTES", 1000)
     file = tmp_path / "lines"
     file.write_bytes(LINES[:75] + bytes(5000))
-    with FakeNode(DONE) as node, pytest.raises(ImportFormatError, match="longer than"):
+    with FakeNode(DONE) as node, pytest.raises(ImportFormatError, match=r"line 4: .* longer than"):
         import_file(node, file)
-    assert [seen.body for seen in node.seen] == [LINES[:75]]
-    assert "3 lines are done; to resume" in capsys.readouterr().err
+    assert node.seen == []
 
 
 def test_block_is_resent_after_a_node_reports_that_it_stopped(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from anchor.cli.importers import ImportFormatError, ImportSource, read_source
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot import bbolt, reader
 from tests.cli.processes import run
-from tests.client.fakes import FakeNode, problem
+from tests.client.fakes import FakeNode, json_reply, problem
 from tests.debian import require_packages
 from tests.etcd.servers import running_anchor, running_etcd
 
@@ -189,10 +189,10 @@ def test_rejected_key_is_reported_by_name(saved: Saved, tmp_path: Path) -> None:
     assert message + b"--max-value-bytes\n" in result.stderr
 
 
-def test_snapshot_cannot_be_imported_from_a_pipe(saved: Saved) -> None:
-    result = run("import", "-", stdin=saved.snapshots[1])
-    assert result.returncode == 1
-    assert result.stderr.startswith(b"anchor: import: cannot read an etcd snapshot from a pipe;")
+def test_snapshot_is_imported_from_a_pipe(saved: Saved) -> None:
+    with FakeNode(json_reply({"lines_done": 2, "deleted": 0})) as node:
+        result = run("import", "-", "--endpoints", node.endpoint, stdin=saved.snapshots[1])
+    assert (result.returncode, result.stdout) == (0, b"2 keys are done\n")
 
 
 def test_database_locked_by_a_running_etcd_is_rejected(saved: Saved, tmp_path: Path) -> None:
@@ -217,7 +217,7 @@ def test_import_writes_all_keys_and_reports_dropped_leases(saved: Saved, tmp_pat
         actual = node.call(everything).kvs  # type: ignore[attr-defined]
     assert {each.key: each.value for each in actual} == keys
     assert result.stdout.decode() == (
-        f"{len(keys)} keys are done; {expected.leased.count} of them had leases "
+        f"{len(keys)} keys are done; {expected.findings.leased} of them had leases "
         "and were imported without a TTL\n"
     )
     warning = result.stderr.decode()

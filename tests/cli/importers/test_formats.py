@@ -12,7 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.cli.importers import ImportFormatError, csv_env, json_exports, read_source
+from anchor.cli.importers import ImportFormatError, json_reader, read_source
+from anchor.cli.importers import text as text_files
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply
 
@@ -46,6 +47,16 @@ FILES = {
     "Consul over HTTP": json.dumps(CONSUL_HTTP),
     "etcd": json.dumps(ETCD),
     "indented etcd": json.dumps(ETCD, indent=2),
+    "etcd with sorted fields": json.dumps(ETCD, indent=2, sort_keys=True),
+    "etcd with another first field": json.dumps({"note": "", **ETCD}),
+    "etcd in an array": json.dumps([ETCD]),
+    "the keys of etcd": json.dumps(ETCD["kvs"]),
+    "the keys of etcd as lines": "\n".join(map(json.dumps, ETCD["kvs"])),
+    "Consul as lines": "\n".join(map(json.dumps, CONSUL)),
+    "Consul over HTTP as lines": "\n".join(map(json.dumps, CONSUL_HTTP)),
+    "etcd v2": json.dumps(
+        {"action": "get", "node": {"dir": True, "nodes": [{"dir": True, "nodes": ENTRIES}]}}
+    ),
 }
 
 
@@ -86,12 +97,12 @@ def test_concatenated_documents_are_all_imported() -> None:
     assert parse_lines(convert(variables)) == {"A": "1", "B": "2"}
 
 
-@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-16"])
-@pytest.mark.parametrize("file", FILES)
-def test_utf_16_is_passed_through(file: str, encoding: str) -> None:
-    """The node rejects it with a hint, even without a byte order mark."""
-    content = FILES[file].encode(encoding)
-    assert convert(content) == content
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-16", "utf-32"])
+def test_wide_encodings_are_converted(encoding):
+    for text in FILES.values():
+        assert parse_lines(convert((text + " " * 3000).encode(encoding), 51)) == TEXTS
+    for text in ("key,value\r\nä,€\r\n", "ä=€\r\n", "# old Mac\rä=€\r"):
+        assert parse_lines(convert(text.encode(encoding))) == {"ä": "€"}
 
 
 @pytest.mark.parametrize("kvs", [{}, {"kvs": []}, {"kvs": None}, {"count": 0}])
@@ -105,14 +116,10 @@ def test_empty_export_gives_no_lines(kvs: dict[str, object]) -> None:
     | st.text('{}[]",: \nkeyvalue01=', max_size=60).map(str.encode)
     | st.sampled_from([b"a=1\nb=2\n", b"key,value\n", b'[{"a": 1}]', b'[1, {"key": "a"}]', b"{"])
 )
-def test_other_content_is_passed_through_or_converted_to_whole_lines(content: bytes) -> None:
-    source = read_source(io.BytesIO(content), 64)
-    if source.is_verbatim:
-        assert b"".join(source.chunks) == content
-        return
+def test_other_content_is_rejected_or_converted_to_whole_lines(content: bytes) -> None:
     with contextlib.suppress(ImportFormatError):
-        for chunk in source.chunks:
-            assert chunk[-1:] in {b"", b"\n"}
+        for chunk in read_source(io.BytesIO(content), 64).chunks:
+            assert chunk.endswith(b"\n")
 
 
 @pytest.mark.parametrize(
@@ -180,8 +187,8 @@ def test_conversion_streams_without_reading_the_whole_file(prefix: bytes, patter
 def test_oversized_element_or_line_aborts_the_conversion(
     prefix: bytes, pattern: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(json_exports, "MAX_ELEMENT_CHARACTERS", 10_000)
-    monkeypatch.setattr(csv_env, "MAX_LINE_BYTES", 10_000)
+    monkeypatch.setattr(json_reader, "MAX_ELEMENT_CHARACTERS", 10_000)
+    monkeypatch.setattr(text_files, "MAX_LINE_BYTES", 10_000)
     file = InfiniteFile(prefix, pattern)
     with pytest.raises(ImportFormatError):
         list(read_source(file, 1000).chunks)  # type: ignore[arg-type]
@@ -221,17 +228,63 @@ def test_env_file_is_converted_without_quotes_or_export(encoding: str, end: str)
             r"B=a\b",
             "B=it's",
             'B="a',
-            "B=a # b",
             "B=#a",
+            "B=a\u00a0# b",
             'B="a"b',
             "B",
         ),
         *("B=1\rC=2", 'B="1\rC=2"', "B='1\rC=2'"),  # classic Mac line endings
     ],
 )
-def test_ambiguous_env_line_is_passed_through(line: str) -> None:
-    """The node then rejects it with its line number and a hint."""
-    assert convert(f"A=1\n{line}\n".encode()).split(b"\n")[1:-1] == [line.encode()]
+def test_ambiguous_env_line_is_rejected(line: str) -> None:
+    with pytest.raises(ImportFormatError, match=r"line 2 of this \.env file"):
+        convert(f"A=1\n{line}\n".encode())
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("Acme  # it's $5", "Acme"),
+        (" # to be filled in", ""),
+        ('"a # b" # c', "a # b"),
+        (r'"say \"hi\" \\"', 'say "hi" \\'),
+        ('"one\r\n# two\r\n"', "one\n# two\n"),
+        ("'one\n$two'", "one\n$two"),
+    ],
+)
+def test_env_comments_escapes_and_multi_line_values(text, value):
+    lines = convert(f"app/a={text}\nB=2\n".encode())
+    assert parse_lines(lines) == {"app/a": value, "B": "2"}
+    assert lines.count(b"\n") == text.count("\n") + 2
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'key, value\na, "x, y"\nb, 2\n',
+        ' Key ; Value \n a ; "x, y" \n b ; 2 \n',
+        '"key"," value"\n"a"," x, y"\n"b"," 2"\n',
+        'value,key\n"x, y",a\n2,b\n',
+        'key,value,Remarks\na,"x, y",checked\nb,2\n',
+        ";key;value\n;a;x, y\n;b;2\n",
+        'Settings\n\n# a, b\n"key","value"\na,"x, y"\n# comment\n  \nb,2',
+    ],
+)
+def test_csv_header_decides_the_columns_and_the_padding(text):
+    assert parse_lines(convert(text.encode())) == {"a": "x, y", "b": "2"}
+
+
+def test_csv_spaces_are_data_under_a_header_without_spaces():
+    assert parse_lines(convert(b"key,value\na, 1 \n")) == {"a": " 1 "}
+
+
+def test_csv_columns_with_a_meaning_are_kept_and_others_are_reported():
+    source = read_source(io.BytesIO(b"key,TTL,value,Note\na,5s,1,x\nb,,2,y\n"), 100)
+    assert [json.loads(line) for line in b"".join(source.chunks).split(b"\n") if line] == [
+        {"key": "a", "value": "1", "ttl": "5s"},
+        {"key": "b", "value": "2"},
+    ]
+    assert source.findings.warnings == ["the column Note was not imported"]
 
 
 @pytest.mark.parametrize("separator", [",", ";", "\t"])
@@ -260,8 +313,9 @@ def test_csv_separator_line_and_empty_cells_are_ignored(separator: str) -> None:
 
 
 @pytest.mark.parametrize("row", [b"b,2,3", b"b", b'"b,2', b"b,\xe4", b'"b"c,2'])
-def test_invalid_csv_row_is_passed_through(row: bytes) -> None:
-    assert convert(b"key,value\na,1\n" + row + b"\n").splitlines()[2:] == [row]
+def test_invalid_csv_row_is_rejected(row: bytes) -> None:
+    with pytest.raises(ImportFormatError, match=r"^line 3\b"):
+        convert(b"key,value\na,1\n" + row + b"\n")
 
 
 def test_import_reads_a_consul_export_from_stdin() -> None:

@@ -42,7 +42,7 @@ def fuzz(data: bytes) -> set[str]:
     if data[:1] == REPAIRED:
         file = repair_checksums(file)
     one, other = (_read(file, size) for size in SIZES)
-    if one.unit == other.unit and one.is_verbatim == other.is_verbatim:
+    if one.unit == other.unit and one.is_json_lines == other.is_json_lines:
         require(one == other, "the result depends on the read size", one, other)
     return {one.error or "complete", _parse_as_node(one.lines)}
 
@@ -51,16 +51,16 @@ class ReadResult(NamedTuple):
     """The detected format, the lines that would be sent, and the final error, if any."""
 
     unit: str
-    is_verbatim: bool
+    is_json_lines: bool
     lines: bytes = b""
     error: str = ""
 
 
 def _read(file: bytes, size: int) -> ReadResult:
-    result, lines = ReadResult("", is_verbatim=False), b""
+    result, lines = ReadResult("", is_json_lines=False), b""
     try:
         content = read_source(io.BytesIO(file), size)
-        result = ReadResult(content.unit, content.is_verbatim)
+        result = ReadResult(content.unit, content.is_json_lines)
         for chunk in content.chunks:
             lines += chunk
     except ImportFormatError as error:

@@ -58,9 +58,9 @@ PARSERS = (
     Mutant(
         "short-csv-row-unhandled",
         "a CSV row with one column causes a traceback",
-        "cli/importers/csv_env.py",
-        "except (csv.Error, ValueError):",
-        "except csv.Error:",
+        "cli/importers/csv_table.py",
+        "    except ValueError as error:",
+        "    except UnicodeError as error:",
         _found_by("imports", "Error"),
     ),
 )
