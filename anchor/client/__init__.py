@@ -77,6 +77,8 @@ from anchor.client.errors import (
 )
 from anchor.client.items.blocking import Items
 from anchor.client.lock import Election, Lock
+from anchor.client.ticks.blocking import Ticks
+from anchor.client.ticks.protocol import Tick
 from anchor.client.transactions import Key, Outcome, Result
 from anchor.client.watch import Watch
 
@@ -102,6 +104,8 @@ __all__ = [
     "PreconditionFailed",
     "Refused",
     "Result",
+    "Tick",
+    "Ticks",
     "Unreachable",
     "Watch",
 ]

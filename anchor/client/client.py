@@ -16,10 +16,14 @@ from anchor.client.endpoints import parse_endpoints
 from anchor.client.items.blocking import Items
 from anchor.client.lock import Election, Lock
 from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
+from anchor.client.ticks.blocking import Ticks
+from anchor.client.ticks.protocol import GRACE_SECONDS, TickProtocol
+from anchor.client.ticks.schedule import make_schedule
 from anchor.client.watch import Watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable
+    from datetime import timedelta, tzinfo
 
     from anchor.client.core.credentials import StrPath
 
@@ -180,6 +184,25 @@ class Client:
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
         """Return an election. The winner leads until it resigns or is dead for ``ttl`` seconds."""
         return Election(self._operations, name, ttl)
+
+    def ticks(
+        self,
+        name: str | bytes,
+        every: float | timedelta | None = None,
+        *,
+        cron: str | None = None,
+        timezone: str | tzinfo | None = None,
+        grace: float | timedelta = GRACE_SECONDS,
+    ) -> Ticks:
+        """Return an iterator over scheduled times. Each goes to at most one user of ``name``.
+
+        The times are the multiples of ``every`` (seconds) since the Unix epoch, or those of the
+        ``cron`` expression in ``timezone`` (by default UTC). Of the times that no process was
+        waiting for, only the latest is delivered, and at most ``grace`` seconds late. The iterator
+        waits out outages, logs to ``anchor.client.ticks``, and raises only permanent errors.
+        """
+        schedule = make_schedule(every, cron, timezone)
+        return Ticks(TickProtocol(self._operations, name, schedule, grace))
 
     close = _blocking(_Operations.close)
 

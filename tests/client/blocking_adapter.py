@@ -87,6 +87,10 @@ class BlockingClient:
         """Read the first page immediately, as the blocking client does."""
         return BlockingWatch(self._loop, self._operations.items(*arguments, **keywords))
 
+    def ticks(self, *arguments: Any, **keywords: Any) -> BlockingWatch:
+        """Return an iterator over ticks."""
+        return BlockingWatch(self._loop, self._operations.ticks(*arguments, **keywords))
+
     def lock(self, *arguments: Any, **keywords: Any) -> BlockingLock:
         """Return a lock."""
         return BlockingLock(self._loop, self._operations.lock(*arguments, **keywords))

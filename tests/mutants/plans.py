@@ -289,6 +289,15 @@ SEMAPHORE_CONTENTION = Plan(  # the same for a semaphore, whose clients disagree
     lock_limits=(2, 3, 3),
 )
 
+SHARED_SCHEDULE = Plan(  # processes with wrong clocks claim ticks while leaders lose power
+    0,
+    clients=1,
+    think_ms=500.0,
+    tick_clients=3,
+    election_ticks=10,
+    faults=repeated(2000, lambda at_ms: Crash(at_ms, LEADER, 400, trigger=Trigger.UNCOMMITTED)),
+)
+
 COMPACTIONS = Plan(  # operators compact the history repeatedly
     0,
     think_ms=20.0,

@@ -15,6 +15,7 @@ from tests.mutants.catalog.replication import REPLICATION
 from tests.mutants.catalog.stale_directories import STALE_DIRECTORIES
 from tests.mutants.catalog.state import STATE
 from tests.mutants.catalog.storage import STORAGE
+from tests.mutants.catalog.ticks import TICKS
 from tests.mutants.catalog.tls import TLS
 from tests.mutants.catalog.writes import WRITES
 
@@ -28,6 +29,7 @@ ALL = (
     *STATE,
     *HISTORY,
     *LOCKS,
+    *TICKS,
     *ETCD,
     *STORAGE,
     *TLS,

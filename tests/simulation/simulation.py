@@ -23,6 +23,7 @@ from tests.simulation.workloads.etcd_client import EtcdClient
 from tests.simulation.workloads.kv_client import REQUEST_TIMEOUT_MS, Client
 from tests.simulation.workloads.leases import LeaseHolder
 from tests.simulation.workloads.locks import FencedResource, LockClient
+from tests.simulation.workloads.ticks import TickClient
 from tests.simulation.workloads.ttl import TtlHolder
 from tests.simulation.workloads.watches import Watcher
 from tests.simulation.world.cluster import Cluster, make_rng
@@ -111,6 +112,11 @@ class Simulation:
             )
             for number in range(plan.lock_clients)
         ]
+        winners: dict[object, str] = {}
+        self.tick_clients = [
+            TickClient(number, self.cluster, make_rng(plan.seed, f"ticker {number}"), winners)
+            for number in range(plan.tick_clients)
+        ]
         self.final_reads: list[Operation] = []
         self.violations: list[linearizability.checker.Violation] = []
 
@@ -191,6 +197,8 @@ class Simulation:
             holder.stop()
         for lock_client in self.lock_clients:
             lock_client.stop()
+        for tick_client in self.tick_clients:
+            tick_client.stop()
 
     # ----------------------------------------------------------------- recovery
 
@@ -214,17 +222,18 @@ class Simulation:
             agenda.run_until(agenda.now_ms + POLL_MS)
             late = agenda.now_ms - healed_ms > CONVERGENCE_MS
             waiting = [client.name for client in self.clients if client.request is not None]
-            waiting += [
-                lock_client.id for lock_client in self.lock_clients if not lock_client.is_done
-            ]
+            waiting += self._unfinished_processes()
             require(not late, "no convergence after healing", f"waiting: {waiting}")
         self.counts["ms to converge"] += int(agenda.now_ms - healed_ms)
+
+    def _unfinished_processes(self) -> list[str]:
+        return [each.id for each in (*self.lock_clients, *self.tick_clients) if not each.is_done]
 
     def _has_converged(self) -> bool:
         leader = self.cluster.leader()
         if leader is None or any(client.request is not None for client in self.clients):
             return False
-        if not all(lock_client.is_done for lock_client in self.lock_clients):
+        if self._unfinished_processes():
             return False
         if self.cluster.node_awaiting_disk is not None:
             return False

@@ -23,6 +23,7 @@ HANDLERS = {
     "get": "keys.get", "put": "keys.put", "del": "keys.delete", "ls": "keys.list_keys",
     "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.run", "elect": "lock.run",
     "import": "import_export.transfer", "export": "import_export.transfer",
+    "cron": "cron.run",
     "status": "status.status", "ready": "status.ready",
     "members": "members.members", "member add": "members.add", "member remove": "members.remove",
     "member promote": "members.promote",
@@ -46,7 +47,7 @@ def load_handler(subcommand: str) -> Callable[[Client, RunSubcommand], int]:
 def connect(plan: RunSubcommand) -> Client:
     """Return a client for the plan's endpoints. Only the long-running subcommands use sessions."""
     timeout, connect_timeout = plan.timeout_ms / 1000, plan.connect_timeout_ms / 1000
-    sessions = plan.subcommand in {"lock", "elect"}
+    sessions = plan.subcommand in {"lock", "elect", "cron"}
     return Client(plan.endpoints, timeout=timeout, patience=connect_timeout, sessions=sessions)
 
 

@@ -232,6 +232,15 @@ VALUE_OPTION = Option(
     "identifies the holder to other clients (default: process ID and host name)",
 )  # fmt: skip
 
+# For ``cron``.
+CRON_OPTIONS: tuple[Option, ...] = (
+    Option("timezone", "ZONE", str, _CLIENT,
+           "time zone of the schedule, such as Europe/Berlin or +05:30 (default UTC, whatever "
+           "the host's zone is)"),
+    Option("grace", "TIME", value_types.milliseconds(1000, 31_622_400_000, default_unit_ms=1000),
+           _CLIENT, "how late a run may still start, such as 12h (default 5m)"),
+)  # fmt: skip
+
 # For ``get``, ``ls`` and ``export``.
 REVISION_OPTION = Option(
     "revision", "N", value_types.revision, _CLIENT, "read at this revision (default: the latest)",
@@ -302,10 +311,14 @@ WATCH_CHANGED = "ANCHOR_WATCH_CHANGED"
 # Set by ``lock`` and ``elect`` for their command.
 LOCK_TOKEN_VARIABLE = "ANCHOR_LOCK_TOKEN"  # noqa: S105 - a variable name
 
+# Set by ``cron`` for its command.
+TICK_TIME = "ANCHOR_TICK_TIME"
+TICK_PREVIOUS = "ANCHOR_TICK_PREVIOUS"
+
 # The client library reads it directly, so that the token never appears in a plan or a message.
 TOKEN_VARIABLE = "ANCHOR_TOKEN"  # noqa: S105 - a variable name
 
 # Not options, but no reason for a warning: the command of ``watch`` or ``lock`` may run anchor.
 INTERNAL_VARIABLES = {SUPERVISED_VARIABLE, WATCH_KEY, WATCH_REVISION, WATCH_CHANGED}
-INTERNAL_VARIABLES |= {LOCK_TOKEN_VARIABLE, TOKEN_VARIABLE}
+INTERNAL_VARIABLES |= {LOCK_TOKEN_VARIABLE, TICK_TIME, TICK_PREVIOUS, TOKEN_VARIABLE}
 INTERNAL_VARIABLES |= {"ANCHOR_BINARY"}  # names the server for anchor.testing

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from anchor.cli.config.options import (
+    CRON_OPTIONS,
     GRANT_OPTIONS,
     LOCK_LIMIT_OPTION,
     LOCK_TTL_OPTION,
@@ -83,6 +84,16 @@ SUBCOMMANDS = {
         "leadership, the command is terminated as with lock, and restarted when it is elected "
         "again. Exits when the command exits on its own.",
         options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
+    ),
+    "cron": Subcommand(
+        "cron NAME SCHEDULE -- COMMAND...", (2, 2), "run a command on a schedule",
+        "Start it on several hosts: each scheduled time goes to at most one of the processes that "
+        "use NAME. SCHEDULE is a quoted cron expression such as '*/5 * * * *', a macro such as "
+        "@daily, or an interval such as '@every 90s'. ANCHOR_TICK_TIME gives the command its "
+        "scheduled time. A failed run is reported and not repeated. Of the times that were "
+        "missed, only the latest runs, within --grace. cron waits out outages and runs until it "
+        "is stopped (see 'help scheduling').",
+        options=CRON_OPTIONS,
     ),
     "txn": Subcommand(
         "txn [FILE]", (0, 1), "run an atomic, conditional transaction",

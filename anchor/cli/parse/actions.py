@@ -74,9 +74,11 @@ class RunSubcommand:
     ttl_ms: int | None = None
     limit: int = 1
     value: str | None = None
+    timezone: str | None = None
+    grace_ms: int | None = None
     grants: Mapping[str, object] | None = None
     command: tuple[str, ...] = ()
-    """The command that ``watch``, ``lock`` or ``elect`` runs."""
+    """The command that ``watch``, ``lock``, ``elect`` or ``cron`` runs."""
     variables: Variables = ()
     warnings: tuple[str, ...] = ()
 

@@ -17,12 +17,13 @@ from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, c
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
 
-_REQUIRE_COMMAND = frozenset({"lock", "elect"})
+_REQUIRE_COMMAND = frozenset({"lock", "elect", "cron"})
 _ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
 
 _FIELDS = {name: name for name in ("endpoints", "consistency", "revision", "since", "value")}
 _FIELDS |= {f"{name}_ms": name for name in ("timeout", "wait", "ttl")}
 _FIELDS["prefix"] = "prefix"
+_FIELDS |= {"timezone": "timezone", "grace_ms": "grace"}
 _FIELDS["connect_timeout_ms"] = "timeout"
 _FIELDS["limit"] = "limit"
 
@@ -65,6 +66,8 @@ def parse(
         hint = f"Try: {program} {subcommand} --help"
         if high and flags.unknown and subcommand not in _ACCEPT_COMMAND:
             hint += "\nPut '--' before a key or value that starts with '-'."
+        if subcommand == "cron" and len(operands) > high:
+            hint += "\nQuote the schedule, as in '*/5 * * * *', so that the shell leaves it alone."
         return UsageErrors(tuple(dict.fromkeys(problems)), hint)
     fields = option_fields(sources, flags)
     if subcommand.startswith("member "):

@@ -42,12 +42,14 @@ from anchor.client import (
     PreconditionFailed,
     Refused,
     Result,
+    Tick,
     Unreachable,
     compat,
 )
 from anchor.client.aio.client import Client
 from anchor.client.aio.items import Items
 from anchor.client.aio.lock import Election, Lock
+from anchor.client.aio.ticks import Ticks
 from anchor.client.aio.watch import Watch
 
 __all__ = [
@@ -72,6 +74,8 @@ __all__ = [
     "PreconditionFailed",
     "Refused",
     "Result",
+    "Tick",
+    "Ticks",
     "Unreachable",
     "Watch",
 ]

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Self
 from anchor.client.aio.connection import connect
 from anchor.client.aio.items import Items
 from anchor.client.aio.lock import Election, Lock
+from anchor.client.aio.ticks import Ticks
 from anchor.client.aio.watch import Watch
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
@@ -17,9 +18,12 @@ from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
 from anchor.client.core.operations import TIMEOUT_SECONDS, Operations
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.errors import Unreachable
+from anchor.client.ticks.protocol import GRACE_SECONDS, TickProtocol
+from anchor.client.ticks.schedule import make_schedule
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
+    from datetime import timedelta, tzinfo
 
     from anchor.client.connections import Request, Response
     from anchor.client.core.credentials import StrPath
@@ -108,6 +112,18 @@ class Client(Operations[Watch]):
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
         """Return an election; see ``anchor.client.Client.election``."""
         return Election(self, name, ttl)
+
+    def ticks(
+        self,
+        name: str | bytes,
+        every: float | timedelta | None = None,
+        *,
+        cron: str | None = None,
+        timezone: str | tzinfo | None = None,
+        grace: float | timedelta = GRACE_SECONDS,
+    ) -> Ticks:
+        """Return scheduled times for ``async for``; see ``anchor.client.Client.ticks``."""
+        return Ticks(TickProtocol(self, name, make_schedule(every, cron, timezone), grace))
 
 
 def limit_concurrency(send: Send) -> Send:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
@@ -48,6 +49,20 @@ def test_token_creation_and_revocation_apply_immediately_on_every_node(cluster: 
         assert request_as(second, token, "PUT", "/kv/app/k", "y") == 401
         assert request_as(third, token, "GET", "/kv/app/k") == 401
         assert first.request("GET", "/kv/app/k")[2] == b"x"
+
+
+def test_ticks_need_only_their_key_and_check_the_permission_at_the_start(cluster, certificates):
+    node = cluster.nodes[0]
+    endpoint, ca = f"https://localhost:{node.http_port}", certificates / "ca.crt"
+    token = new_token(node, "scheduler", "job.ticks")["token"]
+    grant = b'{"read": [{"key": "other.ticks"}]}'
+    with Client(endpoint, ca=ca, token=token) as client:
+        assert next(client.ticks("job", every=0.01))
+    token = json.loads(node.request("POST", "/users/observer/tokens", grant)[2])["token"]
+    with Client(endpoint, ca=ca, token=token) as client:
+        assert client.get("other.ticks") is None
+        with pytest.raises(Refused, match="forbidden"):
+            next(client.ticks("other", cron="@yearly"))
 
 
 def test_permissions_survive_failover_and_restart(cluster: Cluster) -> None:

@@ -1,0 +1,129 @@
+"""The ``cron`` subcommand, which runs a command at the scheduled times that this process claims.
+
+- This process claims nothing while its command runs, so its own runs never overlap.
+- A failed run is reported and not repeated. The schedule continues.
+- The command has its own process group and no standard input. A termination signal is forwarded to
+  it; after it exits, this process terminates with the same signal.
+- If this process is killed, the running command and its descendants are killed too.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import shutil
+import signal
+import sys
+from typing import TYPE_CHECKING
+
+from anchor.cli import journal
+from anchor.cli.config.options import TICK_PREVIOUS, TICK_TIME
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import fail, print_error
+from anchor.cli.output import ERROR, USAGE
+from anchor.cli.process.children import describe_exit, signal_group
+from anchor.cli.process.event_queue import EventQueue
+from anchor.cli.process.reaper import Reaper
+from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER
+
+if TYPE_CHECKING:
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client, Tick, Ticks
+
+
+class _Stopped(BaseException):
+    """A termination signal arrived while no command was running."""
+
+
+def run(client: Client, plan: RunSubcommand) -> int:
+    """Run the command on its schedule until a signal arrives. Raises permanent client errors."""
+    name, expression = plan.operands
+    grace = GRACE_SECONDS if plan.grace_ms is None else plan.grace_ms / 1000
+    try:
+        ticks = client.ticks(
+            os.fsencode(name), cron=expression, timezone=plan.timezone, grace=grace
+        )
+    except ValueError as error:
+        return fail(f"cron {name}", str(error), USAGE)
+    if shutil.which(plan.command[0]) is None:  # fail now rather than at the first run
+        reason = f"{printable(plan.command[0], 80)}: command not found or not executable"
+        return fail(f"cron {name}", reason, ERROR)
+    logger = logging.getLogger(LOGGER)
+    logger.addHandler(_StandardErrorHandler())
+    logger.setLevel(logging.INFO)
+    logger.propagate = False
+    with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
+        stop_signal = _CronRunner(plan, events, reaper).run(ticks)
+    client.close()
+    signal.signal(stop_signal, signal.SIG_DFL)
+    os.kill(os.getpid(), stop_signal)
+    return 128 + stop_signal
+
+
+class _CronRunner:
+    """Runs the command once for each tick."""
+
+    def __init__(self, plan: RunSubcommand, events: EventQueue, reaper: Reaper) -> None:
+        self._plan = plan
+        self._events = events
+        self._reaper = reaper
+        self._is_waiting = False
+        self._signals: list[signal.Signals] = []  # at most the first one
+
+    def run(self, ticks: Ticks) -> signal.Signals:
+        """Return the signal that ended the loop."""
+        self._events.on_termination_signal(self._on_signal)
+        with contextlib.suppress(_Stopped):
+            while True:
+                self._is_waiting = True
+                try:
+                    if self._signals:
+                        break
+                    tick = next(ticks)
+                finally:
+                    self._is_waiting = False
+                self._run_command(tick)
+        return self._signals[0]
+
+    def _on_signal(self, number: signal.Signals) -> None:
+        self._signals = self._signals or [number]
+        if self._is_waiting:
+            self._is_waiting = False
+            raise _Stopped
+        self._events.put(number)
+
+    def _run_command(self, tick: Tick) -> None:
+        time = tick.time.isoformat()
+        previous = "" if tick.previous is None else tick.previous.isoformat()
+        variables = {TICK_TIME: time.encode(), TICK_PREVIOUS: previous.encode()}
+        subject = f"{self._plan.operands[0]}: the run for {time}"
+        _log(logging.INFO, f"{subject} starts")
+        try:
+            process = self._reaper.start(self._plan, variables, self._events, stdin=False)
+        except OSError as error:
+            reason = f"{self._plan.command[0]}: {error.strerror or error}"
+            _log(logging.WARNING, f"{subject} could not start: {reason}")
+            return
+        while isinstance(event := self._events.get(None), signal.Signals):
+            signal_group(process.pid, event)
+        code = process.wait()
+        self._reaper.unregister()
+        _log(logging.WARNING if code else logging.INFO, f"{subject} {describe_exit(code)}")
+
+
+class _StandardErrorHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        _log(record.levelno, record.getMessage())
+
+
+def _log(level: int, message: str) -> None:
+    line = f"cron {printable(message, 2000)}"
+    if level >= logging.WARNING:
+        print_error(f"warning: {line}")
+        return
+    line = f"anchor: {line}"
+    if journal.is_journal_stream(sys.stderr, os.environ):
+        line = journal.with_priority(line, journal.INFO)
+    with contextlib.suppress(OSError, ValueError):
+        print(line, file=sys.stderr, flush=True)

@@ -1,0 +1,274 @@
+"""Claims scheduled times. Both clients' iterators run this code, and so does the simulation.
+
+1. A process waits until its own wall clock reaches a scheduled time. It reads the clock every
+   second, because a timer notices neither a suspend nor a clock that is set.
+2. It considers only the latest time that is due, and only within the grace period.
+3. It reads the schedule's :class:`~anchor.client.ticks.record.Record`. If the time is available, it
+   adds the time in a transaction that requires the record to be unchanged.
+4. The record names the owner of the last claim, so a process whose transaction had an unknown
+   outcome finds out from its next read. If another claim came first, nobody gets the earlier time.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import secrets
+import socket
+import time
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from anchor.client.clock import clock
+from anchor.client.connections import Request
+from anchor.client.core.arguments import to_bytes
+from anchor.client.core.responses import PARSE_ERRORS, is_transient
+from anchor.client.entries import entry_of, path_of
+from anchor.client.errors import ClientError, Refused
+from anchor.client.ticks.record import MAX_SKEW_MS, Record
+from anchor.client.ticks.schedule import seconds_of
+from anchor.client.ticks.zones import to_datetime, to_ms
+from anchor.client.transactions import Key
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from datetime import datetime, timedelta
+
+    from anchor.client.core.operations import Operations
+    from anchor.client.ticks.schedule import Schedule
+
+GRACE_SECONDS = 300.0
+LOGGER = "anchor.client.ticks"
+
+KEY_SUFFIX = b".ticks"
+"""The key is not below ``NAME/``, where it would count as a holder of the lock ``NAME``."""
+
+POLL_SECONDS = 1.0
+REPEAT_WARNING_SECONDS = 300.0
+INFO, WARNING = 20, 30  # the levels of ``logging``
+
+
+@dataclass(frozen=True, slots=True)
+class Tick:
+    """A scheduled ``time`` that this process has claimed, as an aware datetime.
+
+    ``previous`` is the last earlier time that any process claimed, or None for the first tick.
+    """
+
+    time: datetime
+    previous: datetime | None
+
+
+class Host:
+    """The wall clock, identity and log of a process. The simulation replaces them."""
+
+    def __init__(self) -> None:
+        self._nonce = secrets.token_hex(8)
+
+    def wall_clock_ms(self) -> int:
+        """Return the wall clock's time since the Unix epoch."""
+        return int(1000 * time.time())
+
+    def owner(self) -> str:
+        """Return a name that no other iterator has, not even a copy in a forked process."""
+        return f"process {os.getpid()} on {socket.gethostname()} ({self._nonce})"
+
+    def log(self, level: int, message: str) -> None:
+        """Log a message."""
+        import logging  # noqa: PLC0415 - it would slow down every import of the client
+
+        logging.getLogger(LOGGER).log(level, "%s", message)
+
+
+class _Reading(NamedTuple):
+    record: Record
+    mod_revision: int  # 0 if the key does not exist
+    node_ms: int  # the clock of the node that responded
+
+
+class _Claim(NamedTuple):
+    time_ms: int
+    previous_ms: int | None
+
+
+class TickProtocol:
+    """One process's share of a schedule. Only one call of ``next`` may run at a time."""
+
+    def __init__(
+        self,
+        operations: Operations[Any],
+        name: str | bytes,
+        schedule: Schedule,
+        grace: float | timedelta,
+        host: Host | None = None,
+    ) -> None:
+        raw_name = to_bytes(name, "name")
+        if not raw_name:
+            raise ValueError("the name of a schedule must have at least one byte")
+        self._grace_ms = 1000 * seconds_of("grace", grace)
+        if self._grace_ms < 1000:
+            raise ValueError(f"grace must be at least 1 second, not {grace}: a claim takes time")
+        self.is_closed = False
+        self._name = raw_name.decode(errors="backslashreplace")
+        self._key = raw_name + KEY_SUFFIX
+        self._operations = operations
+        self._schedule = schedule
+        self._host = host or Host()
+        self._period = range(0)  # from the latest due time to the next one
+        self._before_start = self._current_period().start
+        # These are compared only for equality, because the clock may be set back.
+        self._settled: int | None = None  # the last time that was claimed or given up
+        self._announced: int | None = None
+        self._pending: _Claim | None = None  # its transaction may have been applied
+        self._may_write = False
+        self._is_unavailable = False
+        self._warned_at: dict[str, float] = {}
+
+    @property
+    def next_time(self) -> datetime:
+        """The first scheduled time after now."""
+        return self._datetime(self._schedule.after(self._host.wall_clock_ms()))
+
+    async def next(self, pause: Callable[[float], Awaitable[None]]) -> Tick | None:
+        """Wait for a time that this process wins; None once closed. Raises permanent errors."""
+        while not self.is_closed:
+            period = self._current_period()
+            if period.start == self._settled:
+                if self._announced != period.stop:
+                    self._announced = period.stop
+                    self._log(INFO, f"the next run is at {self._show(period.stop)}")
+                await pause(
+                    min(POLL_SECONDS, max(1, period.stop - self._host.wall_clock_ms()) / 1000)
+                )
+                continue
+            try:
+                if tick := await self._compete(period.start):
+                    return tick
+            except ClientError as error:
+                is_applied = isinstance(error, Refused) and error.code == "sequence_forgotten"
+                if not is_transient(error) and not is_applied:
+                    raise
+                if not self._is_unavailable:
+                    self._log(WARNING, f"{error}; retrying")
+                self._is_unavailable = True
+                await pause(POLL_SECONDS)
+        return None
+
+    def _current_period(self) -> range:
+        now_ms = self._host.wall_clock_ms()
+        if now_ms not in self._period:
+            self._period = range(self._schedule.latest(now_ms), self._schedule.after(now_ms))
+        return self._period
+
+    async def _compete(self, due_ms: int) -> Tick | None:
+        """Make one attempt to claim a time. It stays unsettled if the record changed meanwhile."""
+        record, mod_revision, node_ms = await self._read()
+        owner, pending, key = self._host.owner(), self._pending, Key(self._key)
+        if pending and (record.time_ms, record.owner) == (pending.time_ms, owner):
+            return self._deliver(pending)
+        if not self._may_write:
+            # This writes nothing. It reveals a missing permission now and not at the first run.
+            await self._operations.txn([key.version == 0, key.version > 0], [key.put("")])
+            self._may_write = True
+        now_ms = self._host.wall_clock_ms()
+        blocked_until = record.blocked_until(due_ms, max(now_ms, node_ms))
+        self._check_other_processes(record, blocked_until, now_ms)
+        is_before_first = not mod_revision and due_ms == self._before_start
+        if blocked_until is not None or is_before_first or self._is_missed(due_ms):
+            self._settled = due_ms
+        elif not self.is_closed:
+            claim = self._pending = _Claim(due_ms, record.previous(due_ms))
+            put = key.put(record.with_claim(due_ms, owner, self._schedule, node_ms).encode())
+            outcome = await self._operations.txn([key.mod_revision == mod_revision], [put])
+            if outcome.succeeded:
+                return self._deliver(claim)
+        self._recover()
+        return None
+
+    def _deliver(self, claim: _Claim) -> Tick | None:
+        time_ms, previous_ms = claim
+        self._pending, self._settled = None, time_ms
+        self._recover()
+        if self._is_missed(time_ms):
+            return None
+        if previous_ms is None:
+            return Tick(self._datetime(time_ms), None)
+        if self._schedule.after(previous_ms) < time_ms:
+            between = f"{self._show(previous_ms)} and {self._show(time_ms)}"
+            self._warn("skipped", f"skipped the times between {between}, which no process claimed")
+        return Tick(self._datetime(time_ms), self._datetime(previous_ms))
+
+    async def _read(self) -> _Reading:
+        sent_ms = self._host.wall_clock_ms()
+        request = Request("GET", path_of(self._key), None, {"Accept": "application/json"})
+        response = await self._operations._call(request, None)  # noqa: SLF001 - for the Date header
+        now_ms = self._host.wall_clock_ms()
+        try:
+            node_ms = to_ms(parsedate_to_datetime(response.headers.get("Date", "")))
+        except PARSE_ERRORS:
+            node_ms = now_ms
+        if not sent_ms - MAX_SKEW_MS <= node_ms <= now_ms + MAX_SKEW_MS:
+            clocks = f"{self._show(now_ms)}, but a node's shows {self._show(node_ms)}"
+            self._warn("clock", f"this host's clock shows {clocks}; correct the wrong one")
+        if response.status == 404:
+            return _Reading(Record(), 0, node_ms)
+        entry = entry_of(response)
+        try:
+            return _Reading(Record.decode(entry.value), entry.mod_revision, node_ms)
+        except PARSE_ERRORS:
+            detail = f"the key {self._key_text} holds other data; delete it, or choose another name"
+            raise Refused("not_a_schedule", detail, 409) from None
+
+    # ----------------------------------------------------------------- reporting
+
+    def _is_missed(self, time_ms: int) -> bool:
+        """Return whether the grace period of a time is over, and report it if so."""
+        if self._host.wall_clock_ms() - time_ms <= self._grace_ms:
+            return False
+        late = f"more than {self._grace_ms / 1000:g} s late"
+        self._warn("missed", f"skipped the run at {self._show(time_ms)}, which would be {late}")
+        return True
+
+    def _check_other_processes(
+        self, record: Record, blocked_until: int | None, now_ms: int
+    ) -> None:
+        if blocked_until is not None and blocked_until > now_ms + MAX_SKEW_MS:
+            self._warn(
+                "blocked",
+                f"the times up to {self._show(blocked_until)} are already claimed, most recently "
+                f"by {record.owner}; correct the clock of that host or this one, and delete the "
+                f"key {self._key_text} if those times should run again",
+            )
+        elif record.time_ms > now_ms + MAX_SKEW_MS:
+            claim = f"{record.owner} claimed {self._show(record.time_ms)}"
+            self._warn("ahead", f"{claim}, which is in the future; correct that host's clock")
+        if record.schedule and record.schedule != str(self._schedule):
+            self._warn(
+                "schedule",
+                f"the schedule is {str(self._schedule)!r} here, but {record.owner} used "
+                f"{record.schedule!r}; all processes should use the same",
+            )
+
+    def _recover(self) -> None:
+        if self._is_unavailable:
+            self._is_unavailable = False
+            self._log(INFO, "the cluster is available again")
+
+    def _warn(self, kind: str, message: str) -> None:
+        if clock() >= self._warned_at.get(kind, -math.inf) + REPEAT_WARNING_SECONDS:
+            self._warned_at[kind] = clock()
+            self._log(WARNING, message)
+
+    def _log(self, level: int, message: str) -> None:
+        self._host.log(level, f"{self._name}: {message}")
+
+    @property
+    def _key_text(self) -> str:
+        return repr(self._name + KEY_SUFFIX.decode())
+
+    def _datetime(self, time_ms: int) -> datetime:
+        return to_datetime(time_ms, self._schedule.zone)
+
+    def _show(self, time_ms: int) -> str:
+        return self._datetime(time_ms).isoformat()

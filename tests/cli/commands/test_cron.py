@@ -1,0 +1,117 @@
+"""``cron`` as a process, against a real node."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+from datetime import datetime
+
+import pytest
+
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunSubcommand
+from anchor.client import Client
+from anchor.client.ticks.record import Record
+from tests.cli.processes import COMMAND, environment, run
+from tests.cluster.processes import eventually, is_running, running_cluster
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("cluster"), 1) as running:
+        yield running.nodes[0]
+
+
+@contextlib.contextmanager
+def cron(node, *arguments, script):
+    options = (f"--endpoints=127.0.0.1:{node.http_port}", "--", "sh", "-c", script)
+    with subprocess.Popen(
+        [*COMMAND, "cron", *arguments, *options],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        env=environment(TZ="Asia/Tokyo"),
+        text=True,
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def read_until(process, text):
+    seen = ""
+    for line in process.stdout:
+        if text in line:
+            return line.strip()
+        seen += line
+    pytest.fail(f"the output ended without {text!r}:\n{seen}")
+
+
+def test_cron_takes_a_name_a_schedule_and_a_command():
+    arguments = ["cron", "n", "*/5 * * * *", "--timezone", "CET", "--grace", "2h", "--", "x", "-v"]
+    assert parse_command_line(arguments, {}, "anchor") == RunSubcommand(
+        "cron", ("n", "*/5 * * * *"), timezone="CET", grace_ms=7_200_000, command=("x", "-v")
+    )
+    unquoted = parse_command_line(["cron", "n", "0", "a.txt", "b.txt", "--", "x"], {}, "anchor")
+    assert "Quote the schedule" in unquoted.hint
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "message"),
+    [
+        (["0 25 * * *", "--", "true"], 2, b"the hour field '25' is invalid"),
+        (["0 0 30 2 *", "--", "true"], 2, b"never fires"),
+        (["@daily", "--timezone", "Mars/Base", "--", "true"], 2, b"unknown time zone 'Mars/Base'"),
+        (["@daily", "--", "/no/such"], 1, b"/no/such: command not found"),
+    ],
+)
+def test_a_mistake_is_reported_at_the_start(node, arguments, code, message):
+    result = run("cron", f"--endpoints=127.0.0.1:{node.http_port}", "n", *arguments)
+    assert (result.returncode, result.stderr.count(b"\n")) == (code, 1)
+    assert message in result.stderr
+
+
+def test_the_schedule_continues_after_a_failed_run_and_an_outage(node):
+    script = "echo got $ANCHOR_TICK_TIME $ANCHOR_TICK_PREVIOUS; exit 3"
+    with cron(node, "failing", "@every 100ms", "--timeout=1s", script=script) as process:
+        _, first = read_until(process, "got ").split()
+        assert read_until(process, "exited with 3").endswith(f"the run for {first} exited with 3")
+        _, second, previous = read_until(process, "got ").split()
+        assert datetime.fromisoformat(second) > datetime.fromisoformat(first)
+        assert first.endswith("+00:00")
+        assert previous == first
+        node.kill()
+        read_until(process, "; retrying")
+        node.start()
+        read_until(process, "available again")
+        read_until(process, "got ")
+
+
+def test_a_missed_run_starts_within_grace_and_the_next_one_is_logged(node):
+    with Client(f"127.0.0.1:{node.http_port}") as client:
+        client.put("daily.ticks", Record(0, "earlier", "", ((0, 0),)).encode())
+    arguments = ("daily", "30 9 * * *", "--timezone=Asia/Kathmandu", "--grace=25h")
+    with cron(node, *arguments, script="echo got $ANCHOR_TICK_TIME") as process:
+        assert read_until(process, "got ").endswith("T09:30:00+05:45")
+        assert read_until(process, "the next run is at").endswith("T09:30:00+05:45")
+        process.terminate()
+        assert process.wait() == -signal.SIGTERM
+
+
+def test_a_signal_is_forwarded_and_the_command_may_finish(node):
+    script = "trap 'echo cleaned up; exit' HUP; echo ready; while :; do sleep 0.05; done"
+    with cron(node, "signal", "@every 50ms", script=script) as process:
+        read_until(process, "ready")
+        process.send_signal(signal.SIGHUP)
+        read_until(process, "cleaned up")
+        assert "starts" not in process.stdout.read()
+        assert process.wait() == -signal.SIGHUP
+
+
+def test_the_command_dies_with_cron(node):
+    with cron(node, "killed", "@every 50ms", script="echo pid $$; exec sleep 600") as process:
+        pid = int(read_until(process, "pid ").split()[1])
+        os.kill(process.pid, signal.SIGKILL)
+        eventually("the command is gone", lambda: not is_running(pid))

@@ -1,0 +1,38 @@
+"""The record of claimed times."""
+
+from __future__ import annotations
+
+import random
+
+from anchor.client.ticks.record import Record
+from anchor.client.ticks.schedule import Interval
+
+MINUTE_MS = 60_000
+NOW_MS = 1_800_000_000_000
+SCHEDULE = Interval(MINUTE_MS)
+
+
+def test_a_claimed_time_stays_claimed_in_bounded_space_whatever_the_clocks_say():
+    rng, record, claimed = random.Random(1), Record(), []
+    for number in range(400):
+        time_ms, now_ms = (NOW_MS + MINUTE_MS * rng.randint(-number, number) for _ in range(2))
+        if record.blocked_until(time_ms, now_ms) is None:
+            value = record.with_claim(time_ms, "x" * 300, SCHEDULE, now_ms).encode()
+            assert len(value) < 1024
+            record = Record.decode(value.encode())
+            claimed.append(time_ms)
+        assert all(record.blocked_until(each, 0) for each in claimed)
+    assert len(claimed) > 30
+
+
+def test_scattered_claims_in_the_future_never_block_the_present():
+    record = Record()
+    for now_ms in range(NOW_MS, NOW_MS + 100 * MINUTE_MS, 2 * MINUTE_MS):
+        record = record.with_claim(now_ms + 1000 * MINUTE_MS, "ahead", SCHEDULE, now_ms)
+        assert record.blocked_until(now_ms, now_ms) is None
+        record = record.with_claim(now_ms, "correct", SCHEDULE, now_ms)
+
+
+def test_a_slow_clock_cannot_claim_a_time_before_the_latest_claim():
+    record = Record().with_claim(NOW_MS, "correct", SCHEDULE, NOW_MS)
+    assert record.blocked_until(NOW_MS - 60 * MINUTE_MS, NOW_MS) == NOW_MS
