@@ -36,12 +36,7 @@ from anchor.client.clock import clock
 from anchor.client.connections import Request
 from anchor.client.core.arguments import check_seconds, to_bytes
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.core.lock_queue import (
-    LockQueue,  # noqa: TC001 - earlier releases defined both classes here
-    QueueSnapshot,  # noqa: TC001
-    check_limit,
-    limit_key,
-)
+from anchor.client.core.lock_queue import LockQueue, QueueSnapshot, check_limit, limit_key
 from anchor.client.core.responses import SessionLost, is_transient
 from anchor.client.core.retry import TimeBudget
 from anchor.client.errors import ClientError, Compacted, Locked
@@ -231,10 +226,9 @@ class LockProtocol:
             try:
                 if watches_holders:
                     watches_holders = False  # if the watch fails, poll until the next read
-                    if await self._queue.wait_for_release(snapshot, seconds, budget):
-                        return
-                    continue
-                unchanged_at = await self._queue.poll(predecessor, revision, seconds, budget)
+                    unchanged_at = await self._queue.watch_holders(snapshot, seconds, budget)
+                else:
+                    unchanged_at = await self._queue.poll(predecessor, revision, seconds, budget)
             except Compacted:
                 return
             except ClientError as error:

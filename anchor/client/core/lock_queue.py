@@ -96,11 +96,11 @@ class LockQueue:
             query = urlencode({"prefix": self.prefix, "after": after})
             page = page_of(await self._call(Request("GET", f"/kv?{query}")))
             for listed in page.entries:
+                match = _LIMIT_KEY.fullmatch(listed.key, len(self.prefix))
                 if self._is_queue_entry(listed):
                     entries.append(listed)
-                elif match := _LIMIT_KEY.fullmatch(listed.key, len(self.prefix)):
-                    if match[1].decode() == listed.session:
-                        limits.setdefault(listed.session, int(match[2]))
+                elif match and match[1].decode() == listed.session:
+                    limits.setdefault(listed.session, int(match[2]))
             revision = revision or page.revision
             after = page.next
         entries.sort(key=lambda each: each.create_revision)
@@ -135,12 +135,12 @@ class LockQueue:
             return None
         return max(since, revision_of(response))
 
-    async def wait_for_release(
+    async def watch_holders(
         self, snapshot: QueueSnapshot, seconds: float, budget: TimeBudget
-    ) -> bool:
-        """Wait up to ``seconds`` for any holder to leave, and return whether one did.
+    ) -> int | None:
+        """Wait up to ``seconds`` for any holder to leave, or until the connection breaks.
 
-        This returns False early if the connection breaks.
+        Return None if one left, and otherwise the revision from which to continue.
         """
         deadline = clock() + seconds
         holders = {each.key for each in snapshot.holders}
@@ -155,15 +155,15 @@ class LockQueue:
                 *lines, rest = (rest + chunk).split(b"\n")
                 changes = (change_of(each) for each in map(json.loads, lines) if "key" in each)
                 if any(each.entry is None and each.key in holders for each in changes):
-                    return True
+                    return None
         except Unreachable:  # which includes the timeout
-            return False
+            pass
         except PARSE_ERRORS:
             raise not_anchor(response) from None
         finally:
             stream.abort()  # a forked child may share the socket
             stream.close()
-        return False
+        return snapshot.revision
 
     def _is_queue_entry(self, listed: ListedKey) -> bool:
         """Return whether the key is named after its session. etcd clients omit leading zeros."""
