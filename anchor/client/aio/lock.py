@@ -36,6 +36,8 @@ class Lock(Held):
         return self._acquire_for_await().__await__()
 
     async def _acquire_for_await(self) -> Self:
+        if self._is_awaited:
+            await self.acquire()  # raises: two callers must not count as one holder
         await self.__aenter__()
         self._is_awaited = True
         return self

@@ -198,6 +198,12 @@ def test_canceled_waiter_leaves_and_tasks_cannot_share_one_slot(cluster):
             assert waiter.cancelled()
             assert not shared.lost
             await shared.release()
+            async with await shared:
+                pass
+            await shared
+            with pytest.raises(RuntimeError, match="already held"):
+                await shared
+            await shared.release()
             assert len((await client.keys("tasks/")).entries) == 2
 
     asyncio.run(contend())
