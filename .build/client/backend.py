@@ -21,7 +21,11 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 # A source distribution keeps the main project's files in a subdirectory.
 ROOT = HERE / "main" if (HERE / "PKG-INFO").exists() else HERE.parent.parent
-PACKAGES = ("client", "testing")
+# The installed files, below anchor/. The last line is what the client shares with the server.
+PATTERNS = (
+    *("__init__.py", "py.typed", "client/**/*.py", "testing/**/*.py"),
+    *("settings.py", "security/__init__.py", "security/default_directory.py", "security/names.py"),
+)
 
 PROJECT = tomllib.loads((HERE / "pyproject.toml").read_text("utf-8"))["project"]
 MAIN_PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
@@ -72,9 +76,7 @@ def build_sdist(sdist_directory: str, config_settings: object = None) -> str:
 
 def sources() -> dict[str, bytes]:
     """Return the contents of the files to install, by path."""
-    package = ROOT / "anchor"
-    paths = [package / "__init__.py", package / "py.typed"]
-    paths += [path for name in PACKAGES for path in (package / name).rglob("*.py")]
+    paths = [path for pattern in PATTERNS for path in (ROOT / "anchor").glob(pattern)]
     return {path.relative_to(ROOT).as_posix(): path.read_bytes() for path in sorted(paths)}
 
 

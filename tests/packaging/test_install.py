@@ -110,11 +110,27 @@ def test_the_readme_command_installs_only_the_client_and_the_fixtures(pyz, tmp_p
     assert new.installed() == {"anchor-client": Version(VERSION)}
     assert not next(iter(distributions(path=[str(new.packages)]))).requires
     contents = {path.name for path in (new.packages / "anchor").iterdir()} - {"__pycache__"}
-    assert contents == {"__init__.py", "py.typed", "client", "testing"}
+    assert contents == {"__init__.py", "py.typed", "client", "testing", "security", "settings.py"}
+    assert missing_imports(new.packages) == set()
 
     (tmp_path / "test_application.py").write_text(APPLICATION_TEST)
     output = new.shell("python3 -m pytest -q test_application.py", ANCHOR_BINARY=str(pyz.resolve()))
     assert "1 passed" in output
+
+
+def missing_imports(packages: Path) -> set[str]:
+    """Return what the installed modules import, even lazily or for types, and cannot find."""
+    missing = set()
+    for path in (packages / "anchor").rglob("*.py"):
+        missing |= {*imports(path)} - sys.stdlib_module_names - {"anchor", "pytest"}
+        for module, first in re.findall(
+            r"^ *from (anchor\S*) import (\w*)", path.read_text(), re.MULTILINE
+        ):
+            name = f"{module}.{first}" if module in {"anchor", "anchor.security"} else module
+            target = packages / name.replace(".", "/")
+            if not (target.is_dir() or target.with_suffix(".py").exists()):
+                missing.add(name)
+    return missing
 
 
 def test_the_source_distribution_of_the_client_gives_the_same_wheel(tmp_path):
