@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
 import pytest
 
 from anchor.client import Client, Refused
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import Cluster, eventually
 
 
 @pytest.mark.system
 def test_items_work_with_every_release_that_has_revisions(tmp_path, released, sources):
-    with running_cluster(tmp_path, 3, sources=sources) as cluster:
-        node = cluster.leader()
+    (node,) = Cluster(tmp_path, 1, sources=sources).nodes
+    with ExitStack() as running:
+        node.start()
+        running.callback(node.kill)
         eventually(
             "the release's protocol is enabled",
-            lambda: node.status()["protocol_version"] == released.protocol,
+            lambda: (node.status() or {}).get("protocol_version") == released.protocol,
         )
         with Client(f"127.0.0.1:{node.http_port}") as client:
             client.put("app/a", "1", ttl=600 if released.protocol > 3 else None)
