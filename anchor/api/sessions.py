@@ -74,7 +74,7 @@ class Sessions:
         token = cluster_digest(self._store.cluster_id) << _RANDOM_BITS | random_part
         result = self._apply(OpenSession(ttl_ms, token, self._limits.max_sessions))
         if result.status is Status.ABORTED:
-            detail = f"all of {self._limits.max_sessions} sessions hold keys (--max-sessions)"
+            detail = f"all sessions hold keys (--max-sessions is {self._limits.max_sessions})"
             raise Problem(503, "overloaded", f"{detail}; nothing was done", retryable=True)
         content = _describe_session(SessionId(result.number, token), result.ttl_ms)
         return json_response(content)._replace(status=201)

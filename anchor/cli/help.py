@@ -38,6 +38,12 @@ _SWITCH_HELP = {
     "--state": "permission to read status, events and metrics",
     "--compact": "permission to compact the history",
     "--admin": "all permissions",
+    "--json": "print JSON instead of a table",
+    "--show": "show the node's state without changing anything",
+    "--yes": "do not ask for confirmation",
+    "--skip-hash-check": "accept an etcd database that has no hash",
+    "--version": "print the version",
+    "--help": "print the help text",
 }
 
 WIDTH = 80
@@ -45,7 +51,7 @@ _LEFT_COLUMN_WIDTH = 28
 
 _EXIT_CODES = """\
 Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 txn conditions not
-met, 5 no leader, 6 lock held by another client, 7 unreachable."""
+met or edit conflict, 5 no leader, 6 lock held by another client, 7 unreachable."""
 
 _OVERVIEW = """\
 anchor: a small, strongly consistent key-value store on Raft, in one file.
@@ -130,10 +136,15 @@ def subcommand_help(name: str, program: str) -> str:
     lines += ["", "Options", _format_options(options)]
     lines += [_format_columns([(switch, _SWITCH_HELP[switch])]) for switch in subcommand.switches]
     if name in WITH_JSON:
-        lines.append(_format_columns([("--json", "print JSON instead of a table")]))
+        lines.append(_format_columns([("--json", _SWITCH_HELP["--json"])]))
     lines += ["", "Connection options can also be set as ANCHOR_ENDPOINTS, ANCHOR_CA and so on."]
     lines.append(_EXIT_CODES)
     return "\n".join(lines)
+
+
+def switch_help(switch: str) -> str:
+    """Return the description of a flag that takes no value."""
+    return _SWITCH_HELP[switch]
 
 
 def dashboard_help(program: str) -> str:
@@ -233,9 +244,20 @@ _UNINSTALL_HELP = """\
 sudo {program} uninstall
   stop the service and remove what install created, except for the data"""
 
+_COMPLETION_HELP = """\
+{program} completion bash|zsh|fish
+  print a script that completes subcommands, flags and their values
+
+Add the line for your shell to its start-up file:
+  ~/.bashrc                    eval "$({program} completion bash)"
+  ~/.zshrc, after compinit     eval "$({program} completion zsh)"
+  ~/.config/fish/config.fish   {program} completion fish | source"""
+
 
 def offline_help(name: str, program: str) -> str:
     """Return the ``--help`` text of one of the ``OFFLINE_SUBCOMMANDS``."""
+    if name == "completion":
+        return _COMPLETION_HELP.format(program=program)
     if name == "install":
         return _INSTALL_HELP.format(program=program)
     if name == "uninstall":
@@ -248,9 +270,9 @@ def offline_help(name: str, program: str) -> str:
         return _SNAPSHOT_HELP.format(program=program, options=options, exit_codes=_EXIT_CODES)
     directory = _format_columns([("--dir PATH", "data directory of the stopped node")])
     switches = [
-        ("--show", "show the node's state without changing anything"),
+        ("--show", _SWITCH_HELP["--show"]),
         ("--json", "with --show: print JSON"),
-        ("--yes", "do not ask for confirmation"),
+        ("--yes", _SWITCH_HELP["--yes"]),
     ]
     options = f"{directory}\n{_format_options(RECOVER_OPTIONS)}\n{_format_columns(switches)}"
     return _RECOVER_HELP.format(program=program, options=options, exit_codes=_EXIT_CODES)

@@ -10,6 +10,7 @@ handles.
 
 from __future__ import annotations
 
+import errno
 import os
 import shlex
 import signal
@@ -28,6 +29,7 @@ from anchor.cli.output import ERROR, OK
 from anchor.cli.preflight import StartError
 from anchor.cli.process.children import Child, Printer, describe_exit
 from anchor.cli.process.event_queue import EventQueue
+from anchor.cli.stdout import OutputError
 from anchor.client import Client, ClientError
 from anchor.client.core.members import peers_in
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
@@ -145,7 +147,7 @@ class _SlowStart:
 
 @dataclass(frozen=True, slots=True)
 class _OutputBroken:
-    """Standard output was closed by its reader."""
+    """Standard output was closed by its reader, or a write to it failed."""
 
 
 @dataclass(slots=True)
@@ -167,7 +169,8 @@ class Supervisor:
 
     def run(self) -> int:
         """Start, supervise and stop the nodes; return the exit code."""
-        self._color = sys.stdout.isatty() and color_enabled(os.environ)
+        is_terminal = sys.stdout.isatty()
+        self._color = is_terminal and color_enabled(os.environ)
         self._printer = Printer(sys.stdout.buffer, lambda: self._events.put(_OutputBroken()))
         for number in _STOP_SIGNALS:
             if number == signal.SIGHUP and signal.getsignal(number) == signal.SIG_IGN:
@@ -187,6 +190,10 @@ class Supervisor:
             for child in self._children:
                 child.finish_output(1.0)
             self._printer.finish(2.0)
+        error = self._printer.error
+        # A reader that has left, or a terminal that has hung up, is a request to stop.
+        if error is not None and error.errno != errno.EPIPE and not is_terminal:
+            raise OutputError("standard output", error)
         return ERROR if self._failed else OK
 
     def _start(self) -> None:

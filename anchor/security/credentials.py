@@ -25,6 +25,7 @@ from anchor.security.x509.validation import (
     reject,
     validate,
 )
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -96,7 +97,8 @@ class Credentials:
         except BadCredentials as error:
             _log.warning("the new certificate was rejected, so the old one stays in use: %s", error)
         else:
-            _log.info("loaded a new certificate, valid for %.0f days", self.days_left)
+            days = counted(round(self.days_left), "day")
+            _log.info("loaded a new certificate, valid for %s", days)
 
     def _signature(self) -> tuple[tuple[int, ...], ...]:
         return tuple(map(_identity, self._files.paths))

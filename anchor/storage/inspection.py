@@ -19,6 +19,7 @@ from anchor.storage.log.stable import DIRECTORY_FORMAT, Identity
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.record_file import check_checksums
 from anchor.storage.rocksdb_files.write_ahead_log import check_write_ahead_logs
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -50,7 +51,8 @@ def inspect_raft_database(
             if actual < expected:
                 raise CorruptionError(
                     path,
-                    f"has {actual} of at least {expected} writes that were synced to its "
+                    f"has {actual} of at least "
+                    f"{counted(expected, 'write that was', 'writes that were')} synced to its "
                     f"{family!r} family: acknowledged data was lost",
                 )
     return identity

@@ -38,6 +38,7 @@ from anchor.storage.rocksdb_files.unwritten import Tail, find_tails
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync_file
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -72,8 +73,9 @@ def discard_torn_tails(
         os.truncate(tail.path, tail.offset)
         sync_file(tail.path)
     return [
-        f"{tail.path}: discarded {tail.size_bytes} bytes from byte {tail.offset} on: a crash or a "
-        f"power cut interrupted writes that were not synced; the log ends at {log.last_index()}"
+        f"{tail.path}: discarded {counted(tail.size_bytes, 'byte')} from byte {tail.offset} on: "
+        "a crash or a power cut interrupted writes that were not synced; "
+        f"the log ends at {log.last_index()}"
         for tail in tails
     ]
 

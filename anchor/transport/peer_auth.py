@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.security.names import covers_node
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
+from anchor.system.plurals import counted
 from anchor.transport import codec
 from anchor.transport.rpc import Status
 
@@ -233,7 +234,7 @@ class RejectionLog:
         if now - last < _LOG_INTERVAL_SECONDS:
             self._last[key] = (last, suppressed + 1)
             return
-        suffix = f" ({suppressed} similar messages suppressed)" if suppressed else ""
+        suffix = f" ({counted(suppressed, 'similar message')} suppressed)" if suppressed else ""
         self._warn(f"{line}{suffix}")
         self._last[key] = (now, 0)
         if len(self._last) > _MAX_TRACKED_CALLERS:

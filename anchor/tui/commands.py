@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client, CommitUnknown
+from anchor.system.plurals import counted
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.confirm import ConfirmDialog
 from anchor.tui.widgets.text import format_count
@@ -185,10 +186,11 @@ def removal_consequences(cluster: Cluster, member_id: str) -> list[Text]:
     voters = cluster.voters - 1
     up = cluster.voters_up - member.is_up
     needed = voters // 2 + 1
-    now = f"Now:   {cluster.voters_up} of {cluster.voters} voters up, {cluster.quorum} needed"
+    voters_now = counted(cluster.voters, "voter")
+    now = f"Now:   {cluster.voters_up} of {voters_now} up, {cluster.quorum} needed"
     if voters == 0:
         return [(now, Style.PLAIN), ("It is the last voter: no cluster is left", Style.BAD)]
-    after = f"After: {up} of {voters} voters up, {needed} needed, "
+    after = f"After: {up} of {counted(voters, 'voter')} up, {needed} needed, "
     if up < needed:
         return [(now, Style.PLAIN), (f"{after}and no leader: nothing can be written", Style.BAD)]
     fault_tolerance = up - needed

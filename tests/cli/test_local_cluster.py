@@ -333,6 +333,18 @@ def test_closed_output_pipe_stops_the_cluster(tmp_path: Path) -> None:
         wait_until_gone(pids)
 
 
+def test_a_full_disk_stops_the_cluster_with_an_error(tmp_path: Path) -> None:
+    with Path("/dev/full").open("wb") as full:
+        result = subprocess.run(
+            [*SUPERVISE, "--cluster=2", f"--port={(port := consecutive_ports(4))}",
+             f"--http-port={port + 2}", f"--dir={tmp_path}"],
+            stdout=full, stderr=subprocess.PIPE, cwd=ROOT, env=environment(FAKE_IDS="node1 node2"),
+            timeout=SECONDS, check=False,
+        )  # fmt: skip
+    assert result.returncode == 1
+    assert result.stderr == b"anchor: cannot write to standard output: No space left on device\n"
+
+
 # --------------------------------------------------------------------- preflight
 
 

@@ -322,12 +322,12 @@ def test_gap_in_the_log_is_rejected(path: Path, index: int, expected: str) -> No
     ("key", "record", "expected"),
     [
         (b"hard_state", b"\x01" + bytes(9), "the last entry is of term 1, the current term is 0"),
-        (b"hard_state", b"\x01", "a record of 1 bytes, not 10"),
+        (b"hard_state", b"\x01", "a record of 1 byte, not 10"),
         (b"hard_state", b"\x02" + bytes(9), "a record of format 2"),
         (b"hard_state", b"\x01" + bytes(9) + b"node2", "a candidate id without a vote"),
         (b"compacted", b"\x01" + bytes(7) + b"\x03" + bytes(8), "with no snapshot before it"),
         (b"compacted", b"\x01" + bytes(7) + b"\x09" + bytes(8), "ends at 5, but starts at 10"),
-        (b"generation", b"\x01", "a record of 1 bytes"),
+        (b"generation", b"\x01", "a record of 1 byte"),
         (b"configuration/" + (9).to_bytes(8), b"", "configuration entry 9 is missing"),
     ],
 )

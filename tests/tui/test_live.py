@@ -68,7 +68,7 @@ def test_locks_are_shown_as_they_change_hands(tmp_path: Path) -> None:
             holder.acquire()
             waiter = client.lock("nightly", value="bob")
             waiting = others.submit(waiter.acquire)
-            shows(live, "1 of 1 voters up")
+            shows(live, "1 of 1 voter up")
             live.dashboard.press("f6")
             shows(live, "held by  ann", "waits    bob")
             holder.release()

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.node.monitoring.metrics import family
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -54,15 +55,16 @@ class CertificateMonitor:
             return
         self._warned_at = now
         expiring = self._credentials.current.first_to_expire
+        left = counted(round(days), "day")
         if expiring.is_ca:
-            expires = "has expired" if days <= 0 else f"expires in {days:.0f} days"
+            expires = "has expired" if days <= 0 else f"expires in {left}"
             warning = (
                 f"the CA certificate ({expiring.subject}) in {expiring.file} {expires}, and this "
                 "node's certificate depends on it; replace the CA (anchor.pyz help certificates)"
             )
             self._events.emit("node", warning, logging.WARNING)
             return
-        expiry = "has expired, so it is rejected" if days <= 0 else f"expires in {days:.0f} days"
+        expiry = "has expired, so it is rejected" if days <= 0 else f"expires in {left}"
         hint = (
             f"renew it (anchor.pyz secure renew DIR) or have your CA do so, and copy it to "
             f"{expiring.file}; no restart needed"

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from anchor.api.http.responses import Problem, bad_request
 from anchor.system.json_limits import JsonLimitError, check_json_limits
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -50,7 +51,7 @@ def complete_body(body: bytes, declared_bytes: int) -> bytes:
 def check_length(read_bytes: int, declared_bytes: int | None) -> None:
     """Raise Problem if a body has a declared length and ended before it."""
     if declared_bytes is not None and read_bytes != declared_bytes:
-        raise bad_request(f"the body ended after {read_bytes} of {declared_bytes} bytes")
+        raise bad_request(f"the body ended after {read_bytes} of {counted(declared_bytes, 'byte')}")
 
 
 def parse_object(body: bytes, fields: Mapping[str, type]) -> dict[str, object]:

@@ -34,6 +34,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.requests.blocking import wait_for
 from anchor.node.requests.request import Read, Write
 from anchor.replica.errors import NodeError, Unauthenticated
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -288,4 +289,5 @@ def to_problem(error: Exception) -> Problem:
 
 def value_too_large(max_value_bytes: int) -> Problem:
     """Return the error for a value over the size limit."""
-    return Problem(413, "value_too_large", f"a value may have at most {max_value_bytes} bytes")
+    limit = counted(max_value_bytes, "byte")
+    return Problem(413, "value_too_large", f"a value may have at most {limit}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from anchor.api.http.responses import Problem
+from anchor.system.plurals import counted
 
 
 class WatchLimit:
@@ -16,7 +17,7 @@ class WatchLimit:
     def check(self) -> None:
         """Raise Problem if no slot is free."""
         if self.taken + 2 * self.http2_requests >= self.limit:
-            detail = f"this node already serves {self.taken} watches"
+            detail = f"this node already serves {counted(self.taken, 'watch', 'watches')}"
             raise Problem(503, "overloaded", detail, retryable=True)
 
     def __enter__(self) -> None:

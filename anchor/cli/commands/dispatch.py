@@ -24,6 +24,7 @@ HANDLERS = {
     "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.run", "elect": "lock.run",
     "import": "import_export.transfer", "export": "import_export.transfer",
     "cron": "cron.run",
+    "edit": "edit.edit",
     "status": "status.status", "ready": "status.ready",
     "members": "members.members", "member add": "members.add", "member remove": "members.remove",
     "member promote": "members.promote",
@@ -34,6 +35,7 @@ HANDLERS = {
     "user grant": "users.change_permissions", "user revoke": "users.change_permissions",
 }  # fmt: skip
 _WRITTEN_BY = {"put": "the key", "del": "the key", "txn": "the keys", "import": "those keys"}
+_WRITTEN_BY["edit"] = "the key"
 
 
 def load_handler(subcommand: str) -> Callable[[Client, RunSubcommand], int]:

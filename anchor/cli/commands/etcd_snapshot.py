@@ -18,6 +18,7 @@ from anchor.raft import Configuration, Member
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage.backup.file_format import BackupHeader
 from anchor.storage.backup.restore import check_empty, restore_state
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -99,8 +100,9 @@ def restore(stream: BinaryIO, plan: RunSnapshot, settings: Settings, member: Ini
         f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
         f"cluster {member.cluster_id}, with all data as of etcd's revision {summary.revision}. "
         f"Start it where others reach it at {member.address}.\n"
-        f"Restored {writer.keys.count} keys, {summary.leases} leases, {len(accounts.users)} users "
-        f"and {len(accounts.roles)} roles. The revision jumps ahead, so watches and reads at "
+        f"Restored {counted(writer.keys.count, 'key')}, {counted(summary.leases, 'lease')}, "
+        f"{counted(len(accounts.users), 'user')} and {counted(len(accounts.roles), 'role')}. "
+        "The revision jumps ahead, so watches and reads at "
         "etcd's revisions fail as compacted."
     )
     lines = [
@@ -149,7 +151,9 @@ def _header(initial: InitialMember, protocol_version: int) -> BackupHeader:
 
 def _warnings(summary: Summary, keys: state.KeyStatistics, settings: Settings) -> Iterator[str]:
     if keys.without_lease:
-        yield f"{keys.without_lease} keys are permanent, because the snapshot lacks their leases"
+        count = counted(keys.without_lease, "key is", "keys are")
+        leases = "its lease" if keys.without_lease == 1 else "their leases"
+        yield f"{count} permanent, because the snapshot lacks {leases}"
     if summary.is_auth_enabled:
         yield "etcd required authentication; anchor requires it only on nodes with --secure"
     if keys.max_value_bytes > settings.max_value_bytes:

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from anchor.cli.commands import etcd_snapshot
 from anchor.cli.commands.dispatch import connect
 from anchor.cli.config.value_types import printable
-from anchor.cli.errors import endpoints_hint, fail
-from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, describe_error, table
+from anchor.cli.errors import endpoints_hint, fail, print_note
+from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, USAGE, describe_error, table
 from anchor.cli.progress import Progress, format_size
 from anchor.cli.streams import file_size, is_standard_output, open_input, open_output
 from anchor.client import ClientError, NoLeader, Unreachable
@@ -29,6 +29,7 @@ from anchor.storage import StorageError
 from anchor.storage.backup.file_format import MAGIC
 from anchor.storage.backup.reader import BackupReader
 from anchor.storage.backup.restore import InitialMember, restore
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -42,6 +43,12 @@ if TYPE_CHECKING:
 
 def run(plan: RunSnapshot) -> int:
     """Run the subcommand and return the exit code."""
+    if plan.source is not None and is_standard_output(str(plan.file)) and sys.stdout.isatty():
+        return fail("snapshot save", "a backup is binary; name a file or redirect it", USAGE)
+    return _run(plan)
+
+
+def _run(plan: RunSnapshot) -> int:
     os.umask(0o077)  # a backup is as sensitive as a data directory
     subject = f"snapshot {plan.action}"
     try:
@@ -78,12 +85,11 @@ def _save(file: Path, connection: RunSubcommand) -> None:
         backup = _receive(download, output)
     header = backup.header
     # Keep the summary out of a backup that is written to standard output.
-    summary_stream = sys.stderr if is_standard_output(str(file)) else sys.stdout
-    print(
+    report = print_note if is_standard_output(str(file)) else print
+    report(
         f"{printable(str(file))}: all data as of entry {header.last_included_index} of cluster "
-        f"{header.cluster_id}, {backup.record_count} records, {format_size(backup.bytes_read)}",
-        file=summary_stream,
-        flush=True,
+        f"{header.cluster_id}, {counted(backup.record_count, 'record')}, "
+        f"{format_size(backup.bytes_read)}"
     )
 
 

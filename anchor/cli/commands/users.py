@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import shlex
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from anchor.cli.errors import fail
-from anchor.cli.output import OK, USAGE, print_ok, table, write
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import fail, print_error
+from anchor.cli.output import ERROR, OK, USAGE, print_ok, table, write
+from anchor.cli.stdout import OutputError
+from anchor.client import Refused
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -15,12 +19,19 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
+_ACTIONS = ("read", "write")
+
 
 def new_token(client: Client, plan: RunSubcommand) -> int:
     """Create a token and print only the token, so that scripts can capture it."""
     (name,) = plan.operands
     response = client.administer("POST", f"{_user_path(name)}/tokens", plan.grants)
-    write(f"{response['token']}\n".encode())
+    try:
+        write(f"{response['token']}\n".encode())
+    except OutputError as error:
+        reason = f"{error}; revoke the lost token with 'token revoke {response['id']}'"
+        return fail(f"token new {name}", reason, ERROR)
+    _warn_about_wildcards(plan.grants or {})
     return OK
 
 
@@ -74,17 +85,68 @@ def change_permissions(client: Client, plan: RunSubcommand) -> int:
     if not plan.grants:
         reason = "specify the permissions, such as --read app/"
         return fail(f"user {operation} {plan.operands[0]}", reason, USAGE)
-    client.administer("POST", _user_path(plan.operands[0]), {operation: plan.grants})
+    path = _user_path(plan.operands[0])
+    if operation == "revoke":
+        _revoke(client, path, plan.grants)
+    else:
+        client.administer("POST", path, {"grant": plan.grants})
+        _warn_about_wildcards(plan.grants)
     return print_ok()
 
 
+def _warn_about_wildcards(grants: Mapping[str, Any]) -> None:
+    """Warn about each ``*``, which ``user list`` prints after a prefix but which matches itself."""
+    for action in _ACTIONS:
+        for grant in grants.get(action, ()):
+            flag = f"--{action}-key" if "key" in grant else f"--{action}"
+            text = grant.get("key") or grant.get("prefix", "")
+            if "*" in text:
+                prefix = shlex.quote(text.partition("*")[0])
+                print_error(
+                    f"warning: {flag} {shlex.quote(text)}: '*' is no wildcard and matches only "
+                    f"itself; for all keys that start with {prefix}, use --{action} {prefix}"
+                )
+
+
+def _revoke(client: Client, path: str, grants: Mapping[str, Any]) -> None:
+    """Revoke permissions, each spelled as it was granted or else as ``user list`` prints it."""
+    try:
+        user = client.administer("GET", path)
+    except Refused as error:
+        if error.status != 404:
+            raise
+        user = {}
+    revoked, warnings = dict(grants), []
+    for action in grants.keys() & _ACTIONS:
+        held = user.get(action, [])
+        by_text = {printable(_describe(grant)): grant for grant in held}
+        whole = ",".join(grant["prefix"] for grant in grants[action] if "prefix" in grant)
+        requested = grants[action]
+        if "," in whole and whole in by_text:  # one grant, which the flag's parser has split
+            requested = [{"prefix": whole}, *(grant for grant in requested if "key" in grant)]
+        revoked[action] = [
+            grant if grant in held else by_text.get(grant.get("prefix", ""), grant)
+            for grant in requested
+        ]
+        warnings += [
+            f"warning: revoked the prefix with a literal '*', but the user may still {action} "
+            f"{text}; run the command again to revoke that too"
+            for text, grant in by_text.items()
+            if {"prefix": text} in revoked[action] and grant not in revoked[action]
+        ]
+    client.administer("POST", path, {"revoke": revoked})
+    for warning in warnings:
+        print_error(warning)
+
+
+def _describe(grant: Mapping[str, str]) -> str:
+    return f"the key {grant['key']}" if "key" in grant else f"{grant['prefix']}*"
+
+
 def _permissions(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    for action in ("read", "write"):
-        for granted in user[action]:
-            if "key" in granted:
-                yield action, f"the key {granted['key']}"
-            else:
-                yield action, f"{granted['prefix']}*"
+    for action in _ACTIONS:
+        for grant in user[action]:
+            yield action, _describe(grant)
     if user["state"]:
         yield "see", "the state"
     if user.get("compact"):  # older nodes omit it

@@ -68,9 +68,7 @@ def read_flags(
     table = {option.flag: option for option in options}
     classified = _classify_arguments(arguments, table, frozenset(switches))
     problems += [
-        f"{name}: {misplaced[name]}"
-        if name in misplaced
-        else f"{printable(name, 60)}: unknown flag{did_you_mean(name, classified.known)}"
+        f"{printable(name, 60)}: {misplaced.get(name) or _flag_error(name, classified.known)}"
         for name in classified.unknown
     ]
     values: dict[str, OptionValue] = {}
@@ -86,6 +84,10 @@ def read_flags(
         _parse_into(values, option, text, f"{flag} {_quoted(text)}", problems)
     unknown = tuple(name for name in classified.unknown if name not in misplaced)
     return Flags(values, frozenset(classified.switches), tuple(classified.positionals), unknown)
+
+
+def _flag_error(name: str, known: Sequence[str]) -> str:
+    return "takes no value" if name in known else f"unknown flag{did_you_mean(name, known)}"
 
 
 @dataclass(slots=True)
@@ -282,4 +284,4 @@ def did_you_mean(word: str, known: Sequence[str]) -> str:
     import difflib  # noqa: PLC0415 - only needed on errors
 
     matches = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
-    return f"; did you mean {matches[0]}?" if matches else ""
+    return f"; did you mean {matches[0]}?" if matches and word not in known else ""

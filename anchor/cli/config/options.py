@@ -289,6 +289,13 @@ RECOVER_OPTIONS: tuple[Option, ...] = (
 )  # fmt: skip
 RECOVER_SWITCHES = ("--show", "--yes")
 
+# For ``snapshot info`` and ``snapshot restore``, as in etcdutl.
+SKIP_HASH_SWITCH = "--skip-hash-check"
+
+# ``snapshot restore`` rejects these as flags. It ignores them in the environment and the
+# configuration file, where they are meant for the node's later starts.
+JOIN_OPTIONS = ("peers", "bootstrap-expect", "learner", "replace", "replace-lost")
+
 # For ``secure``, as flags only.
 SECURE_OPTIONS: tuple[Option, ...] = (
     Option("node", "ID=HOST,...", value_types.nodes_and_hosts, _SECURITY,

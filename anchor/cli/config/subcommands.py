@@ -35,7 +35,8 @@ class Subcommand:
 SUBCOMMANDS = {
     "get": Subcommand(
         "get KEY", (1, 1), "print a key's value, or those of a prefix",
-        "Writes the value to standard output unchanged; on a terminal a newline is added. "
+        "Writes the value to standard output unchanged; on a terminal, control characters are "
+        "escaped and a newline is added. "
         "--prefix prints all keys with the prefix and their values, at one revision and one per "
         "line: as text on a terminal, otherwise as JSON in the format of export.",
         ("--prefix",), (REVISION_OPTION,),
@@ -44,6 +45,13 @@ SUBCOMMANDS = {
         "put KEY [VALUE]", (1, 2), "set a key's value",
         "Without VALUE, or with '-', the value is read from standard input.",
         options=(TTL_OPTION,),
+    ),
+    "edit": Subcommand(
+        "edit KEY", (1, 1), "edit a key's value in $VISUAL or $EDITOR",
+        "Creates the key if it does not exist, and keeps its TTL or lease. If another client "
+        "changes the value meanwhile, nothing is saved and the exit code is 4. Text that cannot be "
+        "saved is kept in a file, which the error names. Unless the value ended with a newline, "
+        "one final newline is removed, because most editors add it.",
     ),
     "del": Subcommand(
         "del KEY", (1, 1), "delete a key, or all keys with a prefix",
@@ -176,8 +184,8 @@ SUBCOMMANDS = {
     ),
     "user revoke": Subcommand(
         "user revoke NAME", (1, 1), "revoke permissions from a user",
-        "Specify each permission exactly as it was granted (see 'user show'). Watches that depend "
-        "on it are canceled immediately.",
+        "Specify each permission as it was granted, or as 'user show' prints it. Watches that "
+        "depend on it are canceled immediately.",
         ("--state", "--compact", "--admin"), GRANT_OPTIONS,
     ),
     "user remove": Subcommand(
@@ -199,7 +207,9 @@ OFFLINE_SUBCOMMANDS = {
     "secure": Subcommand("secure new|add|renew|admin", (2, 2), "manage TLS certificates"),
     "install": Subcommand("install --id NAME", (0, 0), "install a node as a systemd service"),
     "uninstall": Subcommand("uninstall", (0, 0), "remove the service and keep its data"),
+    "completion": Subcommand("completion bash|zsh|fish", (1, 1), "print a shell completion script"),
 }  # fmt: skip
+SHELLS = ("bash", "zsh", "fish")
 
 WITH_JSON = {"status", "members", "leader"}
 WITH_CONSISTENCY = {"get", "ls", "export"}

@@ -327,12 +327,19 @@ def revision(text: str) -> int:
     return int(text)
 
 
-def one_of(*choices: str) -> Callable[[str], str]:
-    """Return a case-insensitive parser that accepts only the given choices."""
+class OneOf:
+    """A case-insensitive parser that accepts only the given choices."""
 
-    def parse(text: str) -> str:
-        if text.lower() not in choices:
-            raise ValueError(f"must be one of {', '.join(choices)}")
+    def __init__(self, choices: tuple[str, ...]) -> None:
+        self.choices = choices
+
+    def __call__(self, text: str) -> str:
+        """Return the choice in lower case."""
+        if text.lower() not in self.choices:
+            raise ValueError(f"must be one of {', '.join(self.choices)}")
         return text.lower()
 
-    return parse
+
+def one_of(*choices: str) -> OneOf:
+    """Return a parser of these choices, which shell completion also offers."""
+    return OneOf(choices)

@@ -130,7 +130,7 @@ def _export_errors(operands: Sequence[str]) -> list[str]:
 
 def _operand_errors(subcommand: str, operands: Sequence[str], *, as_prefix: bool) -> list[str]:
     """Return errors for operands that every node would reject."""
-    if subcommand in {"get", "put", "del", "watch"}:
+    if subcommand in {"get", "put", "edit", "del", "watch"}:
         if operands[:1] == ("",) and as_prefix:
             return ["del: an empty prefix would delete all keys"] if subcommand == "del" else []
         if operands[:1] == ("",):

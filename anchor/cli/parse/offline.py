@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import Flags, read_environment, read_flags, unknown_variables
 from anchor.cli.config.options import (
+    JOIN_OPTIONS,
     NODE_CONFIG_OPTION,
     NODE_OPTIONS,
     RECOVER_OPTIONS,
     RECOVER_SWITCHES,
+    SKIP_HASH_SWITCH,
     SUBCOMMAND_OPTIONS,
 )
 from anchor.cli.config.value_types import printable
@@ -32,11 +34,7 @@ if TYPE_CHECKING:
     from anchor.cli.config.options import Option
 
 _DIRECTORY = tuple(option for option in NODE_OPTIONS if option.name == "dir")
-_SKIP_HASH = "--skip-hash-check"  # as in etcdutl
 _ACTIONS = ("save", "info", "restore")
-# ``snapshot restore`` rejects these as flags. It ignores them in the environment and the
-# configuration file, where they are meant for the node's later starts.
-_JOIN_OPTIONS = ("peers", "bootstrap-expect", "learner", "replace", "replace-lost")
 
 
 def parse(
@@ -96,7 +94,7 @@ def _snapshot(
     arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
     all_options = (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS)
-    flags = read_flags(arguments, all_options, (*GLOBAL_SWITCHES, "--json", _SKIP_HASH), [])
+    flags = read_flags(arguments, all_options, (*GLOBAL_SWITCHES, "--json", SKIP_HASH_SWITCH), [])
     if flags.switches & {"--help", "-h"}:
         return _HELP
     action, *operands = flags.positionals[1:] or ("",)
@@ -133,13 +131,13 @@ def _save(
 def _info(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read_flags(arguments, (), ("--json", _SKIP_HASH), problems, "snapshot info")
+    flags = _read_flags(arguments, (), ("--json", SKIP_HASH_SWITCH), problems, "snapshot info")
     as_json = "--json" in flags.switches
     return RunSnapshot(
         "info",
         file,
         as_json=as_json,
-        skip_hash_check=_SKIP_HASH in flags.switches,
+        skip_hash_check=SKIP_HASH_SWITCH in flags.switches,
         warnings=tuple(unknown_variables(environ)),
     )
 
@@ -147,24 +145,24 @@ def _info(
 def _restore(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read_flags(arguments, NODE_OPTIONS, (_SKIP_HASH,), problems, "snapshot restore")
+    flags = _read_flags(arguments, NODE_OPTIONS, (SKIP_HASH_SWITCH,), problems, "snapshot restore")
     if "cluster" in flags.options:
         problems.append("--cluster: restore the backup to one node, then join the others to it")
     problems += [
         f"--{name}: a restore creates a new single-node cluster; remove this flag"
-        for name in _JOIN_OPTIONS
+        for name in JOIN_OPTIONS
         if name in flags.options
     ]
-    decided = {*flags.options, *_JOIN_OPTIONS, "cluster"}
+    decided = {*flags.options, *JOIN_OPTIONS, "cluster"}
     sources = merge_sources(flags, environ, NODE_OPTIONS, problems, decided)
-    for name in _JOIN_OPTIONS:
+    for name in JOIN_OPTIONS:
         sources.given.pop(name, None)
     node = plan_node(sources, (*unknown_variables(environ), *sources.warnings()))
     return RunSnapshot(
         "restore",
         file,
         settings=node.settings,
-        skip_hash_check=_SKIP_HASH in flags.switches,
+        skip_hash_check=SKIP_HASH_SWITCH in flags.switches,
         warnings=node.warnings,
     )
 
@@ -181,6 +179,6 @@ def _read_flags(
         for option in (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS)
         if option not in options
     }
-    for switch in {"--json", _SKIP_HASH} - set(switches):
+    for switch in {"--json", SKIP_HASH_SWITCH} - set(switches):
         misplaced[switch] = f"does not apply to {subcommand}"
     return read_flags(arguments, options, (*GLOBAL_SWITCHES, *switches), problems, misplaced)

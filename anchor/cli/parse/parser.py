@@ -6,6 +6,7 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
+from anchor.cli.config.aliases import COMMAND_ALIASES
 from anchor.cli.config.loader import did_you_mean, read_flags, unknown_variables
 from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
@@ -15,10 +16,10 @@ from anchor.cli.config.options import (
     SECURE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
-from anchor.cli.config.subcommands import OFFLINE_SUBCOMMANDS, SUBCOMMANDS
+from anchor.cli.config.subcommands import OFFLINE_SUBCOMMANDS, SHELLS, SUBCOMMANDS
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import overview, usage_hint
-from anchor.cli.parse import client_commands, dashboard, offline, secure, service
+from anchor.cli.help import offline_help, overview, usage_hint
+from anchor.cli.parse import aliases, client_commands, dashboard, offline, secure, service
 from anchor.cli.parse.actions import Show, UsageErrors
 from anchor.cli.parse.node import CLUSTER_CONFLICTS, plan_cluster, plan_node
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, merge_sources
@@ -32,7 +33,10 @@ if TYPE_CHECKING:
 
 def parse_command_line(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
     """Return the plan for ``arguments``, which exclude the program name ``program``."""
-    plan = _parse(arguments, environ, program)
+    try:
+        plan = _parse(aliases.translate(arguments), environ, program)
+    except aliases.SpellingError as error:
+        plan = UsageErrors((str(error),), usage_hint(program, first_time=False))
     if isinstance(plan, UsageErrors):  # the errors may quote user input
         return UsageErrors(tuple(map(printable, plan.lines)), plan.hint, plan.warnings)
     return plan
@@ -51,7 +55,7 @@ def _parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) -
         return Show(f"anchor {VERSION}")
     problems += [  # the words after the first are probably its operands
         f"{printable(word, 60)}: unknown subcommand{_suggestion(word)}"
-        for word in flags.positionals[:1]
+        for word in (_positionals(arguments) or flags.positionals)[:1]
     ]
     decided = {*flags.options, *(CLUSTER_CONFLICTS if "cluster" in flags.options else ())}
     sources = merge_sources(flags, environ, options, problems, decided)
@@ -69,6 +73,8 @@ def _parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) -
 def _parse_subcommand(
     subcommand: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
 ) -> Plan:
+    if subcommand == "completion":
+        return _parse_completion(arguments, program)
     if subcommand == "secure":
         return secure.parse(arguments, environ, program)
     if subcommand in {"install", "uninstall"}:
@@ -78,6 +84,22 @@ def _parse_subcommand(
     if subcommand == "dashboard":
         return dashboard.parse(arguments, environ, program)
     return client_commands.parse(subcommand, arguments, environ, program)
+
+
+def _parse_completion(arguments: Sequence[str], program: str) -> Plan:
+    from anchor.cli import completion  # noqa: PLC0415 - rarely needed
+
+    problems: list[str] = []
+    flags = read_flags(arguments, (), GLOBAL_SWITCHES, problems)
+    if flags.switches & {"--help", "-h"}:
+        return Show(offline_help("completion", program))
+    shell = " ".join(flags.positionals[1:])
+    if shell not in SHELLS:
+        problem = f"unknown shell {printable(shell, 60)}" if shell else "missing shell"
+        problems.append(f"completion: {problem}; use bash, zsh or fish")
+    if problems:
+        return UsageErrors(tuple(problems), f"Try: {program} completion --help")
+    return Show(completion.script(shell, program))
 
 
 def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
@@ -99,6 +121,16 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
 
 def _find_subcommand(arguments: Sequence[str]) -> str | None:
     """Return the subcommand named by the first one or two positional arguments, if any."""
+    words = _positionals(arguments)
+    for count in (2, 1):
+        subcommand = " ".join(words[:count])
+        if subcommand in {*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS}:
+            return subcommand
+    return None
+
+
+def _positionals(arguments: Sequence[str]) -> tuple[str, ...]:
+    """Return the positional arguments, whichever subcommand the flags belong to."""
     options = (
         *NODE_OPTIONS, *DASHBOARD_OPTIONS, *SUBCOMMAND_OPTIONS, *RECOVER_OPTIONS,
         *SECURE_OPTIONS,
@@ -106,12 +138,7 @@ def _find_subcommand(arguments: Sequence[str]) -> str | None:
     )  # fmt: skip
     switches = [*GLOBAL_SWITCHES, "--json", *RECOVER_SWITCHES]
     switches += [switch for subcommand in SUBCOMMANDS.values() for switch in subcommand.switches]
-    words = read_flags(arguments, options, switches, [])
-    for count in (2, 1):
-        subcommand = " ".join(words.positionals[:count])
-        if subcommand in {*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS}:
-            return subcommand
-    return None
+    return read_flags(arguments, options, switches, []).positionals
 
 
 _SUBCOMMAND_FLAGS = {
@@ -124,10 +151,10 @@ _SUBCOMMAND_FLAGS = {
 
 
 def _suggestion(word: str) -> str:
-
     if re.search(r":[0-9]+$", word):
         return "; separate addresses with commas"
     subcommands = [*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS]
-    if group := [subcommand for subcommand in subcommands if subcommand.startswith(f"{word} ")]:
-        return f"; use {', '.join(group[:-1])} or {group[-1]}" if group[1:] else ""
-    return did_you_mean(word, subcommands)
+    for names in (subcommands, COMMAND_ALIASES):
+        if group := [name for name in names if name.startswith(f"{word} ")]:
+            return f"; use {', '.join(group[:-1])} or {group[-1]}" if group[1:] else ""
+    return did_you_mean(word, [*subcommands, *COMMAND_ALIASES])

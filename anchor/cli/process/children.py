@@ -17,6 +17,8 @@ import sys
 import threading
 from typing import IO, TYPE_CHECKING
 
+from anchor.system.plurals import counted
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
@@ -138,6 +140,8 @@ class Printer:
         self._on_broken = on_broken
         self._queue: queue.Queue[bytes | None] = queue.Queue(MAX_BUFFERED_LINES)
         self._dropped = 0
+        self.error: OSError | None = None
+        """Why printing stopped."""
         self._thread = threading.Thread(target=self._run, daemon=True, name="printer")
 
     def start(self) -> None:
@@ -162,11 +166,13 @@ class Printer:
             if broken:
                 continue  # keep draining the queue until finish()
             if self._dropped:
-                line = b"... %d lines were dropped here\n" % self._dropped + line
+                dropped = counted(self._dropped, "line was", "lines were")
+                line = f"... {dropped} dropped here\n".encode() + line
                 self._dropped = 0
             try:
                 self._stream.write(line + b"\n")
                 self._stream.flush()
-            except (OSError, ValueError):
+            except (OSError, ValueError) as error:
                 broken = True
+                self.error = error if isinstance(error, OSError) else None
                 self._on_broken()

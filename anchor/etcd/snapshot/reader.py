@@ -15,6 +15,7 @@ from anchor.etcd.snapshot.errors import SnapshotError, corruption_error, quoted
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User
 from anchor.fsm import MAX_TTL_MS
 from anchor.settings import MAX_KEY_BYTES, MAX_VALUE_BYTES_LIMIT
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -168,7 +169,8 @@ class OversizedKeys:
         """Raise SnapshotError if a key is oversized after the last change."""
         if self._problems:
             first, *others = self._problems.values()
-            more = f" ({len(others)} more keys are too large)" if others else ""
+            count = counted(len(others), "more key is", "more keys are")
+            more = f" ({count} too large)" if others else ""
             raise SnapshotError(f"{first}; delete it in etcd and save again{more}")
 
 

@@ -62,6 +62,7 @@ import gevent
 from anchor.node.membership.probe import probe
 from anchor.raft import Configuration, Member
 from anchor.settings import join_address, split_address
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -146,7 +147,8 @@ class ExpectBootstrap:
     @property
     def reason(self) -> str:
         """Why there is no cluster yet, as of the last discovery round."""
-        return f"waiting for {self._expect} nodes to bootstrap a cluster: {self._obstacle}"
+        nodes = counted(self._expect, "node")
+        return f"waiting for {nodes} to bootstrap a cluster: {self._obstacle}"
 
     def discover(self) -> bool:
         """Run one discovery round; return True if a cluster exists now."""

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from anchor.node.membership.promotion import promotable, promote, promote_together
 from anchor.node.membership.views import role_of
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from anchor.node.bootstrap.join import Joiner
@@ -46,9 +47,9 @@ class BootstrapState:
                 return "this node waits for the new voters to confirm their promotion"
             return (
                 f"this node was restored from a backup and accepts writes once {self._expect} "
-                f"members vote; {1 + len(promotable(raft))} of them are up to date. Start the "
-                "others with empty data directories, or restart this node without "
-                "--bootstrap-expect"
+                f"members vote; {counted(1 + len(promotable(raft)), 'of them is', 'of them are')} "
+                "up to date. Start the others with empty data directories, or restart this node "
+                "without --bootstrap-expect"
             )
         configuration = raft.configuration
         if self._expect and len(configuration.voters) == 1 and raft.is_learner:

@@ -10,6 +10,7 @@ from anchor.node.membership.coordinator import call_leader
 from anchor.node.membership.probe import probe_members
 from anchor.raft import Role
 from anchor.replica.errors import LAST_VOTER, QUORUM_WOULD_BE_LOST, MembershipError
+from anchor.system.plurals import counted
 from anchor.transport import RemoveRequest
 
 if TYPE_CHECKING:
@@ -113,7 +114,9 @@ class MemberRemover:
     def _require_majority(alive: Collection[str], voters: Collection[str], context: str) -> None:
         if len(alive) <= len(voters) // 2:
             raise MembershipError(
-                f"{context} there are {len(voters)} voters, and only {len(alive)} of them are "
+                f"{context} there {'is' if len(voters) == 1 else 'are'} "
+                f"{counted(len(voters), 'voter')}, and only "
+                f"{counted(len(alive), 'of them is', 'of them are')} "
                 "reachable: the quorum would be lost",
                 QUORUM_WOULD_BE_LOST,
             )

@@ -8,6 +8,7 @@ from anchor.node.bootstrap.initial_voters import describe_join_state
 from anchor.node.membership.views import role_of
 from anchor.raft import FreeSpace
 from anchor.replica.errors import WrongCluster
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from anchor.node.monitoring.view import NodeView
@@ -87,7 +88,9 @@ def _check_caught_up(node: NodeView) -> Check:
     if not keeps_up and not node.stats.leader_commit_index:
         return Check("caught_up", False, "no leader has reported its commit index yet")
     newest = max(node.stats.leader_commit_index, applied)
-    reason = f"{applied} of {newest} committed entries are applied"
+    reason = (
+        f"{applied} of {counted(newest, 'committed entry is', 'committed entries are')} applied"
+    )
     return Check("caught_up", keeps_up, reason)
 
 

@@ -24,6 +24,8 @@ from typing import TYPE_CHECKING, Any
 import gevent
 from gevent.monkey import get_original
 
+from anchor.system.plurals import counted
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -140,7 +142,7 @@ class StallMonitor:
         if phase == "start":
             self._collection_began = self._cpu_clock()
         elif self._cpu_clock() - self._collection_began >= SAMPLE_SECONDS:
-            cause = f"a garbage collection that freed {info['collected']} objects"
+            cause = f"a garbage collection that freed {counted(info['collected'], 'object')}"
             self._collection = self._polled_at, cause
 
     def _on_stall(self, iteration: float, seconds: float) -> None:

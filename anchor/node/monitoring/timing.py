@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine
 from anchor.node.monitoring.histograms import Histogram
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -93,7 +94,7 @@ class SyncTimer:
         self._slow.clear()
         message = f"the disk is slow: syncing the log took {worst:.2f} s"
         if others:
-            message += f", and {others} more syncs were slow"
+            message += f", and {counted(others, 'more sync was', 'more syncs were')} slow"
         self._events.emit("disk", message, logging.WARNING, seconds=round(worst, 3))
 
 

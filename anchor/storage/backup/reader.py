@@ -23,6 +23,7 @@ from anchor.storage.backup.file_format import (
     BackupError,
     BackupHeader,
 )
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -136,7 +137,8 @@ class BackupReader:
         while remaining:
             chunk = self._read_some(remaining)
             if not chunk:
-                raise self._error(eof_message or f"is truncated after {self.bytes_read} bytes")
+                length = counted(self.bytes_read, "byte")
+                raise self._error(eof_message or f"is truncated after {length}")
             chunks.append(chunk)
             remaining -= len(chunk)
             self.bytes_read += len(chunk)

@@ -14,6 +14,7 @@ from anchor.storage.log.checks import check_append, check_drop, check_install, c
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
 from anchor.storage.log.sizes import LogSizes
 from anchor.system.failpoints import point
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -89,7 +90,7 @@ class RocksLog:
             (term,) = _TERM.unpack_from(encoded)
         except struct.error:
             raise CorruptionError(
-                self._database.path, f"entry {index} has {len(encoded)} bytes"
+                self._database.path, f"entry {index} has {counted(len(encoded), 'byte')}"
             ) from None
         return int(term)
 

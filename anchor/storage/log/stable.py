@@ -19,6 +19,7 @@ import struct
 from dataclasses import dataclass
 
 from anchor.raft import Configuration, HardState, SnapshotMetadata
+from anchor.system.plurals import counted
 
 # One format number covers the whole directory: these records, the state's, entries, manifests and
 # the sync mark. A directory starts with the first format, so that older releases can open it, and
@@ -160,7 +161,7 @@ def decode_generation(record: bytes) -> int:
 def _unpack(layout: struct.Struct, record: bytes) -> tuple[int, ...]:
     """Unpack a record's fields after checking its format byte. Raises ValueError."""
     if len(record) != layout.size:
-        raise ValueError(f"a record of {len(record)} bytes, not {layout.size}")
+        raise ValueError(f"a record of {counted(len(record), 'byte')}, not {layout.size}")
     record_format, *fields = layout.unpack(record)
     if record_format != RECORD_FORMAT:
         raise ValueError(

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from anchor.storage.errors import CorruptionError
 from anchor.storage.rocksdb_files.manifest import current_manifest, live_logs, read_manifest
 from anchor.storage.rocksdb_files.record_file import records
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -29,7 +30,7 @@ def check_write_ahead_logs(database: Path) -> None:
     for path in live_logs(database, parsed):
         for record in records(path):
             if len(record) < BATCH_HEADER.size:
-                raise CorruptionError(path, f"has a record of only {len(record)} bytes")
+                raise CorruptionError(path, f"has a record of only {counted(len(record), 'byte')}")
             first, count = BATCH_HEADER.unpack_from(record)
             if expected is None and in_tables is not None and first > in_tables + 1:
                 raise CorruptionError(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.system.plurals import counted
 from anchor.tui.model.cluster import Cluster, Health
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.charts import NUMERALS
@@ -58,7 +59,7 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
     since = model.leader_since
     duration = f" for {format_duration(model.now - since)}" if since is not None else ""
     up, voters, quorum = cluster.voters_up, cluster.voters, cluster.quorum
-    reason = f"{up} of {voters} voters up, {quorum} needed"
+    reason = f"{up} of {counted(voters, 'voter')} up, {quorum} needed"
     match cluster.health:
         case Health.SAFE | Health.NO_SPARE:
             return (
@@ -93,11 +94,7 @@ def _describe_tolerance(cluster: Cluster) -> str:
         return "A single node: its failure stops everything"
     if cluster.fault_tolerance == 0:
         return "No more node may fail"
-    return (
-        "1 more node may fail"
-        if cluster.fault_tolerance == 1
-        else f"{cluster.fault_tolerance} more nodes may fail"
-    )
+    return f"{counted(cluster.fault_tolerance, 'more node')} may fail"
 
 
 def _describe_errors(cluster: Cluster) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.system.plurals import counted
 from anchor.tui.views.overview import GLYPHS, last_contact, role_text, round_trip, state_text
 from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, draw_rates, halves
 from anchor.tui.widgets.canvas import Style
@@ -129,7 +130,8 @@ def _machine_details(status: Status) -> list[Detail]:
 def _certificate_details(days_left: float | None) -> list[Detail]:
     if days_left is None:
         return []
-    return [("certificate", f"expires in {days_left:.0f} days" if days_left > 0 else "expired")]
+    days = counted(round(days_left), "day")
+    return [("certificate", f"expires in {days}" if days_left > 0 else "expired")]
 
 
 # --------------------------------------------------------------------- peers

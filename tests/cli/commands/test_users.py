@@ -77,3 +77,39 @@ def test_compaction_permission_can_be_granted_and_revoked(
     assert anchor("user", "show", "apiserver").stdout == b"MAY      WHAT\ncompact  the history\n"
     assert anchor("user", "revoke", "apiserver", "--compact").stdout == b"OK\n"
     assert b"compact" not in anchor("user", "show", "apiserver").stdout
+
+
+@pytest.mark.parametrize(
+    ("command", "flag", "pattern", "intended"),
+    [
+        ("token new star1", "--read", "app/*", "--read app/"),
+        ("user grant star2", "--write", "*", "--write ''"),
+        ("user grant star3", "--read-key", "a/*/b", "--read a/"),
+    ],
+)
+def test_a_wildcard_causes_a_warning_that_names_the_prefix(
+    anchor, command, flag, pattern, intended
+):
+    result = anchor(*command.split(), flag, pattern)
+    (line,) = result.stderr.decode().splitlines()
+    assert (result.returncode, len(result.stdout.split())) == (0, 1)
+    assert line.startswith(f"anchor: warning: {flag} '{pattern}': ")
+    assert line.endswith(f"use {intended}")
+
+
+def test_revoke_accepts_what_show_prints(anchor):
+    anchor("user", "grant", "bo", "--read", "app/,x*,e\x1b", "--write", "", "--write-key", "k")
+    rows = anchor("user", "show", "bo").stdout.decode().splitlines()[1:]
+    assert len(rows) == 5
+    flags = [f"--{action}={what}" for action, what in (row.split(maxsplit=1) for row in rows)]
+    result = anchor("user", "revoke", "bo", *flags)
+    assert (result.returncode, result.stderr) == (0, b"")
+    assert anchor("user", "show", "bo").stdout == b"MAY  WHAT\n"
+
+
+def test_revoke_prefers_the_literal_prefix_and_says_what_remains(anchor):
+    anchor("user", "grant", "cy", "--read", "app/,app/*")
+    assert b"may still read app/*" in anchor("user", "revoke", "cy", "--read", "app/*").stderr
+    assert anchor("user", "show", "cy").stdout == b"MAY   WHAT\nread  app/*\n"
+    assert anchor("user", "revoke", "cy", "--read", "app/*").stderr == b""
+    assert anchor("user", "revoke", "cy", "--read", "app/*").returncode == 1

@@ -63,7 +63,7 @@ def test_report_warns_about_missing_leases_and_exceeded_limits(restore, capsys):
         (b"a", b"12345", 0)
     ]
     report = capsys.readouterr().out
-    assert "Warning: 1 keys are permanent" in report
+    assert "Warning: 1 key is permanent" in report
     assert "Warning: a value has 5 bytes, but --max-value-bytes is 4" in report
     assert "Warning: there are 2 leases, but --max-sessions is 1" in report
 

@@ -1,0 +1,94 @@
+"""The spellings of etcdctl and Consul."""
+
+import shlex
+
+import pytest
+
+from anchor.cli.config.aliases import COMMAND_ALIASES, COMMAND_HINTS
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunNode, UsageErrors
+from anchor.cli.syntax import commands
+
+
+def plan(line):
+    return parse_command_line(shlex.split(line), {}, "anchor")
+
+
+@pytest.mark.parametrize(
+    ("foreign", "own"),
+    [
+        ("member list --json", "members --json"),
+        ("--endpoints a:1 --command-timeout=3s member list", "members --endpoints a:1 --timeout 3"),
+        ("--cacert /c endpoint health", "ready --ca /c"),
+        ("endpoint status", "status"),
+        ("delete delete", "del delete"),
+        ("delete -- -recurse", "del -- -recurse"),
+        ("move-leader n2", "leader transfer n2"),
+        (
+            "get k --rev 3 --consistency=s --print-value-only",
+            "get k --revision 3 --consistency stale",
+        ),
+        ("kv get -stale -http-addr=a:1 k", "get k --consistency stale --endpoints a:1"),
+        ("kv get -recurse app/", "get --prefix app/"),
+        ("kv get -recurse", "get --prefix ''"),
+        ("kv delete -recurse=true app/", "del --prefix app/"),
+        ("kv delete -recurse=false app/", "del app/"),
+        ("kv put kv put", "put kv put"),
+        ("kv put k", "put k ''"),
+        ("kv put k -", "put k -"),
+        ("kv put -- k -1", "put -- k -1"),
+        ("kv export app/", "export --prefix app/"),
+        ("kv export", "export"),
+        ("kv import @f.json", "import f.json"),
+        ("snapshot status f", "snapshot info f"),
+        ("snapshot restore f --name a --data-dir /d", "snapshot restore f --id a --dir /d"),
+        ("kv get -help", "get --help"),
+        ("help member list", "members --help"),
+        ("version", "--version"),
+    ],
+)
+def test_an_alias_has_the_plan_of_the_command(foreign, own):
+    assert not isinstance(plan(own), UsageErrors)
+    assert plan(foreign) == plan(own)
+
+
+@pytest.mark.parametrize(
+    ("line", "hint"),
+    [
+        ("kv put k @f", "put KEY < f"),
+        ("kv put -cas -modify-index=3 k v", "'txn'"),
+        ("kv get -keys app/", "'ls PREFIX'"),
+        ("kv import '[{}]'", "@FILE"),
+        ("kv delete -recurse ''", "would delete all keys"),
+        ("kv delete -recurse=maybe k", "true or false"),
+        ("kv", "kv get, kv put"),
+        ("endpoint", "endpoint status or endpoint health"),
+        ("-w json member list", "--json"),
+        ("watch k --rev 3", "--since"),
+        ("lease grant 5", "--ttl"),
+        ("user add ann", "token new"),
+        ("del k --prefix=true", "--prefix: takes no value"),
+        ("--json foo get", "foo: unknown subcommand"),
+    ],
+)
+def test_a_spelling_with_another_meaning_gets_a_hint(line, hint):
+    assert hint in "\n".join(plan(line).lines)
+
+
+@pytest.mark.parametrize("before", ["-x", "--prefix kv", "--ttl", "x", "--json"])
+def test_the_typed_word_is_never_suggested(before):
+    for word in ("get", "status", "delete", "--help=1", "--version=1"):
+        errors = getattr(plan(f"{before} {word}"), "lines", ())
+        assert not any(line.endswith(f"mean {line.partition(':')[0]}?") for line in errors)
+
+
+def test_values_and_commands_are_not_rewritten():
+    assert isinstance(plan("--id delete"), RunNode)
+    assert plan("put member list").operands == ("member", "list")
+    locked = plan("lock l --value -stale -- consul kv get -recurse")
+    assert (locked.value, locked.command) == ("-stale", ("consul", "kv", "get", "-recurse"))
+
+
+def test_no_alias_or_hint_hides_a_command():
+    assert not commands().keys() & {*COMMAND_ALIASES, *COMMAND_HINTS}
+    assert set(COMMAND_ALIASES.values()) <= commands().keys()
