@@ -37,6 +37,7 @@ Guarantees
 - A watch delivers every change exactly once and in order, across node and connection failures, or
   raises :class:`Compacted`.
 - The holder of a lock, or an election's leader, sees it as lost before another client can get it.
+- ``ticks`` gives each scheduled time to at most one process, whatever the clocks do.
 - All errors derive from :class:`ClientError`: :class:`PreconditionFailed`, :class:`NoLeader`,
   :class:`Unreachable`, :class:`CommitUnknown`, :class:`Locked`, :class:`BadCredentials` and
   :class:`Refused`, with its subclass :class:`Compacted`.

@@ -96,7 +96,7 @@ SUBCOMMANDS = {
     "cron": Subcommand(
         "cron NAME SCHEDULE -- COMMAND...", (2, 2), "run a command on a schedule",
         "Start it on several hosts: each scheduled time goes to at most one of the processes that "
-        "use NAME. SCHEDULE is a quoted cron expression such as '*/5 * * * *', a macro such as "
+        "use NAME. SCHEDULE is a cron expression in quotes, for example '*/5 * * * *', "
         "@daily, or an interval such as '@every 90s'. ANCHOR_TICK_TIME gives the command its "
         "scheduled time. A failed run is reported and not repeated. Of the times that were "
         "missed, only the latest runs, within --grace. cron waits out outages and runs until it "
