@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import Compact
 from anchor.node.backups.options import BackupOptions
+from anchor.node.sync import Signal
 from anchor.settings import NEWEST_PROTOCOL
 
 NO_COMPACTION = Compact()
 NO_BACKUPS = BackupOptions()
-from anchor.node.sync import Signal
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -1,0 +1,1 @@
+"""Tests of ``anchor.testing`` and its pytest plugin."""

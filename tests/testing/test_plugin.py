@@ -1,0 +1,64 @@
+"""The fixtures, in pytest processes of their own."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+from pathlib import Path
+
+from tests.testing.support import PYTEST, output_of, processes_of, python, wait_until_gone
+
+
+def test_each_test_is_isolated_from_earlier_ones_and_from_the_environment(tmp_path):
+    (tmp_path / "test_it.py").write_text(Path(__file__).with_name("isolation_suite.py").read_text())
+    (tmp_path / "gevent.py").write_text("raise SystemExit('the working directory was searched')")
+    process = python(
+        tmp_path,
+        "-P",
+        *PYTEST,
+        ANCHOR_CONFIG="missing.toml",
+        ANCHOR_CLUSTER="5",
+        ANCHOR_TOKEN="secret",  # noqa: S106 - not a real one
+        ANCHOR_CA="missing.crt",
+        ANCHOR_MAX_VALUE_BYTES="1",
+    )
+    output = output_of(process, 1)
+    assert "1 failed, 8 passed" in output, output
+    assert "Failed: on purpose" in output
+    assert re.search(r"Captured log of anchor_node node1 -+\n.* starting anchor", output)
+    assert not list((tmp_path / "tmp").glob("anchor-*"))
+
+
+def test_xdist_workers_have_their_own_nodes(tmp_path):
+    (tmp_path / "test_it.py").write_text(
+        "import pathlib\n"
+        "def test_it(anchor_client, anchor_node):\n"
+        "    anchor_client.put_if('mine', '1', 0)\n"
+        "    pathlib.Path(f'{anchor_node.http_port}.port').touch()\n"
+    )
+    output_of(python(tmp_path, *PYTEST, "-p", "xdist.plugin", "--dist=each", "--tx=2*popen"))
+    assert len(list(tmp_path.glob("*.port"))) == 2
+    assert not list((tmp_path / "tmp").glob("anchor-*"))
+
+
+def test_killing_pytest_leaves_no_process_or_directory_even_of_a_paused_node(tmp_path):
+    (tmp_path / "test_it.py").write_text(
+        "def test_it(anchor_node):\n"
+        "    anchor_node.pause()\n"
+        "    print(anchor_node.pid, flush=True)\n"
+        "    input()\n"
+    )
+    with python(tmp_path, *PYTEST, "-qs") as process:
+        pids = processes_of(int(process.stdout.readline()))
+        assert list((tmp_path / "tmp").glob("anchor-*"))
+        os.killpg(process.pid, signal.SIGKILL)
+    wait_until_gone(pids)
+    assert not list((tmp_path / "tmp").glob("anchor-*"))
+
+
+def test_loading_the_plugin_imports_neither_the_client_nor_the_server(tmp_path):
+    program = "import sys, anchor.testing.plugin; print(*sorted(sys.modules))"
+    loaded = output_of(python(tmp_path, "-c", program)).split()
+    ours = [name for name in loaded if name.startswith("anchor.")]
+    assert ours == ["anchor.testing", "anchor.testing.plugin"]
