@@ -62,6 +62,8 @@ paths and names of earlier releases importable.
 
 from anchor.client import compat
 from anchor.client.client import Client
+from anchor.client.config.blocking import Config
+from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
 from anchor.client.core.elections import Leader
 from anchor.client.core.log_index import LogIndex
 from anchor.client.entries import Change, Entry, KeyPage, ListedKey
@@ -70,6 +72,7 @@ from anchor.client.errors import (
     ClientError,
     CommitUnknown,
     Compacted,
+    ConfigTimeout,
     Locked,
     NoLeader,
     PreconditionFailed,
@@ -90,6 +93,10 @@ __all__ = [
     "ClientError",
     "CommitUnknown",
     "Compacted",
+    "Config",
+    "ConfigSnapshot",
+    "ConfigTimeout",
+    "ConfigUpdate",
     "Election",
     "Entry",
     "Items",

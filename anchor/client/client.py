@@ -8,6 +8,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeAlias, TypeVar
 
+from anchor.client.config.blocking import Config
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
@@ -25,7 +26,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable
     from datetime import timedelta, tzinfo
 
+    from anchor.client.config.snapshot import ConfigUpdate, K
     from anchor.client.core.credentials import StrPath
+    from anchor.client.errors import ClientError
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -90,6 +93,7 @@ class Client:
     ) -> None:
         options = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
         resolved, credentials = find_credentials(parse_endpoints(endpoints), options)
+        self._credentials = credentials
         self.connect = partial(connect, credentials=credentials)
         self._operations = Operations(
             resolved,
@@ -180,6 +184,21 @@ class Client:
         arguments are those of ``lock``.
         """
         return Lock(self._operations.holding(name, value, ttl, limit), wait, on_lost)
+
+    def config(
+        self,
+        prefix: K,
+        *,
+        on_change: Callable[[ConfigUpdate[K]], object] | None = None,
+        on_error: Callable[[ClientError], object] | None = None,
+    ) -> Config[K]:
+        """Load the keys below a prefix into a read-only mapping that keeps itself current.
+
+        Its keys lack the prefix, and its values are bytes. ``on_change`` is called after later
+        changes, and ``on_error`` when updates are interrupted, both from a background thread.
+        Raises ClientError if the keys cannot be loaded.
+        """
+        return Config(self._operations, self._credentials, prefix, on_change, on_error)
 
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
         """Return an election. The winner leads until it resigns or is dead for ``ttl`` seconds."""

@@ -55,6 +55,10 @@ def _quote(text: bytes) -> str:
     return repr(text[:200].decode(errors="replace"))
 
 
+class ConfigTimeout(ClientError, TimeoutError):  # noqa: N818 - reads better in an except
+    """A configuration did not reach the revision that ``wait_for`` waited for in time."""
+
+
 class PreconditionFailed(ClientError):  # noqa: N818 - reads better in an except
     """A conditional write did not match the key, and nothing was changed.
 

@@ -17,6 +17,7 @@ from anchor.client.core.resolver import connect_to_first, resolve_host
 
 if TYPE_CHECKING:
     import ssl
+    from collections.abc import Callable
     from typing import Any
 
     from anchor.client.core.resolver import Resolution
@@ -107,20 +108,30 @@ class _DeadlineReader(io.RawIOBase):
         super().close()
 
 
-async def open_socket(host: str, port: int, deadline: float) -> TimedSocket:
-    """Connect to a host. Raises OSError or UnicodeError."""
+async def open_socket(
+    host: str,
+    port: int,
+    deadline: float,
+    on_socket: Callable[[socket.socket], None] | None = None,
+) -> TimedSocket:
+    """Connect to a host. Raises OSError or UnicodeError.
+
+    ``on_socket`` gets each socket before it connects, so that another thread can abort it.
+    """
+
+    async def connect(sock: socket.socket, address: Any, seconds: float) -> None:  # noqa: ANN401
+        sock.settimeout(seconds)
+        if on_socket is not None:
+            on_socket(sock)
+        sock.connect(address)
+
     results: list[Resolution] = []
     thread = resolve_host(host, port, results.append)
     if thread is not None:
         thread.join(max(0.001, deadline - time.monotonic()))
     if not results:
         raise TimeoutError
-    return TimedSocket(await connect_to_first(results[0], deadline, _connect), deadline)
-
-
-async def _connect(sock: socket.socket, address: Any, seconds: float) -> None:  # noqa: ANN401
-    sock.settimeout(seconds)
-    sock.connect(address)
+    return TimedSocket(await connect_to_first(results[0], deadline, connect), deadline)
 
 
 def close_abandoned_socket(error: BaseException, tls_class: type[socket.socket]) -> None:

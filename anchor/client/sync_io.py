@@ -17,6 +17,7 @@ from anchor.client.errors import Unreachable
 from anchor.client.sockets import open_socket
 
 if TYPE_CHECKING:
+    import socket
     import ssl
     from collections.abc import Callable, Coroutine, Mapping
 
@@ -92,14 +93,17 @@ def connect(endpoint: str, timeout: float, credentials: Credentials | None = Non
 
 
 async def connect_async(
-    endpoint: str, timeout: float, credentials: Credentials | None = None
+    endpoint: str,
+    timeout: float,
+    credentials: Credentials | None = None,
+    on_socket: Callable[[socket.socket], None] | None = None,
 ) -> Connection:
-    """``connect`` as a coroutine."""
+    """``connect`` as a coroutine. See ``open_socket`` for ``on_socket``."""
     deadline = time.monotonic() + timeout
     host, port = host_and_port(endpoint)
 
     async def open_transport(context: ssl.SSLContext | None) -> TimedSocket:
-        sock = await open_socket(host, port, deadline)
+        sock = await open_socket(host, port, deadline, on_socket)
         if context is not None:
             sock.start_tls(context, host)
         return sock

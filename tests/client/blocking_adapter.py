@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
+from collections.abc import Mapping
 from functools import partial
 from types import CodeType
 from typing import TYPE_CHECKING, Any, Self
@@ -99,6 +100,10 @@ class BlockingClient:
         """Return a semaphore."""
         return BlockingLock(self._loop, self._operations.semaphore(*arguments, **keywords))
 
+    def config(self, *arguments: Any, **keywords: Any) -> BlockingConfig:
+        """Load a configuration immediately, as the blocking client does."""
+        return BlockingConfig(self._loop, self._operations.config(*arguments, **keywords))
+
     def election(self, *arguments: Any, **keywords: Any) -> BlockingElection:
         """Return an election."""
         return BlockingElection(self._loop, self._operations.election(*arguments, **keywords))
@@ -128,6 +133,39 @@ class BlockingLock:
     def release(self) -> None:
         """Release the lock."""
         self._loop.run(self._lock.release())
+
+
+class BlockingConfig(Mapping):
+    """An asyncio configuration with the blocking interface."""
+
+    def __init__(self, loop: BackgroundLoop, config: aio.Config) -> None:
+        self._loop = loop
+        self._config = loop.run(config.__aenter__())
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._config, name)
+
+    def __getitem__(self, key: str | bytes) -> bytes:
+        return self._config[key]
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self._config)
+
+    def __len__(self) -> int:
+        return len(self._config)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._loop.run(self._config.close())
+
+    def items(self) -> Any:
+        return self._config.items()
+
+    def wait_for(self, *arguments: Any, **keywords: Any) -> Any:
+        """Wait for a revision."""
+        return self._loop.run(self._config.wait_for(*arguments, **keywords))
 
 
 class BlockingElection:

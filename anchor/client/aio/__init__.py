@@ -30,6 +30,9 @@ from anchor.client import (
     ClientError,
     CommitUnknown,
     Compacted,
+    ConfigSnapshot,
+    ConfigTimeout,
+    ConfigUpdate,
     Entry,
     Key,
     KeyPage,
@@ -51,6 +54,7 @@ from anchor.client.aio.items import Items
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.ticks import Ticks
 from anchor.client.aio.watch import Watch
+from anchor.client.config.aio import Config
 
 __all__ = [
     "BadCredentials",
@@ -59,6 +63,10 @@ __all__ = [
     "ClientError",
     "CommitUnknown",
     "Compacted",
+    "Config",
+    "ConfigSnapshot",
+    "ConfigTimeout",
+    "ConfigUpdate",
     "Election",
     "Entry",
     "Items",

@@ -12,6 +12,7 @@ from anchor.client.aio.items import Items
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.ticks import Ticks
 from anchor.client.aio.watch import Watch
+from anchor.client.config.aio import Config
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
@@ -25,10 +26,12 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
     from datetime import timedelta, tzinfo
 
+    from anchor.client.config.snapshot import ConfigUpdate, K
     from anchor.client.connections import Request, Response
     from anchor.client.core.credentials import StrPath
     from anchor.client.core.operations import Send
     from anchor.client.core.retry import TimeBudget
+    from anchor.client.errors import ClientError
 
 MAX_CONCURRENT_CALLS = 100
 """More calls would not finish sooner: each needs a connection, and each write a session."""
@@ -108,6 +111,16 @@ class Client(Operations[Watch]):
     ) -> Lock:
         """Return a lock for up to ``limit`` holders; see ``anchor.client.Client.semaphore``."""
         return Lock(self.holding(name, value, ttl, limit), wait, on_lost)
+
+    def config(
+        self,
+        prefix: K,
+        *,
+        on_change: Callable[[ConfigUpdate[K]], object] | None = None,
+        on_error: Callable[[ClientError], object] | None = None,
+    ) -> Config[K]:
+        """Return a mapping for ``async with`` or ``await``; see ``anchor.client.Client.config``."""
+        return Config(self, prefix, on_change, on_error)
 
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
         """Return an election; see ``anchor.client.Client.election``."""

@@ -5,6 +5,7 @@ The coroutines wait only through the ``connections`` and ``sleep`` that the clie
 
 from __future__ import annotations
 
+import copy
 import json
 import os
 import random
@@ -295,6 +296,27 @@ class Operations(Generic[W]):
             query["since"] = b"%d" % to_revision(since, "since")
         timeouts = (self.timeout, self.patience)
         return self._make_watch(ResumingWatch(self._caller, query, timeouts, on_lost, on_quiet))
+
+    def follow_prefix(
+        self,
+        prefix: bytes,
+        since: int,
+        on_lost: Callable[[ClientError], None],
+        on_quiet: Callable[[int], None],
+    ) -> ResumingWatch:
+        """Return a watch for use in coroutines, which has not started yet."""
+        query = {"prefix": prefix, "since": b"%d" % since}
+        return ResumingWatch(self._caller, query, (self.timeout, self.patience), on_lost, on_quiet)
+
+    def reading_through(
+        self, connections: ConnectionPool, sleep: Callable[[float], Awaitable[None]]
+    ) -> Operations[W]:
+        """Return a copy whose reads and watches use this I/O. It shares the known endpoints."""
+        rng = random.Random()  # noqa: S311 - jitter, not a secret
+        caller = RetryingCaller(self._endpoints, connections, rng, sleep, discovers_members=False)
+        reader = copy.copy(self)
+        reader._caller, reader._send = caller, caller.call  # noqa: SLF001 - of the same class
+        return reader
 
     def lines_of(self, name: str | bytes) -> LockQueue:
         """Return a reader for a lock's queue of holder and waiters."""

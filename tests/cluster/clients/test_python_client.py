@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Self
 
 import pytest
 
-from anchor.client import Client, Compacted, Key, PreconditionFailed, Watch
+from anchor.client import Client, Compacted, ConfigTimeout, Key, PreconditionFailed, Watch
 from anchor.client.connections import Request
 from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
@@ -328,22 +328,35 @@ def test_example_registry_tracks_instances(cluster: Cluster) -> None:
 
 
 @pytest.mark.blocking
-def test_example_watches_a_configuration_through_changes_and_failover(cluster: Cluster) -> None:
+def test_example_feeds_pydantic_settings(cluster: Cluster, monkeypatch) -> None:
+    monkeypatch.setenv("APP_DATABASE", '{"port": 1}')
     address = endpoints(cluster)
-    with Client(address) as client, Program("watch_config.py", address, "config") as watching:
-        watching.wait_for_line("there is no configuration")
-        client.put("config", '{"workers": 4}')
-        watching.wait_for_line("version 1: {'workers': 4}")
-        client.put("config", "{")
-        watching.wait_for_line("version 2 is not valid JSON, ignored")
-        with restarted(cluster.leader()):
-            client.put("config", '{"workers": 5}')
-            watching.wait_for_line("version 3: {'workers': 5}")
-        client.delete("config")
-        eventually(
-            "the deletion is printed",
-            lambda: watching.lines.count("there is no configuration") == 2,
+    with Client(address) as client, Program("live_settings.py", address, "live/") as program:
+        program.wait_for_line(
+            '{"workers":1,"features":[],"database":{"host":"localhost","port":1}}'
         )
+        values = {"workers": "4", "features": '["a"]', "database/host": "db", "database/port": "2"}
+        client.txn(then=[Key(f"live/{name}").put(value) for name, value in values.items()])
+        program.wait_for_line('{"workers":4,"features":["a"],"database":{"host":"db","port":1}}')
+        client.put("live/workers", "many")
+        program.wait_for_line("ignoring invalid settings: 1 validation error")
+        client.delete("live/workers")
+        program.wait_for_line('{"workers":1,"features":["a"]')
+
+
+def test_config_survives_failover_and_is_stale_without_a_quorum(cluster: Cluster) -> None:
+    leader = cluster.leader()
+    follower = next(node for node in cluster.nodes if node is not leader)
+    address = f"127.0.0.1:{leader.http_port}"  # it has to discover the others
+    with Client(address, timeout=READY_SECONDS) as client, client.config("failover/") as config:
+        config.wait_for(client.put("failover/a", "1"))
+        with restarted(leader):
+            assert config.wait_for(client.put("failover/a", "2")) == {"a": b"2"}
+            with paused(follower):
+                with pytest.raises(ConfigTimeout):
+                    config.wait_for(timeout=0.3)
+                assert (config["a"], config.staleness >= 0.3) == (b"2", True)
+        assert config.wait_for(client.put("failover/a", "3")) == {"a": b"3"}
     cluster.wait_until_healthy()
 
 

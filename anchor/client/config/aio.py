@@ -1,0 +1,141 @@
+"""The configuration of the asyncio client."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import math
+from typing import TYPE_CHECKING, Any, Self, TypeVar
+
+from anchor.client.aio.awaitable import AwaitsToSelf
+from anchor.client.config.callbacks import Callbacks
+from anchor.client.config.follower import Follower
+from anchor.client.config.mirror import Mirror
+from anchor.client.config.prober import Prober
+from anchor.client.config.snapshot import K
+from anchor.client.config.view import ConfigView
+from anchor.client.core.fork_safety import reset_after_fork
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
+    from anchor.client.core.operations import Operations
+    from anchor.client.errors import ClientError
+
+T = TypeVar("T")
+
+
+class TaskRuntime:
+    """See :class:`anchor.client.config.runtime.Runtime`."""
+
+    def __init__(self) -> None:
+        self.is_stopped = False
+        self.is_forked = False
+        self._changed = asyncio.Event()
+        reset_after_fork(self)
+
+    def forked(self) -> None:
+        self.is_forked = True
+
+    def notify(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
+    async def wait_until(self, condition: Callable[[], object], seconds: float) -> bool:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(None if seconds == math.inf else seconds):
+                while not condition():
+                    await self._changed.wait()
+        return bool(condition())
+
+    async def pause(self) -> None:
+        await asyncio.sleep(0)
+
+    async def call(self, callback: Callable[[T], object], argument: T) -> BaseException | None:
+        failure = None
+        try:
+            if inspect.isawaitable(result := callback(argument)):
+                await result
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - the caller logs it
+            failure = error
+        # The callback may have closed the configuration, or swallowed this task's cancellation.
+        if self.is_stopped or ((task := asyncio.current_task()) and task.cancelling()):
+            raise asyncio.CancelledError
+        return failure
+
+
+class Config(ConfigView[K], AwaitsToSelf):
+    """See :class:`anchor.client.Config`. Load it with ``async with`` or ``await``.
+
+    Callbacks run in the event loop, and may be coroutine functions. It cannot be used after a fork.
+    """
+
+    def __init__(
+        self,
+        operations: Operations[Any],
+        prefix: K,
+        on_change: Callable[[ConfigUpdate[K]], object] | None,
+        on_error: Callable[[ClientError], object] | None,
+    ) -> None:
+        super().__init__(operations)
+        self._callbacks: Callbacks[K] = Callbacks(on_change, on_error)
+        self._runtime = TaskRuntime()
+        self._mirror: Mirror[K] = Mirror(prefix, self._runtime)
+        self._loading = asyncio.Lock()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def __aenter__(self) -> Self:
+        mirror = self._mirror
+        async with self._loading:
+            if not mirror.snapshot.revision:
+                follower = Follower(self._operations, mirror)
+                await follower.load()
+                if not mirror.is_closed:
+                    self._start(follower)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def __repr__(self) -> str:
+        mirror = self._mirror
+        return f"<Config of {mirror.prefix!r} at revision {mirror.snapshot.revision}>"
+
+    async def wait_for(
+        self, revision: int | None = None, *, timeout: float | None = None
+    ) -> ConfigSnapshot[K]:
+        """See :meth:`anchor.client.Config.wait_for`."""
+        return await self._wait_for(revision, timeout)
+
+    async def close(self) -> None:
+        """Stop the updates, and cancel a running callback. The last values remain readable."""
+        if self._runtime.is_forked:  # the tasks and their sockets belong to the parent
+            return
+        self._mirror.is_closed = self._runtime.is_stopped = True
+        self._runtime.notify()
+        others = [task for task in self._tasks if task is not asyncio.current_task()]
+        for task in others:
+            task.cancel()
+        if others:
+            await asyncio.wait(others)
+
+    def _start(self, follower: Follower) -> None:
+        mirror = self._mirror
+        self._callbacks.start_at(mirror.snapshot)
+        prober = Prober(self._operations, mirror, follower)
+        self._tasks = [
+            asyncio.create_task(follower.run(), name="config-follower"),
+            asyncio.create_task(prober.run(), name="config-prober"),
+            asyncio.create_task(self._callbacks.run(mirror), name="config-callbacks"),
+        ]
+
+    def _current_mirror(self) -> Mirror[K]:
+        if not self._mirror.snapshot.revision:
+            raise RuntimeError("the configuration is not loaded; use `async with` or `await` first")
+        if self._runtime.is_forked:
+            raise RuntimeError(
+                "an asyncio configuration is not updated after a fork; open it in the child process"
+            )
+        return self._mirror

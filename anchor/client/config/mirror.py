@@ -1,0 +1,148 @@
+"""The state of a configuration: its newest snapshot, and how current that is known to be.
+
+A watch cannot show that the mirror is current, because a node that is cut off from the leader keeps
+sending progress notifications for a while. Only a linearizable read can. If one that started at
+time T returned revision R, then a mirror that has reached R has every write acknowledged before T.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections import deque
+from typing import TYPE_CHECKING, Generic
+
+from anchor.client.clock import clock
+from anchor.client.config.snapshot import ConfigSnapshot, K
+from anchor.client.config.tree import EMPTY
+from anchor.client.core.arguments import to_bytes
+from anchor.client.core.responses import is_transient
+from anchor.client.errors import BadCredentials, ConfigTimeout
+
+if TYPE_CHECKING:
+    from anchor.client.config.runtime import Runtime
+    from anchor.client.config.tree import Tree
+    from anchor.client.errors import ClientError
+
+# ``wait_for`` gives the watch this long before it requests a probe. The time then doubles.
+MIN_WAIT_SECONDS, MAX_WAIT_SECONDS = 0.02, 1.0
+MAX_PENDING_READS = 64
+
+
+class Mirror(Generic[K]):
+    """The state that the coroutines of a configuration share with its readers; thread-safe."""
+
+    def __init__(self, prefix: K, runtime: Runtime) -> None:
+        self.prefix: K = prefix
+        self.raw_prefix = to_bytes(prefix, "prefix")
+        self.snapshot: ConfigSnapshot[K] = ConfigSnapshot(prefix, EMPTY, 0)
+        self.confirmed_at = -math.inf  # the snapshot has every write acknowledged before this
+        self.error: ClientError | None = None
+        self.wanted_revision: int | None = None  # the lowest one for which a probe is requested
+        self.is_closed = False
+        self.runtime = runtime
+        self._lock = threading.Lock()
+        self._pending: deque[tuple[int, float]] = deque(maxlen=MAX_PENDING_READS)
+
+    def copy(self, runtime: Runtime) -> Mirror[K]:
+        """Return a mirror with the same data, without taking a lock."""
+        mirror = Mirror(self.prefix, runtime)
+        mirror.confirmed_at, mirror.error = self.confirmed_at, self.error
+        mirror.snapshot = self.snapshot  # read last, so that the confirmation holds for it
+        return mirror
+
+    def advance(self, revision: int, tree: Tree | None = None) -> None:
+        """Publish the keys at a revision, unless it is old. Without ``tree`` they are unchanged."""
+        with self._lock:
+            if revision > self.snapshot.revision:
+                self._publish(revision, tree_of(self.snapshot) if tree is None else tree)
+        self.runtime.notify()
+
+    def rewind(self, revision: int, tree: Tree) -> None:
+        """Publish the keys of a cluster that has lost the history which the mirror followed."""
+        with self._lock:
+            self._pending.clear()
+            self._publish(revision, tree)
+        self.runtime.notify()
+
+    def record_read(self, revision: int, started_at: float) -> None:
+        """Record a linearizable read. It confirms the mirror once that reaches the revision."""
+        with self._lock:
+            self._pending.append((revision, started_at))
+            self._confirm()
+        self.runtime.notify()
+
+    def record_error(self, error: ClientError) -> None:
+        """Record why the mirror cannot be updated. The next confirmation clears the error."""
+        self.error = error
+        self.runtime.notify()
+
+    def take_wanted_revision(self) -> int | None:
+        """Return and clear the request for a probe."""
+        with self._lock:
+            wanted, self.wanted_revision = self.wanted_revision, None
+        return wanted
+
+    def _publish(self, revision: int, tree: Tree) -> None:
+        self.snapshot = ConfigSnapshot(self.prefix, tree, revision)
+        self._confirm()
+
+    def _confirm(self) -> None:
+        for read in [each for each in self._pending if each[0] <= self.snapshot.revision]:
+            self._pending.remove(read)
+            self.confirmed_at = max(self.confirmed_at, read[1])
+            self.error = None
+
+    async def wait_for(self, revision: int | None, seconds: float) -> ConfigSnapshot[K]:
+        """Wait for a revision, or for every write that was acknowledged before this call."""
+        started_at = clock()
+
+        def has_arrived() -> bool:
+            if revision is None:
+                return self.confirmed_at > started_at
+            return self.snapshot.revision >= revision
+
+        delay = MIN_WAIT_SECONDS
+        if revision is None:
+            self._request_probe(0)
+        while not has_arrived():
+            if self.is_closed:
+                raise self.closed_error()
+            if (error := self.error) is not None and _is_permanent(error):
+                raise error.with_traceback(None)
+            remaining = started_at + seconds - clock()
+            if remaining <= 0:
+                raise self._timeout(revision, seconds)
+            if not await self.runtime.wait_until(
+                lambda: has_arrived() or self.is_closed, min(delay, remaining)
+            ):
+                self._request_probe(revision or 0)
+            delay = min(2 * delay, MAX_WAIT_SECONDS)
+        return self.snapshot
+
+    def closed_error(self) -> RuntimeError:
+        """Return the error for a wait that cannot end because the configuration is closed."""
+        return RuntimeError(f"the configuration {self.prefix!r} is closed and no longer updated")
+
+    def _request_probe(self, revision: int) -> None:
+        with self._lock:
+            if self.wanted_revision is None or revision < self.wanted_revision:
+                self.wanted_revision = revision
+        self.runtime.notify()
+
+    def _timeout(self, revision: int | None, seconds: float) -> ConfigTimeout:
+        goal = "the cluster's revision" if revision is None else f"revision {revision}"
+        cause = "" if self.error is None else f": {self.error}"
+        return ConfigTimeout(
+            f"the configuration {self.prefix!r} is at revision {self.snapshot.revision} and did "
+            f"not reach {goal} within {seconds:g} s{cause}"
+        )
+
+
+def tree_of(snapshot: ConfigSnapshot[K]) -> Tree:
+    """Return the tree of a snapshot, which is not part of its public interface."""
+    return snapshot._tree  # noqa: SLF001 - see the docstring
+
+
+def _is_permanent(error: ClientError) -> bool:
+    return isinstance(error, BadCredentials) or not is_transient(error)

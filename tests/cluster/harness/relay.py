@@ -1,0 +1,70 @@
+"""A TCP relay between a client and a node, which can interrupt or withhold the traffic."""
+
+import contextlib
+import math
+import select
+import socket
+import socketserver
+import threading
+
+
+class Relay(socketserver.ThreadingTCPServer):
+    """Forwards to a local ``port``. While that is None, it responds with something other than HTTP.
+
+    Once watches have received ``watch_bytes`` in all, the rest of their data is withheld.
+    """
+
+    def __init__(self, port):
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.endpoint = f"127.0.0.1:{self.server_address[1]}"
+        self.port = port
+        self.watch_bytes = math.inf
+        self.clients = set()
+        self._thread = threading.Thread(target=self.serve_forever, args=(0.01,))
+        self._thread.start()
+
+    def switch_to(self, port):
+        """Break all connections, and forward new ones to this port."""
+        self.port = port
+        for client in self.clients.copy():
+            with contextlib.suppress(OSError):
+                client.shutdown(socket.SHUT_RDWR)
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self._thread.join()
+        self.switch_to(None)
+        self.server_close()
+
+
+class _Handler(socketserver.BaseRequestHandler):
+    def handle(self):
+        self.server.clients.add(self.request)
+        with contextlib.suppress(OSError):
+            if (port := self.server.port) is None:
+                self.request.recv(1 << 16)
+                self.request.sendall(b"down\r\n")
+            else:
+                with socket.create_connection(("127.0.0.1", port)) as node:
+                    self._forward(self.request, node)
+        self.server.clients.discard(self.request)
+
+    def _forward(self, client, node):
+        relay, is_watch, is_withheld = self.server, False, False
+        poll = select.poll()
+        for each in (client, node):
+            each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            poll.register(each, select.POLLIN)
+        while True:
+            source, sink = (
+                (client, node) if poll.poll()[0][0] == client.fileno() else (node, client)
+            )
+            if not (data := source.recv(1 << 16)):
+                return
+            if source is client:
+                is_watch = data.startswith(b"GET /watch")
+            elif is_watch and not data.startswith(b"HTTP/"):
+                allowed = 0 if is_withheld else min(len(data), relay.watch_bytes)
+                is_withheld, data = allowed < len(data), data[:allowed]
+                relay.watch_bytes -= allowed
+            sink.sendall(data)
