@@ -39,9 +39,10 @@ def monitored() -> Iterator[tuple[StallMonitor, CpuClock]]:
 
 
 def burn_cpu(seconds: float) -> None:
-    """Compute without yielding."""
-    deadline = time.thread_time() + seconds
-    while time.thread_time() < deadline:
+    """Compute without yielding, until both CPU clocks agree. A paused machine advances only one."""
+    ticks = stalls._tick_clock()
+    deadline, tick_deadline = time.thread_time() + seconds, ticks() + seconds
+    while time.thread_time() < deadline or ticks() < tick_deadline:
         pass
 
 
@@ -82,7 +83,7 @@ def test_a_stall_is_logged_with_its_code(
             yield_to_loop()
     finally:
         monitor.stop()
-    assert monitor.cpu.value >= 0.3  # the tick clock only samples
+    assert monitor.cpu.value >= 0.5
     assert "the event loop stalled for " in caplog.messages[0]
     assert "in burn_cpu (test_stalls.py:" in caplog.messages[-1]
 
