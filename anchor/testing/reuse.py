@@ -5,8 +5,7 @@ compacts the history. A cluster is replaced by a new one, on other ports, whenev
 enough:
 
 - A node was stopped, killed, paused or closed, or does not respond, or the members have changed.
-- A session is left while a client is waiting for a change. That may be a thread that waits for a
-  lock, and it would take the lock during the next test.
+- A client is still waiting for a lock or semaphore, and would take it during the next test.
 - Something is written while the cluster is being emptied.
 """
 
@@ -15,7 +14,6 @@ enough:
 from __future__ import annotations
 
 import contextlib
-import re
 from typing import TYPE_CHECKING, Any
 
 from anchor.testing import probe
@@ -28,8 +26,6 @@ if TYPE_CHECKING:
     from anchor.testing.node import Node
 
 MAX_LEASES = 200  # revoking more takes longer than starting a new node
-
-_WATCHERS = re.compile(r"^anchor_mvcc_watchers (?!0\.0$)", re.MULTILINE)
 
 
 class ReusedCluster:
@@ -72,8 +68,8 @@ def _empty(cluster: Cluster) -> None:
     """Remove everything that clients have stored. Raises ServerError if that is not enough."""
     first = cluster.nodes[0]
     leases = _call(first, "POST", "/v3/lease/leases", {}).get("leases", ())
-    if len(leases) > MAX_LEASES or (leases and any(map(_has_watchers, cluster.nodes))):
-        raise ServerError("a client may still be waiting for a lock")
+    if len(leases) > MAX_LEASES or (len(leases) > 1 and _has_waiters(first)):
+        raise ServerError("too many leases are left, or a client is waiting for a lock")
     for lease in leases:
         probe.request(first.url, "POST", "/v3/lease/revoke", lease)  # it may just have expired
     while _call(first, "DELETE", "/kv?all=true").get("next") is not None:
@@ -94,8 +90,9 @@ def _check_empty(node: Node, peers: set[str]) -> None:
         raise ServerError(f"{node.id} is not empty, or has other members")
 
 
-def _has_watchers(node: Node) -> bool:
-    return bool(_WATCHERS.search(probe.request(node.url, "GET", "/metrics").text))
+def _has_waiters(node: Node) -> bool:
+    page = _call(node, "GET", "/locks")
+    return page["next"] is not None or any(lock["waiting"] for lock in page["locks"])
 
 
 def _call(node: Node, method: str, path: str, content: object = None) -> dict[str, Any]:
