@@ -61,7 +61,7 @@ def parse(
         problems.append(f"--json: applies to status, members and leader, not to {subcommand}")
     as_prefix = "--prefix" in flags.switches
     problems += _operand_errors(subcommand, operands[:high], as_prefix=as_prefix)
-    problems += _export_errors(operands[:high]) if subcommand == "export" else []
+    problems += _export_errors(operands[:high], sources) if subcommand == "export" else []
     if problems:
         hint = f"Try: {program} {subcommand} --help"
         if high and flags.unknown and subcommand not in _ACCEPT_COMMAND:
@@ -120,9 +120,11 @@ def _split_command(
     return arguments, ()
 
 
-def _export_errors(operands: Sequence[str]) -> list[str]:
+def _export_errors(operands: Sequence[str], sources: Sources) -> list[str]:
+    has_prefix = sources.get("prefix") is not None
     return [
-        f"export: '{printable(name, 80)}' is not a file name; {prefix_hint(name)}"
+        f"export: '{printable(name, 80)}' is not a file name; "
+        + ("name the output file" if has_prefix else prefix_hint(name))
         for name in operands
         if looks_like_prefix(name)
     ]
