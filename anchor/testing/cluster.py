@@ -177,7 +177,7 @@ class Cluster:
         for index, node in enumerate(self.nodes):
             known |= dict.fromkeys((node, node.id, index, index - len(self.nodes)), node)
         for name in names:
-            if not isinstance(name, Node | str | int) or name not in known:
+            if name not in list(known):  # it may be unhashable
                 raise ValueError(
                     f"{name!r} is not a node of this cluster; pass one of its nodes, an ID such as "
                     f"'node1', or an index from 0 to {len(self.nodes) - 1}"

@@ -160,7 +160,7 @@ class Node:
             self._wait_for("/livez" if self._peers else "/readyz", timeout)
         except ServerError:
             log = self._request("kill").log
-            if _ALONE not in self._flags or "--bootstrap-expect 1: requires --peers" not in log:
+            if _ALONE not in self._flags or "--bootstrap-expect 1: " not in log:
                 raise
             self._flags.remove(_ALONE)  # an older server, which always waits before it bootstraps
             self._request("clear_log")
@@ -225,10 +225,11 @@ class Node:
         self._request("start", *self._server.command, *flags)
 
     def _wait_for_ports(self) -> None:
-        """Raise if the client port is taken, because its owner could pass for this node."""
+        """Raise if a port is taken, because its owner could pass for this node."""
         may_be_stopping = self._directory is not None and self._directory.exists()
+        taken = [self.port, self.http_port]
         for _ in probe.attempts(PORT_WAIT_SECONDS if may_be_stopping else 0):
-            taken = [p for p in (self.port, self.http_port) if is_in_use(self._listen_host, p)]
+            taken = [port for port in taken if is_in_use(self._listen_host, port)]
             if not taken:
                 return
         raise ServerError(

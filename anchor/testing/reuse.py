@@ -44,8 +44,8 @@ class ReusedCluster:
         finally:
             if any(node._interruptions or node._is_closed for node in cluster.nodes):
                 self.close()
-            for owner in (cluster, *cluster.nodes):
-                owner._clients.close(deletes_sessions=self._cluster is not None)
+            for clients in (cluster._clients, *(node._clients for node in cluster.nodes)):
+                clients.close(deletes_sessions=self._cluster is not None)
 
     def close(self) -> None:
         cluster, self._cluster = self._cluster, None
