@@ -58,6 +58,8 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
         else:
             self.reap_workers()
 
+    handle_cld = handle_chld  # Gunicorn 24.0 looks for the signal's other name
+
     def murder_workers(self) -> None:
         """Reap workers whenever the main loop wakes up. No worker is killed for being slow."""
         self.reap_workers()
