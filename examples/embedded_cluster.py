@@ -1,4 +1,6 @@
-"""A web app whose three copies form their own cluster and elect a leader. Run in three terminals:
+"""A web app whose three copies form their own cluster and elect a leader.
+
+Run it in three terminals:
 
     python examples/embedded_cluster.py 1
     python examples/embedded_cluster.py 2
