@@ -33,7 +33,16 @@ if TYPE_CHECKING:
 
 def test_both_clients_have_the_same_methods_and_signatures() -> None:
     assert aio.__all__ == anchor.client.__all__
-    not_coroutines = {"watch", "semaphore", "items", "lock", "election", "observe"}
+    not_coroutines = {
+        "watch",
+        "items",
+        "config",
+        "ticks",
+        "lock",
+        "semaphore",
+        "election",
+        "observe",
+    }
     for kind in ("Client", "Watch", "Lock", "Election"):
         one, other = getattr(anchor.client, kind), getattr(aio, kind)
         for name, method in inspect.getmembers(one, inspect.isfunction):
