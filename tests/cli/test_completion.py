@@ -20,6 +20,8 @@ CASES = {
     "anchor --id get --bootstrap-e": "--bootstrap-expect",
     "anchor put status --tt": "--ttl",
     "anchor delete --pre": "--prefix",
+    "anchor lock l --lim": "--limit",
+    "anchor export --prefix a --rev": "--revision",
     "anchor kv ex": "export",
     "anchor get k --consistency st": "stale",
     "anchor get k --consistency=st": "--consistency=stale",
