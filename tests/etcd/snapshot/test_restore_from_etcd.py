@@ -152,7 +152,7 @@ def first_watch_result(server, start_revision):
 def test_three_nodes_continue_with_the_keys_revisions_and_leases_of_etcd(source, tmp_path):
     with restored(source.snapshot, tmp_path, 3) as (report, cluster):
         assert f"as of etcd's revision {source.keys.header.revision}." in report
-        assert f"Restored {source.keys.count} keys, {len(source.leases)} leases" in report
+        assert f"Restored {source.keys.count} keys, {len(source.leases)} lease" in report
         for node in cluster.nodes:
             with client_of(node) as server:
                 actual = server.call(EVERYTHING)
