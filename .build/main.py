@@ -31,7 +31,7 @@ def current_platform():
         "python": list(sys.version_info[:2]),
         "name": getattr(implementation, "name", "cpython"),
         "flags": getattr(sys, "abiflags", ""),
-        "system": sys.platform,
+        "system": sys.platform.replace("linux2", "linux"),  # as Python 2 calls it
         "machine": os.uname()[4] if hasattr(os, "uname") else "",
         "library": getattr(implementation, "_multiarch", ""),
     }
