@@ -19,8 +19,7 @@ if TYPE_CHECKING:
 APISERVER = "kube-apiserver"
 CONTROLLER_MANAGER = "kube-controller-manager"
 SCHEDULER = "kube-scheduler"
-# These save CPU time: fewer garbage collections, and no idle threads that spin to find work.
-GO_SETTINGS = {"GOGC": "400", "GOMAXPROCS": "1"}
+GO_SETTINGS = {"GOGC": "400"}  # fewer garbage collections save CPU time
 
 
 class ControlPlane:
