@@ -1,4 +1,4 @@
-"""``Client.items`` against the released servers, which cannot list values."""
+"""``Client.items`` and ``config`` against the released servers, which cannot list values."""
 
 from __future__ import annotations
 
@@ -26,6 +26,8 @@ def test_items_work_with_every_release_that_has_revisions(tmp_path, released, so
             if released.protocol == 3:
                 with pytest.raises(Refused, match="too old"):
                     client.items("app/")
+                with pytest.raises(Refused, match="too old"):
+                    client.config("app/")
                 with pytest.raises(ValueError, match="revision is unknown"):
                     client.get("app/a", revision=index)
                 return
@@ -33,3 +35,7 @@ def test_items_work_with_every_release_that_has_revisions(tmp_path, released, so
             items = client.items("app/")
             client.delete_prefix("app/")
             assert (items.revision, list(items)) == (index.revision, expected)
+            client.put("app/b", "1")
+            with client.config("app/") as config:
+                config.wait_for(client.put("app/c", "2"))
+                assert config.wait_for(client.put("other", "")) == {"b": b"1", "c": b"2"}

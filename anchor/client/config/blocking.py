@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import _thread
+import atexit
 import inspect
 import os
 from functools import partial
@@ -108,6 +109,13 @@ class Config(ConfigView[K]):
 def _continue_all_in_child() -> None:
     for config in list(_open.values()):
         config._continue_in_child()  # noqa: SLF001 - not for applications
+
+
+@atexit.register
+def _close_all() -> None:
+    """End the threads in time: one that waits in gevent can crash the interpreter's shutdown."""
+    for config in list(_open.values()):
+        config.close()
 
 
 # Registered after the hook of ``fork_safety``, so the client's locks are reset before this runs.

@@ -354,7 +354,7 @@ def test_close_interrupts_a_wait_for_a_silent_node(node, secure, prefix, uses_tl
 
 
 FORKING = """
-import os, queue, sys, time
+import os, sys, time
 address, prefix, kind = sys.argv[1:]
 if kind == "gevent":
     from gevent import monkey
@@ -375,8 +375,7 @@ if not child:
         assert config.wait_for(client.put(prefix + "a", value), timeout=60)["a"] == value.encode()
     while seen[-1:] != [b"child"]:
         time.sleep(0.01)
-    config.close()
-    os._exit(0)
+    sys.exit()  # without closing it
 assert os.waitpid(child, 0)[1] == 0
 assert config.wait_for(client.put(prefix + "a", "parent"), timeout=60) == {"a": b"parent"}
 config.close()
