@@ -77,17 +77,13 @@ def _empty(cluster: Cluster) -> None:
     status = _call(first, "GET", "/status")
     if status["oldest_revision"] < status["revision"]:
         _call(first, "POST", "/compact", {"revision": status["revision"]})
+    peers = {peer["id"] for peer in status["peers"]}
+    if status["sessions"] or peers != {node.id for node in cluster.nodes[1:]}:
+        raise ServerError("a client has opened a session, or the members have changed")
     for node in cluster.nodes:
-        _check_empty(node, {other.id for other in cluster.nodes if other is not node})
-
-
-def _check_empty(node: Node, peers: set[str]) -> None:
-    _call(node, "GET", "/readyz")
-    # After this linearizable read, stale reads on the node see no old keys either.
-    keys = _call(node, "GET", "/kv?limit=1")["entries"]
-    status = _call(node, "GET", "/status")
-    if keys or status["sessions"] or {peer["id"] for peer in status["peers"]} != peers:
-        raise ServerError(f"{node.id} is not empty, or has other members")
+        # A linearizable read shows that the node works, and makes its stale reads current.
+        if _call(node, "GET", "/kv?limit=1")["entries"]:
+            raise ServerError("a client is still writing")
 
 
 def _has_waiters(node: Node) -> bool:
