@@ -32,6 +32,7 @@ These properties are checked:
   ranges returned to etcd clients must match the model.
 - Locks are acquired with the real client code. They are mutually exclusive and fair, and every
   waiter eventually acquires the lock. A semaphore never has more holders than any holder's limit.
+- Ticks are claimed with the real client code, under wrong clocks. No time goes to two processes.
 - At the end, the history of all clients must be linearizable across all keys: no acknowledged write
   is lost or applied twice, no read is stale, and no transaction is partially visible.
 
@@ -42,7 +43,7 @@ Layout
   seeds in parallel.
 - ``world/`` has the simulated nodes, disks, clocks and network.
 - ``faults/`` has the injected faults and administrative operations.
-- ``workloads/`` has the clients: key-value, etcd, watch, TTL and lock clients.
+- ``workloads/`` has the clients: key-value, etcd, watch, TTL, lock and tick clients.
 - ``checkers.py`` and ``reference.py`` check cluster-wide invariants and the reference model.
 - ``report/`` shrinks a failing plan and draws its diagram.
 - ``scenarios/`` has scripted runs for situations that random runs rarely reach.

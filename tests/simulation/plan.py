@@ -41,7 +41,6 @@ MANY_SESSIONS = 100
 # Minimum lock TTL, in one-way latencies. Reaching the head of the queue takes several requests of
 # up to four hops each, so a client with a shorter TTL would never acquire the lock.
 MIN_LOCK_TTL_HOPS = 60
-FIRST_SEED_WITH_TICKS = 300  # tests depend on the exact runs of lower seeds
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,16 +144,11 @@ def generate_plan(seed: int) -> Plan:
         etcd_clients=rng.choice((0, 0, 1, 2)),
         distance_ms=rng.choice((0.0, 0.0, 0.0, 20.0, 100.0)),
         purges_sessions=rng.random() < 0.5,
-        tick_clients=_draw_tick_clients(seed),
+        tick_clients=random.Random(f"{seed} ticks").choice((0, 0, 0, 0, 0, 0, 2, 3)),
     )
     return replace(
         plan, lock_ttl_ms=max(plan.lock_ttl_ms, int(MIN_LOCK_TTL_HOPS * plan.distance_ms))
     )
-
-
-def _draw_tick_clients(seed: int) -> int:
-    rng = random.Random(f"{seed} ticks")
-    return rng.choice((0, 0, 0, 0, 0, 0, 2, 3)) if seed >= FIRST_SEED_WITH_TICKS else 0
 
 
 def _draw_faults(rng: random.Random, kinds: list[str]) -> tuple[Fault, ...]:

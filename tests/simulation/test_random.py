@@ -47,6 +47,8 @@ EXPECTED_EVENTS = [
     "semaphore: shared",
     "session expired",
     "snapshot installed",
+    "tick: claimed",
+    "tick: outage",
     "transaction done",
     "transaction rejected",
     "transaction unknown",
