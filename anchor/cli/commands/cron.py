@@ -109,7 +109,15 @@ class _CronRunner:
             signal_group(process.pid, event)
         code = process.wait()
         self._reaper.unregister()
+        _reap_orphans()
         _log(logging.WARNING if code else logging.INFO, f"{subject} {describe_exit(code)}")
+
+
+def _reap_orphans() -> None:
+    """As PID 1 of a container, this process inherits what the commands leave behind."""
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
 
 
 class _StandardErrorHandler(logging.Handler):

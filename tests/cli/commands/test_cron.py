@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import signal
 import subprocess
 from datetime import datetime
+from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -17,6 +20,8 @@ from anchor.client.ticks.record import Record
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import eventually, is_running, running_cluster
 
+PR_SET_CHILD_SUBREAPER = 36
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
@@ -25,7 +30,7 @@ def node(tmp_path_factory):
 
 
 @contextlib.contextmanager
-def cron(node, *arguments, script):
+def cron(node, *arguments, script, preexec_fn=None):
     options = (f"--endpoints=127.0.0.1:{node.http_port}", "--", "sh", "-c", script)
     with subprocess.Popen(
         [*COMMAND, "cron", *arguments, *options],
@@ -33,6 +38,7 @@ def cron(node, *arguments, script):
         stderr=subprocess.STDOUT,
         env=environment(TZ="Asia/Tokyo"),
         text=True,
+        preexec_fn=preexec_fn,  # noqa: PLW1509 - takes no lock
     ) as process:
         try:
             yield process
@@ -115,3 +121,13 @@ def test_the_command_dies_with_cron(node):
         pid = int(read_until(process, "pid ").split()[1])
         os.kill(process.pid, signal.SIGKILL)
         eventually("the command is gone", lambda: not is_running(pid))
+
+
+def test_orphans_do_not_remain_as_zombies_when_cron_is_the_init_process(node):
+    adopt_orphans = partial(ctypes.CDLL(None).prctl, PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    script = "sleep 600 & echo pid $!; [ $ANCHOR_TICK_PREVIOUS ] && kill $!"
+    with cron(node, "init", "@every 50ms", script=script, preexec_fn=adopt_orphans) as process:
+        pid = int(read_until(process, "pid ").split()[1])
+        read_until(process, "exited")
+        os.kill(pid, signal.SIGKILL)
+        eventually("the orphan is reaped", lambda: not Path(f"/proc/{pid}").exists())
