@@ -55,6 +55,7 @@ def main(root: Path) -> None:
     unpack(find_file(), packages)
     copy_python(root)
     copy_libraries(root)
+    copy_time_zones(root)
     write_programs(root, f"/{packages.relative_to(root)}")
     # A volume mounted on /data inherits its owner and mode.
     for directory, mode in (("data", 0o700), ("tmp", 0o1777)):
@@ -114,6 +115,13 @@ def copy_libraries(root: Path) -> None:
     for known in ("lib/terminfo", "usr/share/terminfo", "usr/lib/locale/C.utf8"):
         if Path("/", known).exists():
             shutil.copytree(Path("/", known), root / known, symlinks=True)
+
+
+def copy_time_zones(root: Path) -> None:
+    """Copy the time zone database for ``cron --timezone``, without its alternative versions."""
+    zones = "usr/share/zoneinfo"
+    unwanted = shutil.ignore_patterns("posix", "right", "localtime")
+    shutil.copytree(Path("/", zones), root / zones, ignore=unwanted, symlinks=True)
 
 
 def write_programs(root: Path, packages: str) -> None:

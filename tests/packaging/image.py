@@ -38,7 +38,7 @@ PYTHON = f"3.{sys.version_info.minor}"
 # The Debian releases that have a supported Python.
 SUITES = {"3.11": "bookworm", "3.13": "trixie"}
 # The packages of python:…-slim that the Dockerfile needs besides Python.
-PACKAGES = ("dash", "bash", "coreutils", "findutils", "libc-bin", "libstdc++6", "ncurses-base")
+PACKAGES = "dash,bash,coreutils,findutils,libc-bin,libstdc++6,ncurses-base,tzdata"
 
 
 def image_of(file: Path) -> Image:
@@ -89,13 +89,13 @@ def python_slim() -> Path:
         raise debian.NotFoundError("only root can make the root of an image")
     suite = SUITES[PYTHON]
     tool = debian.unpack_packages("bookworm", "mmdebstrap") / "usr"
-    root = debian.CACHE / suite / "python-slim"
+    root = debian.CACHE / suite / f"python-slim-{hashlib.sha256(PACKAGES.encode()).hexdigest()[:8]}"
     with debian.locked(debian.CACHE / suite):
         if not root.exists():
             partial_root = root.with_suffix(".half")
             shutil.rmtree(partial_root, ignore_errors=True)
             make: list[str | Path] = ["perl", tool / "bin/mmdebstrap", "--mode=root"]
-            make += ["--variant=extract", f"--include=python{PYTHON},{','.join(PACKAGES)}"]
+            make += ["--variant=extract", f"--include=python{PYTHON},{PACKAGES}"]
             make += [f"--hook-dir={tool}/share/mmdebstrap/hooks/merged-usr"]
             run(*make, suite, partial_root, f"deb {debian.mirror_url()} {suite} main")
             move_python_to_usr_local(partial_root)

@@ -12,6 +12,7 @@ import pytest
 
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
+from anchor.client.ticks.record import Record
 from tests import debian
 from tests.cluster.processes import eventually
 from tests.packaging.containers import OFFLINE, RunningContainer
@@ -26,6 +27,11 @@ import anchor
 for module in pkgutil.walk_packages(anchor.__path__, "anchor."):
     if module.name != "anchor.__main__":
         importlib.import_module(module.name)
+"""
+RUN_ONCE = """
+import os, signal
+print(os.environ["ANCHOR_TICK_TIME"], flush=True)
+os.kill(os.getppid(), signal.SIGTERM)
 """
 
 
@@ -55,6 +61,9 @@ def test_the_default_command_starts_a_working_node(pyz: Path) -> None:
         output_of("anchor", "put", "greeting", "hello")
         assert output_of("anchor", "get", "greeting") == "hello"
         output_of("python3", "-c", IMPORT_ALL)
+        cron = ("anchor", "cron", "job", "* * * * *", "--timezone=Asia/Kathmandu", "--")
+        output_of("anchor", "put", "job.ticks", Record(0, "earlier", "", ((0, 0),)).encode())
+        assert container.execute(*cron, "python3", "-c", RUN_ONCE).stdout.endswith(":00+05:45\n")
         assert "Read-only" in container.execute("python3", "-c", "open('/etc/new', 'w')").stderr
         assert container.stop() == 0
 

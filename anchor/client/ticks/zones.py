@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 
 MILLISECOND = timedelta(milliseconds=1)
@@ -36,9 +37,11 @@ def find_zone(zone: object) -> tzinfo:
     except (zoneinfo.ZoneInfoNotFoundError, OSError, ValueError):
         known = zoneinfo.available_timezones()
     if not known:
+        # anchor.pyz runs without site-packages, so it would not find the package from PyPI.
+        pip = "" if sys.flags.no_site else " or with pip"
         raise ValueError(
             f"the time zone {zone!r} needs a time zone database, and this host has none; "
-            "install tzdata with the system's package manager or with pip"
+            f"install tzdata with the system's package manager{pip}"
         )
     similar = sorted(name for name in known if f"/{name}".lower().endswith(f"/{zone}".lower()))
     hint = f"did you mean {similar[0]}?" if similar else "use a name such as Europe/Berlin"
