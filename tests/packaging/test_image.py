@@ -25,7 +25,7 @@ import importlib, pkgutil, sys
 sys.path.append("/usr/local/lib/anchor")
 import anchor
 for module in pkgutil.walk_packages(anchor.__path__, "anchor."):
-    if module.name != "anchor.__main__":
+    if module.name not in ("anchor.__main__", "anchor.testing.plugin"):  # only pytest loads it
         importlib.import_module(module.name)
 """
 RUN_ONCE = """
