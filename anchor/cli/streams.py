@@ -56,7 +56,7 @@ def open_output(name: str) -> Iterator[BinaryIO]:
 
     Pipes and devices are written in place. A symbolic link is kept, and its target is replaced.
     """
-    path = Path(os.path.realpath(name))
+    path = Path(name)  # the link /dev/fd/N can be opened, but a pipe has no path to resolve it to
     if is_standard_output(name):
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
@@ -68,7 +68,7 @@ def open_output(name: str) -> Iterator[BinaryIO]:
             else:
                 yield opened
     else:
-        with atomic_write(path) as file:
+        with atomic_write(Path(os.path.realpath(name))) as file:
             yield file
 
 

@@ -23,7 +23,7 @@ def check_target(name: str, prefix: str | None) -> None:
         code, reason = errno.EISDIR, "this is a directory; name a file in it"
     elif not path.parent.is_dir():
         code, reason = errno.ENOENT, f"there is no directory {path.parent}"
-    elif not path.exists() and not os.access(path.parent, os.W_OK):
+    elif not Path(name).exists() and not os.access(path.parent, os.W_OK):
         code, reason = errno.EACCES, f"cannot create a file in {path.parent}"
     else:
         return
