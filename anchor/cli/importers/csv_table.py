@@ -121,6 +121,11 @@ class _Layout:
             raise ValueError(f"two columns are named {repeated[0]}; remove or rename one")
         if "delete" in names:
             raise ValueError('the column delete is not supported; use JSON lines, {"delete": KEY}')
+        if any(re.search(r"[^\S ]", header.cells[column]) for column in self._columns.values()):
+            raise ValueError(
+                "the header is padded with tabs or special spaces; remove the padding from all "
+                "lines, or use plain spaces"
+            )
         # Spreadsheets leave empty cells at the end of each line.
         self._width = max(column for column, name in enumerate(names) if name) + 1
         self._padded = {column for column, cell in enumerate(header.cells) if cell.endswith(" ")}

@@ -28,13 +28,19 @@ _QUOTED = {
 }
 _BLANKS = " \t\r\n\f\v"
 _COMMENT = re.compile(r"[ \t]#")
+_OTHER_KINDS = {
+    suffix: f"{name} file, which is read as NAME=value lines"
+    for suffix, name in {".toml": "TOML", ".ini": "INI", ".properties": "properties"}.items()
+}
 _USE_SINGLE_QUOTES = "put the value in single quotes to import it as it is written"
 
 
 def convert_env(chunks: Iterable[bytes], file_name: str) -> Iterator[bytes]:
     """Yield one JSON line for each line of the file. Raises ImportFormatError."""
     # In these formats, a # after a value is part of the value for most parsers.
-    has_comments = not file_name.lower().endswith((".properties", ".ini", ".cfg"))
+    suffix = "." + file_name.rpartition(".")[2].lower()
+    has_comments = suffix not in {".properties", ".ini", ".cfg"}
+    kind = _OTHER_KINDS.get(suffix, ".env file")
     lines = enumerate(split_lines(chunks), 1)
     for number, line in lines:
         if IGNORED_LINE.match(line.decode(errors="replace")):
@@ -51,7 +57,7 @@ def convert_env(chunks: Iterable[bytes], file_name: str) -> Iterator[bytes]:
             value = _value(text[match.end() :], lines, has_comments=has_comments)
         except ValueError as error:
             name = f" ({printable(match['name'], 60)})" if match else ""
-            raise ImportFormatError(f"line {number} of this .env file{name}: {error}") from None
+            raise ImportFormatError(f"line {number} of this {kind}{name}: {error}") from None
         yield json_line({"key": match["name"], "value": value}) + b"\n" * value.count("\n")
 
 
