@@ -72,7 +72,10 @@ def run(plan: RunSubcommand) -> int:
             return fail(subject, f"outcome unknown: {error}; {hint}", ERROR)
         except (Refused, BadCredentials) as error:
             is_missing = isinstance(error, Refused) and error.status == 404
-            return fail(subject, describe_error(error), NOT_FOUND if is_missing else ERROR)
+            reason = describe_error(error)
+            if plan.subcommand.startswith(("user ", "token ")) and "no such route" in reason:
+                reason = "a node has users and tokens only with --secure (see 'help security')"
+            return fail(subject, reason, NOT_FOUND if is_missing else ERROR)
 
 
 def _is_leaderless(client: Client) -> bool:

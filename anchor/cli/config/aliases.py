@@ -59,6 +59,7 @@ FLAG_ALIASES = {
     "-recurse": FlagAlias("--prefix", ("get", "del"), is_switch=True),
     "--recurse": FlagAlias("--prefix", ("get", "del"), is_switch=True),
     "--recursive": FlagAlias("--prefix", ("get", "del", "watch"), is_switch=True),
+    "--prefix": FlagAlias("", ("ls",), is_switch=True),
     "-stale": FlagAlias("--consistency=stale", is_switch=True),
     "-help": FlagAlias("--help", is_switch=True),
     "--print-value-only": FlagAlias("", ("get",), is_switch=True),
@@ -75,6 +76,10 @@ FLAG_ALIASES = {
 }
 
 CONSISTENCY_ALIASES = {"l": "linearizable", "s": "stale"}
+
+# etcdctl's ``-w table`` asks for what these commands print anyway.
+FORMAT_FLAGS = ("-w", "--write-out")
+TABLE_COMMANDS = ("members", "status", "snapshot info")
 
 _FORMAT = "status, members, leader and snapshot info take --json, and export prints JSON"
 _RANGE = "ranges are selected with --prefix"

@@ -14,6 +14,9 @@ from anchor.cli.config.aliases import (
     CONSISTENCY_ALIASES,
     FLAG_ALIASES,
     FLAG_HINTS,
+    FORMAT_FLAGS,
+    TABLE_COMMANDS,
+    FlagAlias,
 )
 from anchor.cli.config.subcommands import SUBCOMMANDS
 from anchor.cli.syntax import value_flags
@@ -66,7 +69,7 @@ def _group(arguments: Sequence[str]) -> list[_Argument]:
     with_value = value_flags() | {
         name for name, alias in FLAG_ALIASES.items() if not alias.is_switch
     }
-    with_value |= {"-w", "--write-out"}  # they often precede the subcommand
+    with_value |= set(FORMAT_FLAGS)  # they often precede the subcommand
     grouped: list[_Argument] = []
     for argument in arguments:
         last = grouped[-1].words if grouped else ()
@@ -91,18 +94,25 @@ def _translate_flag(argument: _Argument, command: str) -> _Argument:
     value = [attached] if equals else list(argument.words[1:])
     if name == "--consistency" and value and value[0] in CONSISTENCY_ALIASES:
         return _Argument((name, CONSISTENCY_ALIASES[value[0]]), is_flag=True)
-    own = SUBCOMMANDS.get(command)
-    if own and name in {*own.switches, *(option.flag for option in own.options)}:
+    if name in FORMAT_FLAGS and value == ["table"] and command in TABLE_COMMANDS:
+        return _Argument((), is_flag=True)
+    own, alias = SUBCOMMANDS.get(command), FLAG_ALIASES.get(name)
+    if own and name in own.switches and attached in {"true", "false"}:
+        alias = FlagAlias(name, is_switch=True)
+    elif own and name in {*own.switches, *(option.flag for option in own.options)}:
         return argument
-    alias = FLAG_ALIASES.get(name)
     if alias is None or (alias.commands and command not in alias.commands):
         if name in FLAG_HINTS:
             raise SpellingError(f"{name}: unknown flag; {FLAG_HINTS[name]}")
         return argument
+    return _apply_alias(alias, name, value)
+
+
+def _apply_alias(alias: FlagAlias, name: str, value: list[str]) -> _Argument:
     if not alias.is_switch:
         return _Argument(("=".join((alias.flag, *value)),), is_flag=True)
     if value not in ([], ["true"], ["false"]):
-        raise SpellingError(f"{name}: must be true or false, not {attached}")
+        raise SpellingError(f"{name}: must be true or false, not {value[0]}")
     return _Argument((alias.flag,) if alias.flag and value != ["false"] else (), is_flag=True)
 
 

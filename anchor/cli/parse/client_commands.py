@@ -72,6 +72,7 @@ def parse(
     fields = option_fields(sources, flags)
     if subcommand.startswith("member "):
         fields.setdefault("timeout_ms", MEMBERSHIP_TIMEOUT_MS)
+    prefixes = operands if as_prefix or subcommand == "ls" else (fields.get("prefix", ""),)
     return RunSubcommand(
         subcommand,
         operands,
@@ -82,9 +83,19 @@ def parse(
         allow_empty_values="--allow-empty-values" in flags.switches,
         command=command,
         grants=_grants(sources, flags.switches),
-        warnings=tuple(unknown_variables(environ)),
+        warnings=(*unknown_variables(environ), *_wildcard_warnings(prefixes)),
         **fields,
     )
+
+
+def _wildcard_warnings(prefixes: Sequence[str]) -> list[str]:
+    """Warn about a prefix such as ``app/*``, which would otherwise silently match nothing."""
+    return [
+        f"'*' is no wildcard and matches only itself; a prefix needs none: "
+        f"'{printable(prefix.rstrip('*'), 80)}'"
+        for prefix in prefixes
+        if prefix.endswith("*")
+    ]
 
 
 def option_fields(sources: Sources, flags: Flags) -> dict[str, Any]:

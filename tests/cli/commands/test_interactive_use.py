@@ -223,3 +223,14 @@ def test_a_closed_pipe_gives_no_message(anchor):
     reader, writer = os.pipe()
     os.close(reader)
     assert anchor("ls", output=writer) == (1, "")
+
+
+def test_the_output_file_may_be_a_pipe_without_a_name(anchor):
+    """Shells pass such a link for ``>(COMMAND)``. Here the pipe is standard error."""
+    code, text = anchor("export", "--prefix", "hostile/", "/dev/fd/2")
+    assert (code, "hostile/lines" in text) == (0, True)
+
+
+def test_a_node_without_users_names_the_missing_flag(anchor):
+    code, errors = anchor("token", "new", "x", "--read", "app/")
+    assert (code, "only with --secure" in errors) == (3, True)

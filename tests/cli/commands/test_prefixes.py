@@ -146,3 +146,12 @@ def test_keys_only_export_overwrites_values_only_with_the_flag(anchor, client, t
     assert (anchor("import", "f").returncode, client.get("apple/x")) == (1, b"3")
     assert anchor("import", "f", "--allow-empty-values").stdout == b"1 element is done\n"
     assert client.get("apple/x") == b""
+
+
+@pytest.mark.parametrize(
+    "command", ["get --prefix", "del --prefix", "watch --prefix", "export --prefix", "ls"]
+)
+def test_a_prefix_with_a_wildcard_gets_a_warning(command):
+    (warning,) = parse_command_line([*command.split(), "app/*"], {}, "anchor").warnings
+    assert warning.endswith("a prefix needs none: 'app/'")
+    assert not parse_command_line([*command.split(), "app/"], {}, "anchor").warnings
