@@ -93,17 +93,6 @@ class KeyPage:
     revision: int = _uncompared_field()
 
 
-class DeletedCount(int):
-    """The number of keys that ``delete_prefix`` deleted.
-
-    ``revision`` is the revision at which the deletion was complete. It differs from
-    ``first_revision`` if the keys were deleted in several batches.
-    """
-
-    first_revision: int = 0
-    revision: int = 0
-
-
 def path_of(key: str | bytes) -> str:
     """Return the URL path of a key."""
     raw = to_bytes(key, "key")

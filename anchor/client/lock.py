@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.client.core.arguments import check_seconds, to_bytes
+from anchor.client.core.arguments import to_bytes
 from anchor.client.core.elections import leader_of
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.lock_protocol import Held
@@ -85,7 +85,6 @@ class Election:
     def __init__(self, asking: Operations[Any], name: str | bytes, ttl: float) -> None:
         self._operations = asking
         self._name = to_bytes(name, "name")
-        check_seconds(ttl, "ttl")
         self._ttl = ttl
         self._leadership: Leadership | None = None
 

@@ -162,7 +162,7 @@ def ttl_text(seconds: float) -> str:
 
 def checked_part(part: Iterable[Json], name: str) -> list[Json]:
     """Return the conditions or operations of the argument ``name`` as JSON. Raises TypeError."""
-    if isinstance(part, Mapping | str | bytes) or not isinstance(part, Iterable):
+    if (isinstance(part, Mapping | str | bytes) and part) or not isinstance(part, Iterable):
         raise wrong_type(part, name, "a list of conditions or operations")
     return [_checked_step(each, name) for each in part]
 

@@ -34,6 +34,12 @@ class ContextCoroutine(Coroutine[Any, Any, T]):
     def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
         self._coroutine = coroutine
 
+    def __getattr__(self, name: str) -> object:
+        """Expose the coroutine's name and state, which asyncio and AnyIO read from a task."""
+        if name.startswith("cr_") or name in {"__name__", "__qualname__"}:
+            return getattr(self._coroutine, name)
+        raise AttributeError(f"a coroutine has no attribute {name!r}; await it first")
+
     def __await__(self) -> Generator[Any, None, T]:
         return self._coroutine.__await__()
 

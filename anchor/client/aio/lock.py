@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.aio.awaitable import ContextCoroutine
 from anchor.client.aio.watch import Leaders
-from anchor.client.core.arguments import check_seconds, to_bytes
+from anchor.client.core.arguments import to_bytes
 from anchor.client.core.elections import leader_of
 from anchor.client.core.lock_protocol import Held
 
@@ -90,7 +90,6 @@ class Election:
     def __init__(self, asking: Operations[Any], name: str | bytes, ttl: float) -> None:
         self._operations = asking
         self._name = to_bytes(name, "name")
-        check_seconds(ttl, "ttl")
         self._ttl = ttl
         self._leadership: Leadership | None = None
 

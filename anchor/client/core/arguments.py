@@ -1,12 +1,17 @@
-"""Checks and converts the caller's arguments, before anything is sent."""
+"""Checks and converts the caller's arguments, before anything is sent.
+
+Beyond the documented types, these functions accept what earlier releases handled correctly.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import numbers
 import operator
+from collections.abc import Iterator
 from typing import SupportsIndex
 
-from anchor.client.core.log_index import LogIndex
+from anchor.client.core.log_index import DeletedCount, LogIndex
 
 _CONVERSIONS = (
     ((dict, list, tuple, bool), "json.dumps()"),
@@ -20,26 +25,44 @@ def to_bytes(value: object, name: str) -> bytes:
         return value.encode()
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value)  # a copy of a mutable buffer, so that a retry sends the same bytes
+    with contextlib.suppress(TypeError), memoryview(value) as view:  # type: ignore[arg-type]
+        if view.ndim == view.itemsize == 1:  # such as array("B"), but not a NumPy number
+            return view.tobytes()
     hint = next((f"; convert it with {to}" for of, to in _CONVERSIONS if isinstance(value, of)), "")
     raise wrong_type(value, name, "str, bytes, bytearray or memoryview", hint)
 
 
+def to_body(value: object, name: str, *, accepts_list: bool = False) -> bytes:
+    """Like ``to_bytes``, but read a file or an iterator of bytes first, so that retries work."""
+    if callable(read := getattr(value, "read", None)):
+        return to_bytes(read(), name)
+    if isinstance(value, Iterator) or (accepts_list and isinstance(value, list | tuple)):
+        return b"".join(to_bytes(each, f"an element of {name}") for each in value)
+    return to_bytes(value, name)
+
+
 def to_revision(value: object, name: str) -> int:
-    """Return a revision, or the revision of a LogIndex. Raises TypeError or ValueError."""
-    if isinstance(value, LogIndex):
+    """Return a revision, or that of a write's result. Raises TypeError or ValueError."""
+    if isinstance(value, LogIndex | DeletedCount):
         if not value.revision:
+            kind = "log index" if isinstance(value, LogIndex) else "count of deleted keys"
             raise ValueError(
-                f"{name} is the log index {value}, whose revision is unknown; "
+                f"{name} is the {kind} {value}, whose revision is unknown; "
                 "pass a revision, such as client.entry(key).mod_revision"
             )
         return value.revision
     if isinstance(value, str) and value.isascii() and value.isdecimal():
-        return int(value)  # earlier releases accepted a revision that was saved as text
+        return int(value)  # a revision that was saved as text
+    for attribute in ("revision", "mod_revision"):
+        if hasattr(value, attribute):
+            raise wrong_type(value, name, "an int", f"; pass its .{attribute}")
     return to_int(value, name)
 
 
 def to_int(value: object, name: str) -> int:
     """Return a plain ``int``. Raises TypeError."""
+    if isinstance(value, numbers.Number) and str(value).isdecimal():
+        return int(str(value))  # also a Decimal, as databases return it
     if isinstance(value, bool) or not isinstance(value, SupportsIndex):
         raise wrong_type(value, name, "an int")
     return int(operator.index(value))

@@ -325,7 +325,7 @@ class Held:
     def __init__(
         self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], None] | None
     ) -> None:
-        if wait is not None:
+        if wait is not None and not isinstance(wait, bool):  # programs pass False for 0
             check_seconds(wait, "wait")
         self._protocol = holding
         self._wait = wait

@@ -1,4 +1,4 @@
-"""A log index that knows the revision of its write."""
+"""The results of writes that are an ``int`` and know their revision."""
 
 from __future__ import annotations
 
@@ -32,3 +32,14 @@ class LogIndex(int):
         if type(operand) is not int:  # such as a float, or the distance between two indexes
             return index
         return LogIndex(index, self.revision and max(0, self.revision + index - int(self)))
+
+
+class DeletedCount(int):
+    """The number of keys that ``delete_prefix`` deleted.
+
+    ``revision`` is the revision at which the deletion was complete. It differs from
+    ``first_revision`` if the keys were deleted in several batches.
+    """
+
+    first_revision: int = 0
+    revision: int = 0

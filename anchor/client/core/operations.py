@@ -16,12 +16,12 @@ from urllib.parse import quote, urlencode
 
 from anchor.client.clock import clock
 from anchor.client.connections import ConnectionBroken, NotSent, Request
-from anchor.client.core.arguments import check_seconds, to_bytes, to_int, to_revision
+from anchor.client.core.arguments import check_seconds, to_body, to_bytes, to_int, to_revision
 from anchor.client.core.elections import LeaderObserver
 from anchor.client.core.idempotent_writes import IdempotentWriter
 from anchor.client.core.lock_protocol import LockProtocol
 from anchor.client.core.lock_queue import LockQueue
-from anchor.client.core.log_index import LogIndex
+from anchor.client.core.log_index import DeletedCount, LogIndex
 from anchor.client.core.members import members_in, peers_in
 from anchor.client.core.responses import (
     TryAgain,
@@ -33,7 +33,7 @@ from anchor.client.core.responses import (
 from anchor.client.core.retry import MEMBERS, STATUS, RetryingCaller, TimeBudget
 from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
-from anchor.client.entries import DeletedCount, Entry, KeyPage, entry_of, page_of, path_of
+from anchor.client.entries import Entry, KeyPage, entry_of, page_of, path_of
 from anchor.client.errors import (
     ClientError,
     CommitUnknown,
@@ -157,8 +157,7 @@ class Operations(Generic[W]):
         at that revision.
         """
         parameters = {
-            "prefix": to_bytes(prefix, "prefix"),
-            **_given(after=after),
+            **_given(prefix=prefix, after=after),
             "limit": str(limit),
             **_given(delimiter=delimiter),
         }
@@ -192,7 +191,7 @@ class Operations(Generic[W]):
 
         With ``ttl``, the key expires that many seconds after this write.
         """
-        return await self._put(Request("PUT", _path(key, ttl), to_bytes(value, "value")), timeout)
+        return await self._put(Request("PUT", _path(key, ttl), to_body(value, "value")), timeout)
 
     async def put_if(
         self,
@@ -207,8 +206,8 @@ class Operations(Generic[W]):
 
         Returns the new ``mod_index``. Raises PreconditionFailed with the current one.
         """
-        request = Request("PUT", _path(key, ttl), to_bytes(value, "value"))
-        if to_int(mod_index, "mod_index") == 0:
+        request = Request("PUT", _path(key, ttl), to_body(value, "value"))
+        if mod_index is False or to_int(mod_index, "mod_index") == 0:
             return await self._put(request.with_headers(If_None_Match="*"), timeout)
         return await self._put(request.with_headers(If_Match=_etag(mod_index)), timeout)
 
@@ -268,7 +267,7 @@ class Operations(Generic[W]):
 
     async def txn_json(self, transaction: bytes, *, timeout: float | None = None) -> dict[str, Any]:
         """Run a transaction given as the JSON body of ``POST /txn``; return the JSON response."""
-        return json_object(await self._transact(to_bytes(transaction, "transaction"), timeout))
+        return json_object(await self._transact(to_body(transaction, "transaction"), timeout))
 
     def watch(  # noqa: PLR0913 - the watch options and two callbacks
         self,
@@ -344,7 +343,8 @@ class Operations(Generic[W]):
         more may follow.
         """
         headers = {"Content-Type": "application/x-ndjson"}
-        await self._call(Request("POST", "/kv", to_bytes(lines, "lines"), headers), timeout)
+        body = to_body(lines, "lines", accepts_list=True)
+        await self._call(Request("POST", "/kv", body, headers), timeout)
 
     # ----------------------------------------------------------------- cluster
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import array
 import copy
 import datetime as dt
+import io
 import json
 import pickle
 
 import pytest
 
-from anchor.client import Client, Compacted, Key, Locked, LogIndex, PreconditionFailed, Refused
+from anchor.client import Client, Compacted, Key, Locked, LogIndex, Outcome, PreconditionFailed, Refused
 from tests.client.fakes import FakeNode
 from tests.client.replies import Reply, problem
 
@@ -23,9 +25,7 @@ TAKE_BYTES = [
     ("key", lambda client, bad: client.delete(bad)),
     ("key", lambda client, bad: client.delete_if(bad, 1)),
     ("prefix", lambda client, bad: client.delete_prefix(bad)),
-    ("prefix", lambda client, bad: client.keys(bad)),
     ("prefix", lambda client, bad: client.items(bad)),
-    ("lines", lambda client, bad: client.load(bad)),
     ("transaction", lambda client, bad: client.txn_json(bad)),
     ("name", lambda client, bad: client.lock(bad)),
     ("name", lambda client, bad: client.election(bad)),
@@ -33,6 +33,7 @@ TAKE_BYTES = [
     ("value", lambda _, bad: Key("k").put(bad)),
 ]
 TAKE_BYTES_OR_NONE = [
+    ("prefix", lambda client, bad: client.keys(bad)),
     ("after", lambda client, bad: client.keys(after=bad)),
     ("delimiter", lambda client, bad: client.keys(delimiter=bad)),
     ("key", lambda client, bad: client.watch(bad)),
@@ -50,6 +51,10 @@ OTHER_MISTAKES = [
     ("wait must be a number", lambda client: client.lock("l", wait=MINUTE)),
     ("timeout must be a number", lambda client: client.get("k", timeout="5")),
     ("revision must be an int, not float", lambda client: client.get("k", revision=1.5)),
+    (r"pass its \.revision", lambda client: client.get("k", revision=Outcome(True, 3, ()))),
+    ("^lines must be str, bytes", lambda client: client.load({"key": "k"})),
+    ("an element of lines must be", lambda client: client.load([{"key": "k"}])),
+    ("an element of value must be", lambda client: client.put("k", iter([1]))),
     ("since must be an int, not bool", lambda client: client.watch("k", since=True)),
     ("mod_index must be an int, not None", lambda client: client.put_if("k", "v", None)),
     ("mod_index must be an int, not bytes", lambda client: client.delete_if("k", b"old")),
@@ -62,7 +67,7 @@ OTHER_MISTAKES = [
 
 def test_wrong_types_raise_type_error_before_anything_is_sent():
     with FakeNode() as node, Client(node.endpoint) as client:
-        wrong = (5, 0, 1.5, True, [1], [], {"a": 1}, iter([b"a"]), object())
+        wrong = (5, 0, 1.5, True, [1], [], {"a": 1}, array.array("i", [1]), object())
         for calls, values in ((TAKE_BYTES, (*wrong, None)), (TAKE_BYTES_OR_NONE, wrong)):
             for name, call in calls:
                 for value in values:
@@ -81,6 +86,13 @@ def test_every_accepted_type_is_sent_as_the_same_bytes():
             assert Key(each).put(each) == {"put": "é", "value": "é"}
             assert dict(Key(each).value == each) == {"key": "é", "value": {"=": "é"}}
     assert [(each.target, each.body) for each in node.seen] == [("/kv/%C3%A9", "é".encode())] * 4
+
+
+def test_files_iterators_and_buffers_are_sent_whole_on_every_attempt():
+    for value in (io.BytesIO(b"ab"), io.StringIO("ab"), iter([b"a", b"b"]), array.array("B", b"ab")):
+        with FakeNode([problem(503, "no_leader"), Reply(200, b"OK", {"ETag": '"1"'})]) as node, Client(node.endpoint) as client:
+            client.put("k", value)
+        assert [each.body for each in node.seen] == [b"ab", b"ab"]
 
 
 def test_log_index_behaves_as_an_int():

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
+import io
 import json
+from decimal import Decimal
 
 import pytest
 
@@ -136,6 +139,32 @@ def test_log_index_is_accepted_wherever_a_revision_is_expected(cluster, sessions
         client.delete_if("x", failed.value.mod_index)
 
 
+def test_the_result_of_delete_prefix_is_accepted_as_its_revision(cluster):
+    with Client(endpoints(cluster)) as client:
+        client.put("gone/a", "1")
+        deleted = client.delete_prefix("gone/")
+        last = client.put("gone/a", "2")
+        assert client.items("gone/", revision=deleted).revision == last.revision - 1
+        with client.watch(prefix="gone/", since=deleted) as changes:
+            assert next(changes).revision == last.revision
+
+
+def test_undocumented_arguments_that_earlier_releases_handled_still_work(cluster):
+    with Client(endpoints(cluster)) as client:
+        client.delete("loose")
+        created = client.put_if("loose", "1", False)
+        client.put_if("loose", "2", Decimal(created))
+        assert client.get("loose", revision=Decimal(created.revision)) == b"1"
+        client.load(io.BytesIO(b'{"key": "loose", "value": "3"}\n'))
+        assert client.txn(if_={}, then=[Key("loose").get()]).results[0].entry.value == b"3"
+        client.load([b'{"key": "loose", "value": "4"}\n'])
+        assert client.get("loose") == b"4"
+        assert client.keys(None, limit=1) == client.keys(limit=1)
+        assert client.election("nobody", ttl=None).leader() is None
+        with client.lock("loose", wait=False), pytest.raises(Locked):
+            client.lock("loose", wait=False).acquire()
+
+
 def test_campaign_works_with_and_without_await(cluster):
     async def main():
         async with aio.Client(endpoints(cluster)) as client:
@@ -147,6 +176,7 @@ def test_campaign_works_with_and_without_await(cluster):
                         pytest.fail("two leaders")
                 canceled = asyncio.create_task(election.campaign("canceled"))
                 await asyncio.sleep(0)
+                assert inspect.getcoroutinestate(canceled.get_coro()) == inspect.CORO_SUSPENDED
                 canceled.cancel()
                 with pytest.raises(asyncio.CancelledError):
                     await canceled
