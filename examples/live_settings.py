@@ -40,7 +40,11 @@ class AnchorSource(EnvSettingsSource):
 
     def __init__(self, settings_cls: type[BaseSettings], keys: Mapping[str, bytes]) -> None:
         super().__init__(settings_cls, env_prefix="", env_nested_delimiter="/")
-        self.env_vars = {key.lower(): value.decode() for key, value in keys.items()}
+        self.env_vars = {
+            key.lower(): value.decode()
+            for key, value in keys.items()
+            if key.lower().partition("/")[0] in settings_cls.model_fields  # others may be binary
+        }
 
 
 class Database(BaseModel):

@@ -11,7 +11,16 @@ import pickle
 
 import pytest
 
-from anchor.client import Client, Compacted, Key, Locked, LogIndex, Outcome, PreconditionFailed, Refused
+from anchor.client import (
+    Client,
+    Compacted,
+    Key,
+    Locked,
+    LogIndex,
+    Outcome,
+    PreconditionFailed,
+    Refused,
+)
 from tests.client.fakes import FakeNode
 from tests.client.replies import Reply, problem
 
@@ -89,8 +98,16 @@ def test_every_accepted_type_is_sent_as_the_same_bytes():
 
 
 def test_files_iterators_and_buffers_are_sent_whole_on_every_attempt():
-    for value in (io.BytesIO(b"ab"), io.StringIO("ab"), iter([b"a", b"b"]), array.array("B", b"ab")):
-        with FakeNode([problem(503, "no_leader"), Reply(200, b"OK", {"ETag": '"1"'})]) as node, Client(node.endpoint) as client:
+    for value in (
+        io.BytesIO(b"ab"),
+        io.StringIO("ab"),
+        iter([b"a", b"b"]),
+        array.array("B", b"ab"),
+    ):
+        with (
+            FakeNode([problem(503, "no_leader"), Reply(200, b"OK", {"ETag": '"1"'})]) as node,
+            Client(node.endpoint) as client,
+        ):
             client.put("k", value)
         assert [each.body for each in node.seen] == [b"ab", b"ab"]
 

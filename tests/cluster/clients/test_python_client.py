@@ -335,6 +335,7 @@ def test_example_feeds_pydantic_settings(cluster: Cluster, monkeypatch) -> None:
         program.wait_for_line(
             '{"workers":1,"features":[],"database":{"host":"localhost","port":1}}'
         )
+        client.put("live/logo", b"\xff")
         values = {"workers": "4", "features": '["a"]', "database/host": "db", "database/port": "2"}
         client.txn(then=[Key(f"live/{name}").put(value) for name, value in values.items()])
         program.wait_for_line('{"workers":4,"features":["a"],"database":{"host":"db","port":1}}')
