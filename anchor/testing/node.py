@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self
 from anchor.testing import probe
 from anchor.testing.clients import Clients
 from anchor.testing.errors import ServerError
-from anchor.testing.options import checked_flags, uses_tls
+from anchor.testing.options import check_port, checked_flags, uses_tls
 from anchor.testing.ports import Ports, address_of, is_in_use
 from anchor.testing.process import State, SupervisedProcess
 from anchor.testing.server import find_server
@@ -58,6 +58,8 @@ class Node:
         flags: Iterable[str | os.PathLike[str]] = (),
         binary: str | os.PathLike[str] | None = None,
     ) -> None:
+        check_port("port", port)
+        check_port("http_port", http_port)
         self._flags = checked_flags(flags)
         self._peers = peers if isinstance(peers, str) else ",".join(peers)
         if self._peers and directory is not None and not port:

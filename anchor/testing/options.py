@@ -23,7 +23,18 @@ _UNSUPPORTED = {
     "--tui": "run `anchor.pyz dashboard` against the node",
 }
 _DEFAULTS = {"--workers": "0", "--log-format": "text"}
+_MAX_PORT = 65535
 _TLS_FLAGS = {"--secure", "--tls-cert", "--cert-file"}
+
+
+def check_port(argument: str, port: object) -> None:
+    """Raise unless ``port`` is a port number, or None or 0 for a free one."""
+    if port is None:
+        return
+    if not isinstance(port, int):
+        raise TypeError(f"{argument} must be an int, or None for a free port, not {port!r}")
+    if not 0 <= port <= _MAX_PORT:
+        raise ValueError(f"{argument} must be from 1 to {_MAX_PORT}, not {port}")
 
 
 def checked_flags(flags: Iterable[str | os.PathLike[str]]) -> list[str]:

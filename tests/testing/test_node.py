@@ -182,6 +182,8 @@ def test_a_missing_server_says_how_to_get_one(tmp_path):
         (lambda: Node(flags=["--dir=x"]), ValueError, "set by the argument directory"),
         (lambda: Node(directory="x", peers=["a:1"]), ValueError, "needs a port"),
         (lambda: Node(directory=""), ValueError, "directory is empty"),
+        (lambda: Node(port="7001"), TypeError, "port must be an int, .* not '7001'"),
+        (lambda: Node(http_port=70000), ValueError, "http_port must be from 1 to 65535"),
         (lambda: Cluster(0), ValueError, "from 1 to 9"),
     ],
 )
