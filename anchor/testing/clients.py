@@ -6,6 +6,7 @@ import weakref
 from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client
+from anchor.client.config.blocking import close_all_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -48,8 +49,11 @@ class Clients:
         """
         clients, self._open = self._open, {}
         for client in clients.values():
-            if deletes_sessions and isinstance(client, Client):
-                client.close()
+            if isinstance(client, Client):
+                # A configuration has its own connections and threads.
+                close_all_of(client._operations)  # noqa: SLF001 - not public
+                if deletes_sessions:
+                    client.close()
         for pool in list(self._pools):
             pool.disable("this client was closed together with its node or test")
         self._pools.clear()

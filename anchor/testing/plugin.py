@@ -53,7 +53,9 @@ def _lend(request: pytest.FixtureRequest, size: int) -> Iterator[Cluster]:
     from anchor.testing.errors import ServerError  # noqa: PLC0415 - see the module's docstring
     from anchor.testing.reuse import ReusedCluster  # noqa: PLC0415 - the same
 
-    reused = request.config.stash.setdefault(_REUSED, {}).setdefault(size, ReusedCluster(size))
+    reused = request.config.stash.setdefault(_REUSED, {}).setdefault(
+        size, ReusedCluster(size, request.config.invocation_params.dir)
+    )
     with contextlib.ExitStack() as stack:
         try:
             cluster = stack.enter_context(reused.lend())

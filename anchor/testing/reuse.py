@@ -6,6 +6,7 @@ enough:
 
 - A node was stopped, killed, paused or closed, or does not respond, or the members have changed.
 - A client is still waiting for a lock or semaphore, and would take it during the next test.
+- A watch is still open, and would see the next test's writes.
 - Something is written while the cluster is being emptied.
 """
 
@@ -14,25 +15,33 @@ enough:
 from __future__ import annotations
 
 import contextlib
+import os
 from typing import TYPE_CHECKING, Any
 
 from anchor.testing import probe
 from anchor.testing.cluster import Cluster
 from anchor.testing.errors import ServerError
+from anchor.testing.server import BINARY_VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
     from anchor.testing.node import Node
 
 MAX_LEASES = 200  # revoking more takes longer than starting a new node
+WATCH_CLOSE_SECONDS = 0.2  # how long a node may take to notice that a watch was closed
 
 
 class ReusedCluster:
-    """A cluster of ``size`` nodes that is started on first use."""
+    """A cluster of ``size`` nodes that is started on first use.
 
-    def __init__(self, size: int) -> None:
+    A relative ``$ANCHOR_BINARY`` is below ``start_directory``, because tests may change directory.
+    """
+
+    def __init__(self, size: int, start_directory: Path) -> None:
         self._size = size
+        self._start_directory = start_directory
         self._cluster: Cluster | None = None
 
     @contextlib.contextmanager
@@ -60,12 +69,15 @@ class ReusedCluster:
                 _empty(self._cluster)
                 return self._cluster
             self.close()
-        self._cluster = Cluster(self._size).__enter__()
+        path = self._start_directory / os.environ.get(BINARY_VARIABLE, "")
+        self._cluster = Cluster(self._size, binary=path if path.is_file() else None).__enter__()
         return self._cluster
 
 
 def _empty(cluster: Cluster) -> None:
     """Remove everything that clients have stored. Raises ServerError if that is not enough."""
+    if any(map(_has_watchers, cluster.nodes)):
+        raise ServerError("a client is still watching")
     first = cluster.nodes[0]
     leases = _call(first, "POST", "/v3/lease/leases", {}).get("leases", ())
     if len(leases) > MAX_LEASES or (len(leases) > 1 and _has_waiters(first)):
@@ -84,6 +96,11 @@ def _empty(cluster: Cluster) -> None:
         # A linearizable read shows that the node works, and makes its stale reads current.
         if _call(node, "GET", "/kv?limit=1")["entries"]:
             raise ServerError("a client is still writing")
+
+
+def _has_watchers(node: Node) -> bool:
+    attempts = probe.attempts(WATCH_CLOSE_SECONDS)
+    return all(_call(node, "GET", "/status").get("watchers") for _ in attempts)
 
 
 def _has_waiters(node: Node) -> bool:

@@ -47,14 +47,19 @@ def test_gets_the_same_process_emptied(anchor_client, anchor_node):
         pass
 
 
-def test_asyncio(anchor_async_client, anchor_client):
+def test_uses_asyncio_and_leaves_a_configuration(anchor_async_client, anchor_client):
     asyncio.run(anchor_async_client.put("a", "1"))
     assert anchor_client.get("a") == b"1"
+    seen["config"] = anchor_client.config("")
+    with anchor_client.watch(prefix=""):
+        pass
 
 
 def test_leaves_a_thread_waiting_for_a_lock(anchor_client, anchor_node):
     assert anchor_node.pid == seen["pid"]
     assert_empty(anchor_client)
+    assert not [each for each in threading.enumerate() if each.name.startswith("config-")]
+    assert dict(seen["config"]) == {"a": b"1"}
     anchor_client.lock("job", ttl=600).acquire()
 
     def wait():
@@ -65,9 +70,15 @@ def test_leaves_a_thread_waiting_for_a_lock(anchor_client, anchor_node):
     eventually("it waits", lambda: len(anchor_client.keys("job/").entries) == 2)
 
 
-def test_is_not_reached_by_that_thread_and_closes_the_node(anchor_client, anchor_node):
+def test_is_not_reached_by_that_thread_and_leaves_a_watch(anchor_client, anchor_node):
     assert anchor_node.pid != seen["pid"]
     assert_empty(anchor_client)
+    seen.update(pid=anchor_node.pid, watch=anchor_client.watch(prefix=""))
+
+
+def test_is_not_seen_by_that_watch_and_closes_the_node(anchor_client, anchor_node):
+    seen["watch"].close()
+    assert anchor_node.pid != seen["pid"]
     anchor_client.put("a", "1")
     anchor_node.close()
 

@@ -9,6 +9,7 @@ import resource
 import statistics
 import sys
 import time
+from pathlib import Path
 
 from anchor.testing.reuse import ReusedCluster
 
@@ -17,7 +18,8 @@ def measure(size, starts, tests):
     """Return the seconds of each start, its CPU seconds, and the seconds of each further test."""
     ready, cpu, further = [], [], []
     for _ in range(starts):
-        reused, before = ReusedCluster(size), sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        reused = ReusedCluster(size, Path.cwd())
+        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         is_last = len(ready) == starts - 1
         for times in [ready] + [further] * (tests if is_last else 0):
             started_at = time.perf_counter()

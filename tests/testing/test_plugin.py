@@ -7,7 +7,7 @@ import re
 import signal
 from pathlib import Path
 
-from tests.testing.support import PYTEST, output_of, processes_of, python, wait_until_gone
+from tests.testing.support import PYTEST, output_of, processes_of, python, script, wait_until_gone
 
 
 def test_each_test_is_isolated_from_earlier_ones_and_from_the_environment(tmp_path):
@@ -24,7 +24,7 @@ def test_each_test_is_isolated_from_earlier_ones_and_from_the_environment(tmp_pa
         ANCHOR_MAX_VALUE_BYTES="1",
     )
     output = output_of(process, 1)
-    assert "1 failed, 8 passed" in output, output
+    assert "1 failed, 9 passed" in output, output
     assert "Failed: on purpose" in output
     assert re.search(r"Captured log of anchor_node node1 -+\n.* starting anchor", output)
     assert not list((tmp_path / "tmp").glob("anchor-*"))
@@ -55,6 +55,16 @@ def test_killing_pytest_leaves_no_process_or_directory_even_of_a_paused_node(tmp
         os.killpg(process.pid, signal.SIGKILL)
     wait_until_gone(pids)
     assert not list((tmp_path / "tmp").glob("anchor-*"))
+
+
+def test_a_relative_binary_is_found_after_a_fixture_changed_directory(tmp_path):
+    script(tmp_path / "server", "echo the server ran")
+    (tmp_path / "test_it.py").write_text(
+        "def test_it(request, monkeypatch):\n"
+        "    monkeypatch.chdir('tmp')\n"
+        "    request.getfixturevalue('anchor_node')\n"
+    )
+    assert "the server ran" in output_of(python(tmp_path, *PYTEST, ANCHOR_BINARY="./server"), 1)
 
 
 def test_loading_the_plugin_imports_neither_the_client_nor_the_server(tmp_path):

@@ -106,6 +106,13 @@ class Config(ConfigView[K]):
         _thread.start_new_thread(self._start, (self._runtime, self._mirror))
 
 
+def close_all_of(operations: Operations[Any]) -> None:
+    """Close the configurations that one client has opened."""
+    for config in list(_open.values()):
+        if config._operations is operations:  # noqa: SLF001 - not for applications
+            config.close()
+
+
 def _continue_all_in_child() -> None:
     for config in list(_open.values()):
         config._continue_in_child()  # noqa: SLF001 - not for applications

@@ -39,6 +39,7 @@ def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[st
         "revision": node.machine.revision,
         "oldest_revision": node.machine.compacted,
         "sessions": node.machine.session_count,
+        "watchers": node.watches.count,
         "disk": node.space.status(),
         "backup": _backup(node),
         "requests": node.stats.requests.status(),
