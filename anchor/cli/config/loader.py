@@ -186,7 +186,7 @@ def read_file(
     """
     import tomllib  # noqa: PLC0415 - rarely needed; keeps start-up fast
 
-    shown = printable(str(path), 80)
+    shown = printable(str(path), 255)
     try:
         content = path.read_bytes()
     except OSError as error:
