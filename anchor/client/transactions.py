@@ -169,6 +169,8 @@ def checked_part(part: Iterable[Json], name: str) -> list[Json]:
 
 def _checked_step(step: object, name: str) -> Json:
     """Check a condition or operation, which the caller may have written as a dict."""
+    if isinstance(step, list | tuple) and all(isinstance(pair, tuple | list) for pair in step):
+        step = dict(step)  # pairs, which releases accepted
     if not isinstance(step, Mapping):
         raise wrong_type(step, f"an element of {name}", "a condition or an operation of a Key")
     return {field: _checked_field(field, content) for field, content in step.items()}

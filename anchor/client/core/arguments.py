@@ -9,7 +9,9 @@ import contextlib
 import numbers
 import operator
 from collections.abc import Iterator
+from pathlib import PurePath
 from typing import SupportsIndex
+from uuid import UUID
 
 from anchor.client.core.log_index import DeletedCount, LogIndex
 
@@ -30,6 +32,13 @@ def to_bytes(value: object, name: str) -> bytes:
             return view.tobytes()
     hint = next((f"; convert it with {to}" for of, to in _CONVERSIONS if isinstance(value, of)), "")
     raise wrong_type(value, name, "str, bytes, bytearray or memoryview", hint)
+
+
+def to_parameter(value: object, name: str) -> bytes:
+    """Like ``to_bytes``, but for a query, where releases sent an int, path or UUID as its text."""
+    if (type(value) is int and value) or isinstance(value, PurePath | UUID):
+        return str(value).encode()
+    return to_bytes(value, name)
 
 
 def to_body(value: object, name: str, *, accepts_list: bool = False) -> bytes:

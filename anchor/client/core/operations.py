@@ -16,7 +16,14 @@ from urllib.parse import quote, urlencode
 
 from anchor.client.clock import clock
 from anchor.client.connections import ConnectionBroken, NotSent, Request
-from anchor.client.core.arguments import check_seconds, to_body, to_bytes, to_int, to_revision
+from anchor.client.core.arguments import (
+    check_seconds,
+    to_body,
+    to_bytes,
+    to_int,
+    to_parameter,
+    to_revision,
+)
 from anchor.client.core.elections import LeaderObserver
 from anchor.client.core.idempotent_writes import IdempotentWriter
 from anchor.client.core.lock_protocol import LockProtocol
@@ -230,7 +237,7 @@ class Operations(Generic[W]):
         This is not atomic: keys are deleted in batches of a few thousand, each with its own
         ``timeout``. Readers can see a partial result, and an error leaves the remaining keys.
         """
-        prefix = to_bytes(prefix, "prefix")
+        prefix = to_parameter(prefix, "prefix")
         if not prefix:
             raise ValueError("an empty prefix would delete all keys")
         request = Request("DELETE", f"/kv?{urlencode({'prefix': prefix})}")
@@ -555,7 +562,7 @@ def _path(key: str | bytes, ttl_seconds: float | None = None) -> str:
 
 def _given(**arguments: str | bytes | None) -> dict[str, bytes]:
     """Return the optional arguments that are not None, as bytes. Raises TypeError."""
-    return {name: to_bytes(each, name) for name, each in arguments.items() if each is not None}
+    return {name: to_parameter(each, name) for name, each in arguments.items() if each is not None}
 
 
 def _etag(mod_index: int) -> str:

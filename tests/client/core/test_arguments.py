@@ -8,6 +8,8 @@ import datetime as dt
 import io
 import json
 import pickle
+import uuid
+from pathlib import PurePosixPath
 
 import pytest
 
@@ -21,6 +23,7 @@ from anchor.client import (
     PreconditionFailed,
     Refused,
 )
+from anchor.client.transactions import checked_part
 from tests.client.fakes import FakeNode
 from tests.client.replies import Reply, problem
 
@@ -33,7 +36,6 @@ TAKE_BYTES = [
     ("value", lambda client, bad: client.put_if("k", bad, 1)),
     ("key", lambda client, bad: client.delete(bad)),
     ("key", lambda client, bad: client.delete_if(bad, 1)),
-    ("prefix", lambda client, bad: client.delete_prefix(bad)),
     ("prefix", lambda client, bad: client.items(bad)),
     ("transaction", lambda client, bad: client.txn_json(bad)),
     ("name", lambda client, bad: client.lock(bad)),
@@ -41,12 +43,15 @@ TAKE_BYTES = [
     ("key", lambda _, bad: Key(bad)),
     ("value", lambda _, bad: Key("k").put(bad)),
 ]
-TAKE_BYTES_OR_NONE = [
+TAKE_PARAMETER = [
     ("prefix", lambda client, bad: client.keys(bad)),
     ("after", lambda client, bad: client.keys(after=bad)),
     ("delimiter", lambda client, bad: client.keys(delimiter=bad)),
     ("key", lambda client, bad: client.watch(bad)),
     ("prefix", lambda client, bad: client.watch(prefix=bad)),
+    ("prefix", lambda client, bad: client.delete_prefix(bad)),
+]
+TAKE_BYTES_OR_NONE = [
     ("value", lambda client, bad: client.lock("l", value=bad)),
     ("value", lambda client, bad: client.election("e").campaign(bad)),
 ]
@@ -77,7 +82,11 @@ OTHER_MISTAKES = [
 def test_wrong_types_raise_type_error_before_anything_is_sent():
     with FakeNode() as node, Client(node.endpoint) as client:
         wrong = (5, 0, 1.5, True, [1], [], {"a": 1}, array.array("i", [1]), object())
-        for calls, values in ((TAKE_BYTES, (*wrong, None)), (TAKE_BYTES_OR_NONE, wrong)):
+        for calls, values in (
+            (TAKE_BYTES, (*wrong, None)),
+            (TAKE_BYTES_OR_NONE, wrong),
+            (TAKE_PARAMETER, wrong[1:]),
+        ):
             for name, call in calls:
                 for value in values:
                     with pytest.raises(TypeError, match=f"^{name} must be str, bytes, bytearray"):
@@ -95,6 +104,20 @@ def test_every_accepted_type_is_sent_as_the_same_bytes():
             assert Key(each).put(each) == {"put": "é", "value": "é"}
             assert dict(Key(each).value == each) == {"key": "é", "value": {"=": "é"}}
     assert [(each.target, each.body) for each in node.seen] == [("/kv/%C3%A9", "é".encode())] * 4
+
+
+@pytest.mark.parametrize("prefix", [2026, PurePosixPath("app"), uuid.UUID(int=7)])
+def test_a_prefix_is_sent_as_its_text_as_in_earlier_releases(prefix):
+    replies = [Reply(200, b'{"entries": [], "next": null}'), Reply(200, b'{"deleted": 0}')]
+    with FakeNode(replies) as node, Client(node.endpoint) as client:
+        client.keys(prefix)
+        client.delete_prefix(prefix)
+    targets = [f"/kv?prefix={prefix}&limit=1000", f"/kv?prefix={prefix}"]
+    assert [each.target for each in node.seen] == targets
+
+
+def test_a_step_may_be_pairs_as_in_earlier_releases():
+    assert checked_part([[("put", "k"), ("value", "v")]], "then") == [Key("k").put("v")]
 
 
 def test_files_iterators_and_buffers_are_sent_whole_on_every_attempt():
