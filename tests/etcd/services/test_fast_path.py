@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import gevent
 import pytest
 from gevent.event import AsyncResult
 
@@ -52,7 +53,10 @@ class Call:
 
 @pytest.fixture
 def fast_path(node: Node, service: EtcdService) -> FastPathService:
-    """The adapter, on a node with some keys."""
+    """The adapter, on a node with some keys. Setting it up depends on no linearizable read."""
+    with gevent.Timeout(TIMEOUT_SECONDS):
+        while not node.supports_history:
+            gevent.sleep(0.01)
     for key, value in KEYS.items():
         service.put(pb.PutRequest(key=key, value=value))
     return FastPathService(node, TIMEOUT_SECONDS, 1 << 20)

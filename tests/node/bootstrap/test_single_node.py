@@ -100,7 +100,7 @@ def world(tmp_path: Path) -> Iterator[World]:
         yield World(directory)
 
 
-def test_node_that_is_told_it_is_alone_bootstraps_without_the_wait(world):
+def test_node_that_expects_only_itself_bootstraps_without_the_wait(world):
     alone = World(world.directory, is_alone=True)
     alone.bootstrap()
     assert alone.now < single_node.LISTEN_SECONDS
