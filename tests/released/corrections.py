@@ -97,6 +97,9 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
+REWORDED_OUTPUT = [("1 keys are deleted\n", "1 key is deleted at revision 12\n")]
+"""Old and new summaries in the history's transcript. The old had a wrong plural and no revision."""
+
 _NEWER_BACKUP = "The backup needs a newer version, and the release reports that."
 _ON_A_NEWER_BACKUP = tuple(
     Correction(f"{command} --dir <files>/restored", _NEWER_BACKUP)

@@ -16,6 +16,7 @@ from tests.etcd.compatibility.random_requests import RequestGenerator
 from tests.etcd.compatibility.test_kv import _normalized_call
 from tests.etcd.servers import Stubs
 from tests.ports import free_ports
+from tests.released.corrections import REWORDED_OUTPUT
 from tests.released.history import history_commands, read_history, write_history
 from tests.released.routes import RouteRecorder
 from tests.released.subcommands import run_subcommands
@@ -76,7 +77,8 @@ def test_routes_and_subcommands_respond_as_released(
         servers, clients = (sources, None, None), (sources, sources, None)
         expected, *others = pool.map(transcript, ("old", "mixed", "new"), servers, clients)
     for found in others:
-        assert list(differences(expected, found)) == []
+        changed = differences(expected, found)
+        assert [each for each in changed if (each.old, each.new) not in REWORDED_OUTPUT] == []
 
 
 def test_stored_history_and_users_survive_a_downgrade_and_an_upgrade(

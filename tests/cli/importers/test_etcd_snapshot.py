@@ -107,7 +107,7 @@ def test_imported_keys_match_etcdctl_get(saved: Saved) -> None:
     for file, got in zip(saved.snapshots, saved.gets, strict=True):
         source, expected = content(file), content(got)
         assert keys_in(source) == keys_in(expected)
-        assert source.leased == expected.leased
+        assert source.findings.leased == expected.findings.leased
     assert keys_in(content(saved.database)) == keys_in(content(saved.gets[-1]))
 
 
