@@ -15,7 +15,7 @@ from anchor.etcd.election_pb2 import LeaderRequest
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from anchor.etcd.lock_pb2 import LockRequest
-from tests.cluster.processes import ROOT
+from tests.cluster.processes import ROOT, eventually
 from tests.etcd.servers import running_anchor, running_etcd
 
 pytestmark = pytest.mark.system
@@ -45,6 +45,7 @@ def both(tmp_path_factory):
     ):
         for stubs in (etcd, anchor):
             stubs.call(pb.PutRequest(key=b"k"))
+            eventually("it is ready", lambda stubs=stubs: http(stubs, "GET", "/readyz")[0] == 200)
         yield etcd, anchor
 
 
@@ -75,6 +76,9 @@ def outcomes(stubs):
         pb.AlarmRequest(),
         pb.AlarmRequest(action="DEACTIVATE", memberID=member.ID, alarm="NOSPACE"),
     ):
+        # etcd responds to a membership change before its Raft loop counts it as applied, and until
+        # then drops the next one silently. Listing the alarms takes a later round of that loop.
+        stubs.call(pb.AlarmRequest())
         try:
             response = stubs.call(request)
         except EtcdError as error:
