@@ -1,4 +1,12 @@
-"""Compiles the tests' Go programs with Debian's Go and etcd's client library."""
+"""Compiles the tests' Go programs with Debian's Go and etcd's client library.
+
+Debian trixie has Go 1.24, etcd's client 3.5 and grpc-go 1.64. In bookworm's grpc-go 1.33, a
+stream that opens while the receive window grows can keep the old limit, and then fails a large
+response with "unexpected EOF".
+
+The build uses GOPATH mode, where imports name directories. The programs therefore import the module
+``go.etcd.io/etcd/api/v3`` as ``go.etcd.io/etcd/api``.
+"""
 
 from __future__ import annotations
 
@@ -14,16 +22,13 @@ CACHE = Path(__file__).parent.parent / ".cache" / "go"
 # The dependencies of etcd's client. Its source package also depends on a hundred packages that only
 # the server needs.
 PACKAGES = (
-    "golang-go",
-    "golang-1.19-go",
-    "golang-1.19-src",
+    "golang-1.24-go",
+    "golang-1.24-src",
     "golang-etcd-server-dev",
     "golang-github-coreos-go-semver-dev",
     "golang-github-coreos-go-systemd-dev",
-    "golang-github-coreos-pkg-dev",
     "golang-github-gogo-protobuf-dev",
-    "golang-github-golang-protobuf-1-3-dev",
-    "golang-github-google-uuid-dev",
+    "golang-github-golang-protobuf-1-5-dev",
     "golang-go.uber-atomic-dev",
     "golang-go.uber-multierr-dev",
     "golang-go.uber-zap-dev",
@@ -32,21 +37,27 @@ PACKAGES = (
     "golang-golang-x-text-dev",
     "golang-google-genproto-dev",
     "golang-google-grpc-dev",
+    "golang-google-protobuf-dev",
 )
+
+# The build is shorter without debugging information and grpc-go's tracing pages.
+FLAGS = ("-gcflags=all=-dwarf=false", "-ldflags=-s -w", "-tags=grpcnotrace")
 
 
 def build_program(source: Path) -> Path:
     """Compile a directory of Go files unless it is cached, and return the program.
 
-    Skips the test if Go cannot be fetched. The first build takes a minute of CPU time.
+    Skips the test if Go cannot be fetched. The first build takes about 80 s of CPU time.
     """
-    debian = require_packages("bookworm", *PACKAGES) / "usr"
+    debian = require_packages("trixie", *PACKAGES) / "usr"
+    goroot = debian / "lib/go-1.24"
     content = b"".join(path.read_bytes() for path in sorted(source.glob("*.go")))
+    content += repr((PACKAGES, FLAGS)).encode()
     program = CACHE / f"{source.name}-{hashlib.sha256(content).hexdigest()[:12]}"
     with locked(CACHE):
         if not program.exists():
             settings = {
-                "GOROOT": str(debian / "lib/go-1.19"),
+                "GOROOT": str(goroot),
                 "GOPATH": str(debian / "share/gocode"),
                 "GOCACHE": str(CACHE / "cache"),
                 "GO111MODULE": "off",
@@ -54,6 +65,6 @@ def build_program(source: Path) -> Path:
                 "GOGC": "off",  # the compiler is short-lived, so it needs no garbage collection
                 "GOMEMLIMIT": "1GiB",  # unless it reaches this limit
             }
-            build = [str(debian / "bin/go"), "build", "-o", str(program), "."]
+            build = [str(goroot / "bin/go"), "build", *FLAGS, "-o", str(program), "."]
             subprocess.run(build, cwd=source, env=os.environ | settings, check=True)
     return program

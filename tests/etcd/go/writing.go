@@ -7,8 +7,8 @@ import (
 	"log"
 	"os"
 
-	"go.etcd.io/etcd/clientv3"
-	"go.etcd.io/etcd/clientv3/concurrency"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
 // write puts keys until standard input is closed, and prints the number of each acknowledged one.

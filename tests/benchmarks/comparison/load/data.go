@@ -8,7 +8,7 @@ import (
 	"math/rand"
 	"strconv"
 
-	"go.etcd.io/etcd/mvcc/mvccpb"
+	"go.etcd.io/etcd/api/mvccpb"
 )
 
 const (

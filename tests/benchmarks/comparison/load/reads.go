@@ -1,6 +1,6 @@
 package main
 
-import "go.etcd.io/etcd/clientv3"
+import clientv3 "go.etcd.io/etcd/client/v3"
 
 func get(c *client) {
 	number := c.random.Intn(*keys)

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"go.etcd.io/etcd/clientv3"
-	"go.etcd.io/etcd/mvcc/mvccpb"
+	"go.etcd.io/etcd/api/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 const (

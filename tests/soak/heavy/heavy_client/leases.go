@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"go.etcd.io/etcd/clientv3"
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // lease attaches Key to a new lease and keeps that alive. It reports once the renewals have begun,
