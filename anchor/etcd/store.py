@@ -149,12 +149,19 @@ class Store(Submitter, Protocol):
         """Read a key; return None if it does not exist."""
 
     def between(
-        self, key_range: KeyRange, revision: int, context: ReadContext, limit: int = 0
+        self,
+        key_range: KeyRange,
+        revision: int,
+        context: ReadContext,
+        limit: int = 0,
+        *,
+        keys_only: bool = False,
     ) -> Iterable[tuple[bytes, bytes]]:
         """Return the keys of a range with their records, as of a revision that is applied here.
 
         A short range is a list. A longer one is read from a snapshot that the context keeps.
-        At most ``limit`` keys are read, unless that is 0.
+        At most ``limit`` keys are read, unless that is 0. With ``keys_only``, a record may end
+        anywhere after its header.
         """
 
     def read_caches(self, key_range: KeyRange) -> ReadCaches:

@@ -84,13 +84,20 @@ class KeyReader:
         return self._history.get(stored_key, revision)
 
     def get_range(
-        self, key_range: KeyRange, revision: int, limit: int = 0, found: Batch | None = None
+        self,
+        key_range: KeyRange,
+        revision: int,
+        limit: int = 0,
+        found: Batch | None = None,
+        *,
+        keys_only: bool = False,
     ) -> Batched | None:
         """Return the keys and records in a range as of a revision, within a millisecond.
 
         Reads at most ``limit`` keys, unless that is 0. Returns None if the range is too large or
         the revision is older than the recent changes. The empty list ``found`` then has the first
-        records of the range, so that a scan can continue after them.
+        records of the range, so that a scan can continue after them. With ``keys_only``, a record
+        may end anywhere after its header.
         """
         previous_records = self.previous_records(revision)
         if previous_records is None:
@@ -100,8 +107,10 @@ class KeyReader:
         end = END_OF_KEYS if key_range[1] is None else prefix + key_range[1]
 
         def iterate(prefix: bytes, start: bytes) -> Items:
-            store = self._store
-            items = store.scan(start) if limit >= MIN_SCAN_KEYS else store.iterate(prefix, start)
+            if keys_only or limit >= MIN_SCAN_KEYS:
+                items = self._store.scan(start, keys_only=keys_only)
+            else:
+                items = self._store.iterate(prefix, start)
             if not self.revocations:
                 return items
             return without_revoked(items, self.revocations, SkipLimit(), end)

@@ -36,5 +36,8 @@ class StateStore(Protocol):
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
 
-    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Like ``iterate`` without a prefix, for reading many records once between two writes."""
+    def scan(self, start: bytes, *, keys_only: bool = False) -> Items:
+        """Like ``iterate`` without a prefix, for reading many records once between two writes.
+
+        With ``keys_only``, the record of a key may end anywhere after its header.
+        """

@@ -44,9 +44,10 @@ class WriteBuffer:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         return iterate_with_overlay(self._store.iterate, self._changes, prefix, start)
 
-    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Like ``iterate`` without a prefix, for reading many records once between two writes."""
-        return iterate_with_overlay(lambda *_: self._store.scan(start), self._changes, b"", start)
+        items = self._store.scan(start, keys_only=keys_only)
+        return iterate_with_overlay(lambda *_: items, self._changes, b"", start)
 
     def changed(self, prefix: bytes) -> dict[bytes, bytes | None]:
         """Return the buffered changes to keys with ``prefix``."""

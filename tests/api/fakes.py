@@ -265,11 +265,20 @@ class FakeStore:
         return self.machine.get_first(prefix)
 
     def between(
-        self, key_range: KeyRange, revision: int, context: ReadContext, limit: int = 0
+        self,
+        key_range: KeyRange,
+        revision: int,
+        context: ReadContext,
+        limit: int = 0,
+        *,
+        keys_only: bool = False,
     ) -> Iterable[tuple[bytes, bytes]]:
         """Return a range, which must be small."""
         context.read_bytes = 0  # There are no scans here.
-        return read_at_once(self.machine, key_range, revision, context, limit) or []
+        return (
+            read_at_once(self.machine, key_range, revision, context, limit, keys_only=keys_only)
+            or []
+        )
 
     def read_caches(self, _key_range: KeyRange) -> ReadCaches:
         return ReadCaches(self.machine, Budget(0))

@@ -48,7 +48,7 @@ class DictStore:
         found.sort()
         return iter([(key, self.records[key]) for key in found])
 
-    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes, **_options: bool) -> Iterator[tuple[bytes, bytes]]:
         return self.iterate(b"", start)
 
 

@@ -60,7 +60,7 @@ class DictStore:
         records = sorted(self.records.items())
         return ((k, v) for k, v in records if k.startswith(prefix) and k >= start)
 
-    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes, **_options: bool) -> Iterator[tuple[bytes, bytes]]:
         return self.iterate(b"", start)
 
 

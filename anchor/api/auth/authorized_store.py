@@ -272,10 +272,16 @@ class AuthorizedStore(BlockingCalls):
         return self._store.get_first(prefix)
 
     def between(
-        self, key_range: KeyRange, revision: int, context: ReadContext, limit: int = 0
+        self,
+        key_range: KeyRange,
+        revision: int,
+        context: ReadContext,
+        limit: int = 0,
+        *,
+        keys_only: bool = False,
     ) -> Iterable[tuple[bytes, bytes]]:
         self._authorizer.check_reads(key_range)
-        return self._store.between(key_range, revision, context, limit)
+        return self._store.between(key_range, revision, context, limit, keys_only=keys_only)
 
     def read_caches(self, key_range: KeyRange) -> ReadCaches:
         self._authorizer.check_reads(key_range)

@@ -44,6 +44,8 @@ def build_range_response(
 ) -> pb.RangeResponse | PartialMessage:
     """Build the response. Its ``count`` covers the whole range, whatever the request selects."""
     key_range = key_range_of(request.key, request.range_end)
+    sorts_by_value = request.sort_target == pb.RangeRequest.VALUE
+    source.keys_only = request.count_only or (request.keys_only and not sorts_by_value)
     if request.count_only:
         return pb.RangeResponse(header=header, count=source.count(key_range))
     selection = _Selection(request, key_range, source)

@@ -34,19 +34,23 @@ class RangeSource:
 
     While ``may_advance`` is set, a source that has waited moves to the revision of its snapshot,
     which is cheaper to read than the history. That happens at most once.
+
+    While ``keys_only`` is set, a record may end anywhere after its header.
     """
 
-    __slots__ = ("_store", "context", "may_advance", "revision")
+    __slots__ = ("_store", "context", "keys_only", "may_advance", "revision")
 
     def __init__(self, store: Store, revision: int, context: ReadContext) -> None:
         self._store = store
         self.revision = revision
         self.context = context
-        self.may_advance = False
+        self.may_advance = self.keys_only = False
 
     def read(self, key_range: KeyRange, limit: int = 0) -> Iterable[Record]:
         """Return the records of a range, at most ``limit`` unless that is 0; a list if few."""
-        records = self._store.between(key_range, self.revision, self.context, limit)
+        records = self._store.between(
+            key_range, self.revision, self.context, limit, keys_only=self.keys_only
+        )
         self._advance()
         return records
 

@@ -69,7 +69,7 @@ class PinnedState:
             yield from batch
             start = batch[-1][0] + b"\0"
 
-    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:  # noqa: ARG002
         """Yield all keys from ``start`` on, in order, with their records."""
         return self.iterate(b"", start)
 

@@ -135,7 +135,13 @@ class Queries(BlockingCalls):
         check_cancelled(current_requester.get(), others_wait=self._listings.locked())
 
     def between(
-        self, key_range: KeyRange, revision: int, context: ReadContext, limit: int = 0
+        self,
+        key_range: KeyRange,
+        revision: int,
+        context: ReadContext,
+        limit: int = 0,
+        *,
+        keys_only: bool = False,
     ) -> Iterable[tuple[bytes, bytes]]:
         """Return the keys of a range with their records, as of a revision that is applied here.
 
@@ -146,12 +152,15 @@ class Queries(BlockingCalls):
         head: Batch = []
         if context.snapshot is None:
             with self._stopping_on_error():
-                found = read_at_once(self._machine, key_range, revision, context, limit, head)
+                found = read_at_once(
+                    self._machine, key_range, revision, context, limit, head, keys_only=keys_only
+                )
             if found is not None:
                 return found
             self._take_scan_slot(revision, context, head)
         snapshot = context.snapshot or self._open_snapshot(revision, context)
-        return Scan(self._checked(snapshot.between(key_range, revision, limit, head).batches))
+        scan = snapshot.between(key_range, revision, limit, head, keys_only=keys_only)
+        return Scan(self._checked(scan.batches))
 
     def _take_scan_slot(self, revision: int, context: ReadContext, held: Batch) -> None:
         # Without a history, the revision could be gone after the wait.

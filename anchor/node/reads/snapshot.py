@@ -36,6 +36,8 @@ class View(Protocol):
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]: ...
 
+    def set_keys_only(self, *, keys_only: bool) -> None: ...
+
     def close(self) -> None: ...
 
 
@@ -68,6 +70,8 @@ def read_at_once(  # noqa: PLR0913, PLR0917 - those of ``between``, and its resu
     context: ReadCounter,
     limit: int = 0,
     head: Batch | None = None,
+    *,
+    keys_only: bool = False,
 ) -> list[tuple[bytes, bytes]] | None:
     """Read a range in one short step, or return None if it needs a scan. Raises Compacted.
 
@@ -83,7 +87,8 @@ def read_at_once(  # noqa: PLR0913, PLR0917 - those of ``between``, and its resu
         return [] if record is None else [(key_range[0], record)]
     if limit and is_distant(revision, machine.revision, machine.compacted):
         return None
-    if (records := machine.get_range(key_range, revision, limit, head)) is not None:
+    records = machine.get_range(key_range, revision, limit, head, keys_only=keys_only)
+    if records is not None:
         context.read_bytes += records.record_bytes
     return records
 
@@ -144,22 +149,29 @@ class ReadSnapshot:
         return self._oldest_read >= self._machine.compacted
 
     def between(
-        self, key_range: KeyRange, revision: int, limit: int = 0, head: Batch | None = None
+        self,
+        key_range: KeyRange,
+        revision: int,
+        limit: int = 0,
+        head: Batch | None = None,
+        *,
+        keys_only: bool = False,
     ) -> Scan:
         """Return the keys of a range with their records: at most ``limit``, unless that is 0.
 
         ``head`` has the first of them, if they were read already. The iteration raises a NodeError,
         and starting it invalidates the previous one.
         """
-        return Scan(self._batches(key_range, revision, limit, head))
+        return Scan(self._batches(key_range, revision, limit, head, keys_only=keys_only))
 
     def _batches(
-        self, key_range: KeyRange, revision: int, limit: int, head: Batch | None
+        self, key_range: KeyRange, revision: int, limit: int, head: Batch | None, *, keys_only: bool
     ) -> Iterator[Batch]:
         self._check_serving()
         if revision < min(self._compacted, self._recent.since):
             raise Compacted(self._compacted)
         self._oldest_read = min(self._oldest_read, revision)
+        self._views[0].set_keys_only(keys_only=keys_only)
         start, end = key_range
         if is_single_key(key_range):
             self._maybe_yield()

@@ -164,7 +164,7 @@ def _restore(backup: _Source, path: Path, initial: InitialMember, incarnation: i
 def _write_state(backup: _Source, path: Path) -> None:
     """Write and flush all records, and check the resulting state against the header."""
     header = backup.header
-    with closing(BulkState(path)) as state:
+    with closing(BulkState(path, header.configuration.protocol_version)) as state:
         backup.write(state)
         state.flush()
         try:

@@ -11,6 +11,7 @@ from anchor.raft import Configuration
 from anchor.storage import rocks
 from anchor.storage.backup.file_format import BackupHeader, encode_backup
 from anchor.storage.errors import StorageError, translate
+from anchor.storage.state import separation
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -20,14 +21,15 @@ if TYPE_CHECKING:
 
 
 class _StoredRecords:
-    """All records of a state at one moment, read through one RocksDB iterator."""
+    """All records of a state at one moment, read through RocksDB iterators."""
 
     def __init__(self, state: RocksState, *, fill_cache: bool) -> None:
         self._path = state.path
+        self.keys_only = False
+        options = ReadOptions() if fill_cache else rocks.scan_options()
         try:
-            self._iterator = state.family().iter(
-                ReadOptions() if fill_cache else rocks.scan_options()
-            )
+            self._iterator = state.family().iter(options)
+            self._bodies = state.family().iter(options) if state.has_stubs else None
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
             raise translate(error, self._path) from None
 
@@ -36,16 +38,22 @@ class _StoredRecords:
         return record if found_key == key else None
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        return rocks.iterate(self._iterator, self._path, prefix, start)
+        if self._bodies is None:
+            return rocks.iterate(self._iterator, self._path, prefix, start)
+        start = max(start, separation.AFTER_BODIES)
+        items = rocks.iterate(self._iterator, self._path, prefix, start)
+        if self.keys_only:
+            return separation.with_headers(items)
+        return separation.with_bodies(items, self._bodies, self._path)
 
     def close(self) -> None:
-        del self._iterator
+        del self._iterator, self._bodies
 
 
 class StateView:
     """A read-only ``fsm.StateStore`` that shows the state as it was when the view was opened.
 
-    It wraps one RocksDB iterator, because the binding's snapshots iterate over the current data
+    It wraps a RocksDB iterator, because the binding's snapshots iterate over the current data
     when given read options. A view does not block writes, but pins its data on disk until it is
     closed. Use it from one thread at a time, for one iteration at a time.
 
@@ -79,9 +87,13 @@ class StateView:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         return self._live.iterate(prefix, start)
 
-    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:  # noqa: ARG002
         """Yield all keys from ``start`` on, in order, with their records."""
         return self.iterate(b"", start)
+
+    def set_keys_only(self, *, keys_only: bool) -> None:
+        """Choose whether later reads may cut the records of keys short, after their headers."""
+        self._records.keys_only = keys_only
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:  # noqa: ARG002
         """Raise StorageError, because a view is read-only."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.storage import rocks
+from anchor.storage.state import separation
 from anchor.storage.state.database import RocksState
 
 if TYPE_CHECKING:
@@ -21,8 +22,10 @@ class BulkState(RocksState):
     otherwise pile up whenever the input is faster than the disk.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, protocol_version: int = 0) -> None:
         super().__init__(path, create=True)
+        # The configuration is written after the keys.
+        self._may_separate = protocol_version >= separation.FIRST_PROTOCOL
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         super().write(changes)

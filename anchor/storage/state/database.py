@@ -12,12 +12,15 @@ from weakref import WeakSet
 
 from rocksdict import ReadOptions, WriteBatch
 
+from anchor.fsm.encoding.records import CONFIGURATION_KEY, KEY_PREFIX
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import rocks
 from anchor.storage.errors import translate
+from anchor.storage.state import separation
 from anchor.storage.state.cache import StateCache
 from anchor.storage.state.checkpoint import make_checkpoint
-from anchor.storage.state.large_records import LARGE_RECORD_BYTES, LargeRecords
+from anchor.storage.state.large_records import LargeRecords
+from anchor.storage.state.separation import AFTER_BODIES, BODY_PREFIX, MIN_SEPARATED_BYTES, is_stub
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
@@ -27,6 +30,8 @@ if TYPE_CHECKING:
     from rocksdict import Rdict
 
     from anchor.storage.hard_links import TableLinker
+
+_STUB_FORMAT = separation.STUB_MARK[0]
 
 
 class RocksState:
@@ -46,9 +51,21 @@ class RocksState:
         self.large_records = LargeRecords()
         # The open point-in-time views.
         self.views: WeakSet[object] = WeakSet()
+        self._may_separate = separation.allows_separation(self._get_stored(CONFIGURATION_KEY))
+        self.has_stubs = self._get_stored(BODY_PREFIX) is not None
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``, or None. Raises CorruptionError if it is damaged."""
+        record = self._get_stored(key)
+        return self._body_of(key) if self.has_stubs and is_stub(key, record) else record
+
+    def _body_of(self, key: bytes) -> bytes:
+        body = self._get_stored(BODY_PREFIX + key)
+        if body is None:
+            raise separation.missing_body(self.path, key)
+        return body
+
+    def _get_stored(self, key: bytes) -> bytes | None:
         try:
             record: bytes | None = self._rocks.get(key)
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
@@ -59,6 +76,14 @@ class RocksState:
         """Return the records at these keys, for two thirds of the cost of separate gets."""
         if len(keys) == 1:  # MultiGet takes half as long again for a single key.
             return [self.get(keys[0])]
+        records = self._get_many_stored(keys)
+        if self.has_stubs:
+            for position, record in enumerate(records):
+                if record and record[0] == _STUB_FORMAT and is_stub(keys[position], record):
+                    records[position] = self._body_of(keys[position])
+        return records
+
+    def _get_many_stored(self, keys: list[bytes]) -> list[bytes | None]:
         try:
             records: list[bytes | None] = self._rocks.get(keys)  # type: ignore[arg-type,assignment]
         except Exception as error:  # noqa: BLE001 - as above
@@ -69,38 +94,76 @@ class RocksState:
         """Apply the changes atomically. They are not durable before the next ``flush``."""
         batch = WriteBatch(raw_mode=True)
         put, delete = batch.put, batch.delete
-        large = self.large_records
-        large.discard(changes)
+        self.large_records.discard(changes)
         large_changes: list[tuple[bytes, bytes]] = []
         for key, record in changes.items():
             if record is None:
                 delete(key)
-            elif len(record) < LARGE_RECORD_BYTES:
+            elif len(record) < MIN_SEPARATED_BYTES:
                 put(key, record)
             else:
                 large_changes.append((key, record))
-        # The batch is one buffer that is copied whenever it grows, so the largest record goes last.
-        for key, record in sorted(large_changes, key=lambda change: len(change[1])):
-            put(key, record)
-            large.add(key, record)
+        if CONFIGURATION_KEY in changes:
+            self._may_separate |= separation.allows_separation(changes[CONFIGURATION_KEY])
+        if self.has_stubs:
+            self._delete_bodies(changes, batch)
+        has_new_stubs = bool(large_changes) and self._put_large(large_changes, batch)
         if isinstance(changes, ChangesWithGaps):
             # Without these, one step of an iterator reads all deleted values, and holds the GIL.
             for start, end in changes.gaps:
                 batch.delete_range(start, end)
+                if self.has_stubs and start.startswith(KEY_PREFIX):
+                    batch.delete_range(BODY_PREFIX + start, BODY_PREFIX + end)
         point("apply.before")
         try:
             self._rocks.write(batch, self._write_options)
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
+        self.has_stubs |= has_new_stubs
         point("apply.after")
+
+    def _delete_bodies(self, changes: Mapping[bytes, bytes | None], batch: WriteBatch) -> None:
+        """Delete the bodies of the keys that are deleted or get a small record."""
+        keys = [
+            key
+            for key, record in changes.items()
+            if key[:1] == KEY_PREFIX and (record is None or len(record) < MIN_SEPARATED_BYTES)
+        ]
+        for key, stored in zip(keys, self._get_many_stored(keys) if keys else (), strict=True):
+            if stored and stored[0] == _STUB_FORMAT:
+                batch.delete(BODY_PREFIX + key)
+
+    def _put_large(self, changes: list[tuple[bytes, bytes]], batch: WriteBatch) -> bool:
+        """Add large records to the batch, and return whether any of them was separated."""
+        separated = [each for each in changes if self._may_separate and each[0][:1] == KEY_PREFIX]
+        for key, record in separated:
+            batch.put(key, separation.stub_of(record))
+        if separated and not self.has_stubs:
+            batch.put(BODY_PREFIX, b"")
+        # The batch is one buffer that is copied whenever it grows, so the largest record goes last.
+        for key, record in sorted(changes, key=lambda change: len(change[1])):
+            batch.put(BODY_PREFIX + key if separated and key[:1] == KEY_PREFIX else key, record)
+            self.large_records.add(key, record)
+        return bool(separated)
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        return rocks.iterate(self._rocks.iter(ReadOptions()), self.path, prefix, start)
+        iterator = self._rocks.iter(ReadOptions())
+        if not self.has_stubs:
+            return rocks.iterate(iterator, self.path, prefix, start)
+        items = rocks.iterate(iterator, self.path, prefix, max(start, AFTER_BODIES))
+        if prefix[:1] not in (b"", KEY_PREFIX):
+            return items
+        return separation.with_bodies(items, self._rocks.iter(ReadOptions()), self.path)
 
-    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield all keys from ``start`` on with their records, without caching them."""
-        return rocks.scan(self._rocks, self.path, start)
+        if not self.has_stubs:
+            return rocks.scan(self._rocks, self.path, start)
+        items = rocks.scan(self._rocks, self.path, max(start, AFTER_BODIES))
+        if keys_only:
+            return separation.with_headers(items)
+        return separation.with_bodies(items, self._rocks.iter(rocks.scan_options()), self.path)
 
     def flush(self) -> None:
         """Make all writes so far durable."""

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from anchor.storage.state.database import RocksState
 
 MAX_SCAN_SECONDS = 0.001
-"""RocksDB loads the blocks around the keys, so the time per key depends on the values."""
+"""RocksDB loads the blocks around the keys, so the time per key depends on their records."""
 
 
 def scan_keys(state: RocksState, start: bytes, end: bytes, limit: int) -> tuple[list[bytes], bool]:

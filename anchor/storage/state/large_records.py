@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding.records import KEY_PREFIX
+from anchor.storage.state.separation import BODY_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -36,7 +37,8 @@ class LargeRecords:
         return self._sizes.get(hash(KEY_PREFIX + key), 0) if self._sizes else 0
 
     def add(self, stored_key: bytes, record: bytes) -> None:
-        """Add the record if it holds a large value."""
+        """Add the record if it holds a large value. The key may be that of a separated body."""
+        stored_key = stored_key.removeprefix(BODY_PREFIX)
         is_large_value = len(record) >= LARGE_RECORD_BYTES and stored_key.startswith(KEY_PREFIX)
         if is_large_value and len(self._sizes) < MAX_RECORDS:
             self._sizes[hash(stored_key)] = len(record)

@@ -15,6 +15,7 @@ from anchor.fsm import MAX_SCANNED_KEYS, encode_put
 from anchor.fsm.mvcc.recent_changes import MAX_CHANGES
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
+from anchor.storage.state import separation
 from anchor.system import yielding
 from tests.etcd.nodes import BufferingService
 
@@ -167,3 +168,36 @@ def test_unknown_sort_target_is_ignored(service: BufferingService) -> None:
     )
     assert range_request.sort_target == 0x63
     assert [each.key for each in service.range(range_request).kvs] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("keys", [3, 600], ids=["at once", "from a snapshot"])
+def test_keys_only_and_counts_do_not_read_large_values(service, node, monkeypatch, keys):
+    values = {b"%06d" % each: b"%06d" % -each * 1500 for each in range(keys)}
+    node.write_all([encode_put(key, value) for key, value in values.items()], 10)
+    then = node.revision
+    service.put(pb.PutRequest(key=b"000001", value=b"x" * 9000))
+    node.pin_state().close()  # This moves the buffered writes to RocksDB.
+
+    def read(**options):
+        return service.range(pb.RangeRequest(key=ALL, range_end=ALL, **options))
+
+    assert {each.key: each.value for each in read(revision=then).kvs} == values
+    by_value = read(revision=then, keys_only=True, sort_target=pb.RangeRequest.VALUE)
+    assert [each.key for each in by_value.kvs] == sorted(values, key=values.get)
+
+    def refuse_bodies(items, *_):
+        for item in items:
+            assert not separation.is_stub(*item)
+            yield item
+
+    with monkeypatch.context() as patch:
+        patch.setattr(separation, "with_bodies", refuse_bodies)
+        assert read(count_only=True).count == keys
+        assert [each.version for each in read(keys_only=True).kvs] == [1, 2] + [1] * (keys - 2)
+        assert [each.key for each in read(keys_only=True, revision=then).kvs] == [*values]
+        descending = read(keys_only=True, sort_order=pb.RangeRequest.DESCEND)
+        assert [(each.key, each.value) for each in descending.kvs] == [
+            (key, b"") for key in reversed(values)
+        ]
+        with pytest.raises(AssertionError):
+            read(sort_order=pb.RangeRequest.DESCEND)

@@ -99,6 +99,9 @@ class StoredView:
         live = LiveKeys(node.disk.state, load_revocations(node.disk.state))
         self.get, self.iterate = live.get, live.iterate
 
+    def set_keys_only(self, *, keys_only: bool) -> None:
+        """Do nothing: the simulated store keeps its records whole."""
+
     def close(self) -> None:
         """Do nothing: the view holds no resources."""
 
@@ -177,17 +180,25 @@ class NodeStore:
         return wait.wait()
 
     def between(
-        self, span: KeyRange, revision: int, context: ReadContext, limit: int = 0
+        self,
+        span: KeyRange,
+        revision: int,
+        context: ReadContext,
+        limit: int = 0,
+        *,
+        keys_only: bool = False,
     ) -> Iterable[tuple[bytes, bytes]]:
         """Read a range as ``Node.between`` does."""
         head: list[tuple[bytes, bytes]] = []
         if context.snapshot is None:
-            records = read_at_once(self._machine, span, revision, context, limit, head)
+            records = read_at_once(
+                self._machine, span, revision, context, limit, head, keys_only=keys_only
+            )
             if records is not None:
                 return records
             open_view = partial(cast("Callable[[Node], View]", StoredView), self._node)
             context.snapshot = ReadSnapshot(self._machine, open_view, revision, self._check)
-        return context.snapshot.between(span, revision, limit, head)
+        return context.snapshot.between(span, revision, limit, head, keys_only=keys_only)
 
     def read_caches(self, _span: KeyRange) -> ReadCaches:
         return self._caches
