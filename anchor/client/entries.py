@@ -26,7 +26,7 @@ class Entry:
 
     ``create_index`` and ``mod_index`` are the log indexes of the key's first and latest write, and
     ``version`` counts its writes. The revisions belong to the same two writes; they are 0 if the
-    cluster does not support revisions yet.
+    cluster does not support revisions yet. ``expires`` means that the key has a TTL or a lease.
     """
 
     key: bytes
@@ -36,6 +36,7 @@ class Entry:
     version: int
     create_revision: int = _uncompared_field()
     mod_revision: int = _uncompared_field()
+    expires: bool = field(default=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,6 +163,7 @@ def entry_in(fields: dict[str, Any], key: bytes) -> Entry:
         int(fields["version"]),
         create_revision,
         mod_revision,
+        bool(fields.get("ends")),
     )
 
 
