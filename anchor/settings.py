@@ -48,6 +48,9 @@ The node can be restarted once there is free space.
 DISK_FULL_ERRORS = (errno.ENOSPC, errno.EDQUOT)
 """The errno values for a full disk and for an exceeded user quota."""
 
+MAX_MESSAGE_BYTES = 1024
+"""The limit on the message that a write may carry, in UTF-8."""
+
 MAX_KEY_BYTES = 4096
 MAX_VALUE_BYTES = 3 << 19
 """The default of 1.5 MiB equals etcd's request limit, so a value fits through every API."""
@@ -213,6 +216,19 @@ def _reject_url(text: str) -> None:
     """Reject a URL explicitly, before its colon is mistaken for part of an IPv6 address."""
     if match := re.match(r"[A-Za-z]{1,10}://", text):
         raise ValueError(f"remove {match[0]}; use HOST:PORT, such as localhost:7001")
+
+
+def check_message(message: str) -> str:
+    """Return the message of a write unchanged. Raises ValueError if it is invalid."""
+    try:
+        size_bytes = len(message.encode())
+    except UnicodeEncodeError:
+        raise ValueError("the message is not valid UTF-8") from None
+    if size_bytes > MAX_MESSAGE_BYTES:
+        raise ValueError(
+            f"the message has {size_bytes} bytes; shorten it to at most {MAX_MESSAGE_BYTES}"
+        )
+    return message
 
 
 def parse_port(text: str) -> int:

@@ -181,8 +181,9 @@ def _value_cases(shell: str, commands: Mapping[str, Command]) -> Iterable[str]:
         for flag in command.flags:
             if flag.takes_value:
                 is_common = flag.name in everywhere
-                pattern = f"*:{flag.name}" if is_common else quote(f"{name}:{flag.name}")
-                patterns.setdefault(_value_action(shell, flag), {})[pattern] = None
+                for word in filter(None, (flag.name, flag.short)):
+                    pattern = f"*:{word}" if is_common else quote(f"{name}:{word}")
+                    patterns.setdefault(_value_action(shell, flag), {})[pattern] = None
     return (f"        {'|'.join(each)}) {action} ;;" for action, each in patterns.items())
 
 
@@ -216,4 +217,5 @@ def _fish_rules(name: str, commands: Mapping[str, Command]) -> Iterable[str]:
     for flag in commands[name].flags:
         value = " -rF" if flag.takes_path else " -x" if flag.takes_value else ""
         choices = f" -a {quote(' '.join(flag.choices))}" if flag.choices else ""
-        yield f"{start} -l {flag.name[2:]}{value}{choices} -d {quote(_short(flag.summary))}"
+        short = f" -s {flag.short[1:]}" if flag.short else ""
+        yield f"{start} -l {flag.name[2:]}{short}{value}{choices} -d {quote(_short(flag.summary))}"

@@ -286,7 +286,9 @@ def usage_hint(program: str, *, first_time: bool) -> str:
 
 
 def _format_options(options: Iterable[Option]) -> str:
-    return _format_columns((f"{each.flag} {each.metavar}".rstrip(), each.help) for each in options)
+    return _format_columns(
+        (f"{each.short}, {each.flag} {each.metavar}".strip(", "), each.help) for each in options
+    )
 
 
 def _format_columns(rows: Iterable[tuple[str, str]]) -> str:

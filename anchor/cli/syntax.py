@@ -37,6 +37,7 @@ class Flag:
     takes_value: bool = False
     choices: tuple[str, ...] = ()
     takes_path: bool = False
+    short: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +55,7 @@ def value_flags() -> frozenset[str]:
     """Return the flags that take a value in every command that has them."""
     flags = [flag for command in commands().values() for flag in command.flags]
     switches = {flag.name for flag in flags if not flag.takes_value}
-    return frozenset(flag.name for flag in flags) - switches
+    return frozenset(name for flag in flags for name in (flag.name, flag.short) if name) - switches
 
 
 def help_topics() -> tuple[str, ...]:
@@ -118,6 +119,7 @@ def _flags(options: Iterable[Option], *switches: str) -> tuple[Flag, ...]:
                 takes_value=not option.is_switch,
                 choices=option.parse.choices if isinstance(option.parse, OneOf) else (),
                 takes_path=bool(_PATH.fullmatch(option.metavar)),
+                short=option.short,
             )
             for option in options
         ),

@@ -22,6 +22,7 @@ from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, print_ok, write
 from anchor.client import PreconditionFailed, Refused
 from anchor.client.connections import Request
+from anchor.client.core.arguments import message_headers
 from anchor.client.core.responses import json_object
 from anchor.client.entries import entry_of, path_of
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
@@ -70,7 +71,7 @@ def edit(client: Client, plan: RunSubcommand) -> int:
             return OK
         if not edited:
             raise _NotSavedError("the file is empty (to store an empty value, use put KEY '')")  # noqa: TRY301 - reported like the others
-        _save(client, key, original, edited)
+        _save(client, key, original, edited, plan.message)
         is_saved = True
     except _NotSavedError as error:
         return fail(subject, str(error), error.code)
@@ -153,7 +154,9 @@ def _read(client: Client, key: bytes) -> _Stored:
     return _Stored(entry.value, entry.mod_index, entry.mod_revision, ends or {})
 
 
-def _save(client: Client, key: bytes, original: bytes | None, edited: bytes) -> None:
+def _save(
+    client: Client, key: bytes, original: bytes | None, edited: bytes, message: str | None
+) -> None:
     """Replace ``original``. Writes of that same value, which renew a TTL, are no conflict."""
     for _ in range(_MAX_ATTEMPTS):
         current = _read(client, key)
@@ -162,16 +165,17 @@ def _save(client: Client, key: bytes, original: bytes | None, edited: bytes) -> 
         if current.value != original:
             change = "deleted" if current.value is None else "written by another client"
             raise _NotSavedError(f"the key was {change} while you edited it", PRECONDITION_FAILED)
-        if _swap(client, key, current, edited):
+        if _swap(client, key, current, edited, message):
             return
     raise _NotSavedError("another client keeps rewriting the key", PRECONDITION_FAILED)
 
 
-def _swap(client: Client, key: bytes, current: _Stored, value: bytes) -> bool:
+def _swap(client: Client, key: bytes, current: _Stored, value: bytes, message: str | None) -> bool:
     """Write the value and keep the key's expiry. Returns False if the key is not ``current``."""
     if "session" not in current.ends:
+        ttl = current.ends.get("ttl_seconds")
         try:
-            client.put_if(key, value, current.mod_index, ttl=current.ends.get("ttl_seconds"))
+            client.put_if(key, value, current.mod_index, ttl=ttl, message=message)
         except PreconditionFailed:
             return False
         return True
@@ -182,7 +186,9 @@ def _swap(client: Client, key: bytes, current: _Stored, value: bytes) -> bool:
         "compare": [{"key": name, "target": "MOD", "mod_revision": current.mod_revision}],
         "success": [{"request_put": put}],
     }
-    request = Request("POST", "/v3/kv/txn", json.dumps(transaction).encode())
+    request = Request(
+        "POST", "/v3/kv/txn", json.dumps(transaction).encode(), message_headers(message)
+    )
     try:
         response = client._call(request, None)  # noqa: SLF001 - the client has no method for it
     except Refused as error:

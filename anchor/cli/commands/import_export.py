@@ -67,7 +67,7 @@ def import_lines(client: Client, plan: RunSubcommand) -> None:
     with open_seekable(name) as file:
         content = _validated_source(client, plan, file)
         with Progress("importing", content.total_bytes or file_size(file)) as progress:
-            applied = _send_blocks(client, name, content, progress)
+            applied = _send_blocks(client, plan, content, progress)
     summary, findings = _done(applied, content.unit), content.findings
     if findings.leased == 1:
         summary += "; 1 of them had a lease and was imported without a TTL"
@@ -119,21 +119,23 @@ def _accepts(client: Client, key: bytes, size_bytes: int) -> bool:
     return True
 
 
-def _send_blocks(client: Client, name: str, content: ImportSource, progress: Progress) -> int:
+def _send_blocks(
+    client: Client, plan: RunSubcommand, content: ImportSource, progress: Progress
+) -> int:
     """Send all lines and return their count. On failure, report the progress and re-raise."""
     applied = in_flight = 0
     block = b""
     try:
         for block in _with_progress(content.chunks, progress):
             in_flight = block.count(b"\n")
-            client.load(block)
+            client.load(block, message=plan.message)
             applied, in_flight = applied + in_flight, 0
     except (ClientError, ImportFormatError, KeyboardInterrupt) as failure:
         error: BaseException = failure
         if isinstance(failure, Refused):
             error = _locate_error(failure, content.unit, applied, block)
             applied, in_flight = applied + failure.lines_done, 0
-        _report_progress(name, content, applied, in_flight)
+        _report_progress(plan.operands[0], content, applied, in_flight)
         raise error from None
     return applied
 

@@ -39,7 +39,7 @@ def put(client: Client, plan: RunSubcommand) -> int:
         if len(value) > MAX_VALUE_BYTES_LIMIT:
             return fail("put", "the value exceeds the maximum size of 3 MiB", ERROR)
     ttl = None if plan.ttl_ms is None else plan.ttl_ms / 1000
-    client.put(os.fsencode(plan.operands[0]), value, ttl=ttl)
+    client.put(os.fsencode(plan.operands[0]), value, ttl=ttl, message=plan.message)
     return print_ok()
 
 
@@ -50,7 +50,7 @@ def delete(client: Client, plan: RunSubcommand) -> int:
         return prefixes.preview_deletion(client, plan)
     if plan.as_prefix:
         return prefixes.delete(client, plan)
-    client.delete(key)
+    client.delete(key, message=plan.message)
     return print_ok()
 
 

@@ -47,7 +47,7 @@ def _json_line(entry: Entry) -> bytes:
 
 def delete(client: Client, plan: RunSubcommand) -> int:
     """Delete the keys with a prefix. The count comes first in the result, for scripts."""
-    count = client.delete_prefix(os.fsencode(plan.operands[0]))
+    count = client.delete_prefix(os.fsencode(plan.operands[0]), message=plan.message)
     result = "1 key is deleted" if count == 1 else f"{count:d} keys are deleted"
     if count.first_revision != count.revision:
         result += f" from revision {count.first_revision} to revision {count.revision}"

@@ -29,6 +29,6 @@ def transact(client: Client, plan: RunSubcommand) -> int:
         return fail("txn", f"{name}: {error.strerror or error}", ERROR)
     if len(body) > MAX_TRANSACTION_BYTES:
         return fail("txn", "the transaction exceeds the maximum size of 8 MiB", ERROR)
-    outcome = client.txn_json(body)
+    outcome = client.txn_json(body, message=plan.message)
     write_json(outcome)
     return OK if outcome.get("succeeded") else PRECONDITION_FAILED

@@ -105,10 +105,12 @@ def _classify_arguments(
     arguments: Sequence[str], table: Mapping[str, Option], switches: frozenset[str]
 ) -> _Arguments:
     classified = _Arguments([*table, *switches])
+    long_flags = {option.short: flag for flag, option in table.items() if option.short}
     rest = list(arguments)
     while rest:
         argument = rest.pop(0)
         name, equals, text = argument.partition("=")
+        name = long_flags.get(name, name)
         next_is_value = bool(rest) and not rest[0].startswith("--")
         if argument == "--":
             classified.positionals += rest
@@ -265,9 +267,9 @@ def _strip_quotes(option: Option, text: str) -> str:
     """Strip surrounding whitespace and quotes from a value.
 
     ``docker --env-file`` keeps shell quotes and Windows line endings. ``--dir`` is not stripped,
-    because data may already exist at the literal path.
+    because data may already exist at the literal path, nor is the free text of ``--message``.
     """
-    if option.name == "dir":
+    if option.name in {"dir", "message"}:
         return text
     text = text.strip()
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'" else text

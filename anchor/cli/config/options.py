@@ -14,6 +14,7 @@ from anchor.settings import (
     MAX_VALUE_BYTES_LIMIT,
     NEWEST_PROTOCOL,
     OLDEST_PROTOCOL,
+    check_message,
     parse_host,
     parse_port,
 )
@@ -28,7 +29,8 @@ class Option:
 
     ``accepts`` names the TOML type that is allowed besides a string: "number", "list", "switch" (a
     boolean, and a flag without a value) or "text" (none). ``warning_for`` returns a warning for a
-    value that is valid but probably unintended, and otherwise "".
+    value that is valid but probably unintended, and otherwise "". ``short`` is a one-letter flag
+    with the same meaning.
     """
 
     name: str
@@ -38,6 +40,7 @@ class Option:
     help: str
     accepts: str = "text"
     warning_for: Callable[[str], str] = value_types.no_warning
+    short: str = ""
 
     @property
     def is_switch(self) -> bool:
@@ -206,6 +209,12 @@ SUBCOMMAND_OPTIONS: tuple[Option, ...] = (
 WAIT_OPTION = Option(
     "wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), _CLIENT,
     "how long to wait for readiness, such as 30s (default: do not wait)",
+)  # fmt: skip
+
+# For the subcommands that write.
+MESSAGE_OPTION = Option(
+    "message", "TEXT", check_message, _CLIENT,
+    "why the change is made; recorded in the history (at most 1 KiB)", short="-m",
 )  # fmt: skip
 
 # For ``put``.

@@ -10,6 +10,7 @@ from anchor.cli.config.options import (
     LOCK_LIMIT_OPTION,
     LOCK_TTL_OPTION,
     LOCK_WAIT_OPTION,
+    MESSAGE_OPTION,
     PREFIX_OPTION,
     REVISION_OPTION,
     SINCE_OPTION,
@@ -44,7 +45,7 @@ SUBCOMMANDS = {
     "put": Subcommand(
         "put KEY [VALUE]", (1, 2), "set a key's value",
         "Without VALUE, or with '-', the value is read from standard input.",
-        options=(TTL_OPTION,),
+        options=(TTL_OPTION, MESSAGE_OPTION),
     ),
     "edit": Subcommand(
         "edit KEY", (1, 1), "edit a key's value in $VISUAL or $EDITOR",
@@ -52,13 +53,14 @@ SUBCOMMANDS = {
         "changes the value meanwhile, nothing is saved and the exit code is 4. Text that cannot be "
         "saved is kept in a file, which the error names. Unless the value ended with a newline, "
         "one final newline is removed, because most editors add it.",
+        options=(MESSAGE_OPTION,),
     ),
     "del": Subcommand(
         "del KEY", (1, 1), "delete a key, or all keys with a prefix",
         "Deleting a missing key is not an error. --prefix deletes without confirmation and prints "
         "the number of deleted keys and the revision. The prefix app also matches apple/x, so "
         "preview the keys with --dry-run.",
-        ("--prefix", "--dry-run"),
+        ("--prefix", "--dry-run"), (MESSAGE_OPTION,),
     ),
     "ls": Subcommand(
         "ls [PREFIX]", (0, 1), "list all keys, or the keys with a prefix",
@@ -108,6 +110,7 @@ SUBCOMMANDS = {
         'Reads {"if": [...], "then": [...], "else": [...]} from FILE or standard input, for '
         'example {"if": [{"key": "a", "version": 0}], "then": [{"put": "a", "value": "1"}]}. '
         "Prints the result as JSON. Exits with 4 if the conditions were not met.",
+        options=(MESSAGE_OPTION,),
     ),
     "import": Subcommand(
         "import FILE", (1, 1), "write many keys from a file",
@@ -116,7 +119,7 @@ SUBCOMMANDS = {
         "files, and CSV files with the columns key and value (see 'help importing'). The whole "
         "file is checked first, and nothing is written if it is invalid or incomplete. If the "
         "cluster fails during the import, it reports how many lines were applied.",
-        ("--allow-empty-values",),
+        ("--allow-empty-values",), (MESSAGE_OPTION,),
     ),
     "export": Subcommand(
         "export [FILE]", (0, 1), "write keys and values as JSON lines",

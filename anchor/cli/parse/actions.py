@@ -72,6 +72,7 @@ class RunSubcommand:
     revision: int | None = None
     since: int | None = None
     ttl_ms: int | None = None
+    message: str | None = None
     limit: int = 1
     value: str | None = None
     timezone: str | None = None

@@ -22,6 +22,7 @@ _ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
 
 _FIELDS = {name: name for name in ("endpoints", "consistency", "revision", "since", "value")}
 _FIELDS |= {f"{name}_ms": name for name in ("timeout", "wait", "ttl")}
+_FIELDS["message"] = "message"
 _FIELDS["prefix"] = "prefix"
 _FIELDS |= {"timezone": "timezone", "grace_ms": "grace"}
 _FIELDS["connect_timeout_ms"] = "timeout"

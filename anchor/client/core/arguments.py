@@ -11,9 +11,11 @@ import operator
 from collections.abc import Iterator
 from pathlib import PurePath
 from typing import SupportsIndex
+from urllib.parse import quote
 from uuid import UUID
 
 from anchor.client.core.log_index import DeletedCount, LogIndex
+from anchor.settings import check_message
 
 _CONVERSIONS = (
     ((dict, list, tuple, bool), "json.dumps()"),
@@ -75,6 +77,15 @@ def to_int(value: object, name: str) -> int:
     if isinstance(value, bool) or not isinstance(value, SupportsIndex):
         raise wrong_type(value, name, "an int")
     return int(operator.index(value))
+
+
+def message_headers(message: object) -> dict[str, str]:
+    """Return the header for the message of a write, if any. Raises TypeError or ValueError."""
+    if message is None:
+        return {}
+    if not isinstance(message, str):
+        raise wrong_type(message, "message", "a str")
+    return {"X-Message": quote(check_message(message))} if message else {}
 
 
 def check_seconds(value: object, name: str) -> None:

@@ -18,6 +18,7 @@ from anchor.client.clock import clock
 from anchor.client.connections import ConnectionBroken, NotSent, Request
 from anchor.client.core.arguments import (
     check_seconds,
+    message_headers,
     to_body,
     to_bytes,
     to_int,
@@ -192,45 +193,56 @@ class Operations(Generic[W]):
         value: str | bytes,
         *,
         ttl: float | None = None,
+        message: str | None = None,
         timeout: float | None = None,
     ) -> LogIndex:
         """Set a key's value and return its new ``mod_index``, which also has the ``revision``.
 
-        With ``ttl``, the key expires that many seconds after this write.
+        With ``ttl``, the key expires that many seconds after this write. ``message``, which every
+        write accepts, is recorded in the history with the change.
         """
-        return await self._put(Request("PUT", _path(key, ttl), to_body(value, "value")), timeout)
+        request = Request("PUT", _path(key, ttl), to_body(value, "value"), message_headers(message))
+        return await self._put(request, timeout)
 
-    async def put_if(
+    async def put_if(  # noqa: PLR0913 - write options
         self,
         key: str | bytes,
         value: str | bytes,
         mod_index: int,
         *,
         ttl: float | None = None,
+        message: str | None = None,
         timeout: float | None = None,
     ) -> LogIndex:
         """Compare-and-swap: ``put`` only if the key has this ``mod_index`` (0: does not exist).
 
         Returns the new ``mod_index``. Raises PreconditionFailed with the current one.
         """
-        request = Request("PUT", _path(key, ttl), to_body(value, "value"))
+        request = Request("PUT", _path(key, ttl), to_body(value, "value"), message_headers(message))
         if mod_index is False or to_int(mod_index, "mod_index") == 0:
             return await self._put(request.with_headers(If_None_Match="*"), timeout)
         return await self._put(request.with_headers(If_Match=_etag(mod_index)), timeout)
 
-    async def delete(self, key: str | bytes, *, timeout: float | None = None) -> None:
+    async def delete(
+        self, key: str | bytes, *, message: str | None = None, timeout: float | None = None
+    ) -> None:
         """Delete a key. Deleting a missing key is not an error."""
-        await self._write(Request("DELETE", _path(key)), timeout)
+        await self._write(Request("DELETE", _path(key), None, message_headers(message)), timeout)
 
     async def delete_if(
-        self, key: str | bytes, mod_index: int, *, timeout: float | None = None
+        self,
+        key: str | bytes,
+        mod_index: int,
+        *,
+        message: str | None = None,
+        timeout: float | None = None,
     ) -> None:
         """Delete a key only if it has this ``mod_index``. Raises PreconditionFailed."""
-        headers = {"If-Match": _etag(mod_index)}
+        headers = {"If-Match": _etag(mod_index), **message_headers(message)}
         await self._write(Request("DELETE", _path(key), None, headers), timeout)
 
     async def delete_prefix(
-        self, prefix: str | bytes, *, timeout: float | None = None
+        self, prefix: str | bytes, *, message: str | None = None, timeout: float | None = None
     ) -> DeletedCount:
         """Delete all keys with a prefix and return their count, an ``int`` with a ``revision``.
 
@@ -240,7 +252,8 @@ class Operations(Generic[W]):
         prefix = to_parameter(prefix, "prefix")
         if not prefix:
             raise ValueError("an empty prefix would delete all keys")
-        request = Request("DELETE", f"/kv?{urlencode({'prefix': prefix})}")
+        path = f"/kv?{urlencode({'prefix': prefix})}"
+        request = Request("DELETE", path, None, message_headers(message))
         count = first_revision = 0
         while True:
             response = await self._write(request, timeout)
@@ -262,6 +275,7 @@ class Operations(Generic[W]):
         then: Iterable[Mapping[str, Any]] = (),
         else_: Iterable[Mapping[str, Any]] = (),
         *,
+        message: str | None = None,
         timeout: float | None = None,
     ) -> Outcome:
         """Atomically run ``then`` if all conditions in ``if_`` are true, otherwise ``else_``.
@@ -270,11 +284,14 @@ class Operations(Generic[W]):
         """
         parts = {"if_": if_, "then": then, "else_": else_}
         body = {name.rstrip("_"): checked_part(part, name) for name, part in parts.items()}
-        return outcome_of(await self._transact(json.dumps(body).encode(), timeout))
+        return outcome_of(await self._transact(json.dumps(body).encode(), message, timeout))
 
-    async def txn_json(self, transaction: bytes, *, timeout: float | None = None) -> dict[str, Any]:
+    async def txn_json(
+        self, transaction: bytes, *, message: str | None = None, timeout: float | None = None
+    ) -> dict[str, Any]:
         """Run a transaction given as the JSON body of ``POST /txn``; return the JSON response."""
-        return json_object(await self._transact(to_body(transaction, "transaction"), timeout))
+        body = to_body(transaction, "transaction")
+        return json_object(await self._transact(body, message, timeout))
 
     def watch(  # noqa: PLR0913 - the watch options and two callbacks
         self,
@@ -341,7 +358,9 @@ class Operations(Generic[W]):
         changes = ResumingWatch(self._caller, {"prefix": queue.prefix}, queue.timeouts, None, None)
         return LeaderObserver(self._caller, queue, changes)
 
-    async def load(self, lines: bytes, *, timeout: float | None = None) -> None:
+    async def load(
+        self, lines: bytes, *, message: str | None = None, timeout: float | None = None
+    ) -> None:
         """Write many keys, given as JSON lines in the format of ``POST /kv``.
 
         Lines are applied in order, not atomically. If a node reports that it stopped partway, all
@@ -349,7 +368,7 @@ class Operations(Generic[W]):
         reports ``lines_done``. After CommitUnknown, any number of lines may have been applied, and
         more may follow.
         """
-        headers = {"Content-Type": "application/x-ndjson"}
+        headers = {"Content-Type": "application/x-ndjson", **message_headers(message)}
         body = to_body(lines, "lines", accepts_list=True)
         await self._call(Request("POST", "/kv", body, headers), timeout)
 
@@ -495,8 +514,10 @@ class Operations(Generic[W]):
             raise PreconditionFailed(None if mod_index is None else LogIndex(mod_index))
         return response
 
-    async def _transact(self, transaction: bytes, timeout: float | None) -> Response:
-        headers = {"Content-Type": "application/json"}
+    async def _transact(
+        self, transaction: bytes, message: str | None, timeout: float | None
+    ) -> Response:
+        headers = {"Content-Type": "application/json", **message_headers(message)}
         return await self._write(Request("POST", "/txn", transaction, headers), timeout)
 
     async def _put(self, request: Request, timeout: float | None) -> LogIndex:
