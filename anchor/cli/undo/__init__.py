@@ -1,0 +1,1 @@
+"""The logic of ``undo`` and ``revert``, which write earlier values back as ordinary transactions."""
