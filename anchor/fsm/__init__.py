@@ -130,6 +130,7 @@ from anchor.fsm.apply.batch import EXPIRY_INTERVAL_MS, AppliedEntry, BatchOutcom
 from anchor.fsm.apply.expiry import MAX_ATTACHED
 from anchor.fsm.apply.history import records_without_history
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
+from anchor.fsm.attribution import MAX_MESSAGE_BYTES, Stamp, decode_author, encode_author
 from anchor.fsm.commands import (
     ANY_TOKEN,
     BATCH_POSITION_BITS,
@@ -243,6 +244,7 @@ __all__ = [
     "MAX_ATTACHED",
     "MAX_CACHED_RESULTS",
     "MAX_LEGACY_SESSION_TTL_MS",
+    "MAX_MESSAGE_BYTES",
     "MAX_OPERATIONS",
     "MAX_SCANNED_KEYS",
     "MAX_TTL_MS",
@@ -292,6 +294,7 @@ __all__ = [
     "SessionResult",
     "SessionSequence",
     "SetAccess",
+    "Stamp",
     "StateMachine",
     "StateStore",
     "Status",
@@ -304,11 +307,13 @@ __all__ = [
     "check_batch",
     "check_transaction",
     "clock_suffix",
+    "decode_author",
     "decode_batch",
     "decode_command",
     "decode_counts",
     "decode_value",
     "decode_write_options",
+    "encode_author",
     "encode_batch",
     "encode_command",
     "encode_condition",

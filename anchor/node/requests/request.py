@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from anchor.node.consistency import Consistency
 
@@ -37,6 +37,7 @@ class Write(NamedTuple):
     command: bytes
     key: bytes | None
     timeout_seconds: float
+    author: bytes = b""  # from ``anchor.fsm.encode_author``
 
 
 class Txn(NamedTuple):
@@ -45,6 +46,7 @@ class Txn(NamedTuple):
     command: bytes
     keys: frozenset[bytes] | None
     timeout_seconds: float
+    author: bytes = b""
 
 
 class WriteAll(NamedTuple):
@@ -52,6 +54,7 @@ class WriteAll(NamedTuple):
 
     commands: list[bytes]
     timeout_seconds: float
+    author: bytes = b""
 
 
 class ReadGroup(NamedTuple):
@@ -77,6 +80,7 @@ class WriteGroup(NamedTuple):
     commands: list[bytes]
     timeout_seconds: float
     follows: bool = False
+    authors: Sequence[bytes] = ()  # one for each command, one for all of them, or none
 
 
 WriteRequest: TypeAlias = Write | Txn | WriteAll | WriteGroup
