@@ -32,6 +32,8 @@ HISTORY_PROTOCOL = 4
 COMPACTION_PERMISSION_PROTOCOL = 5
 NEWEST_PROTOCOL = 5
 
+S3_SCHEME = "s3://"
+
 WATCH_PROGRESS_MS = 300_000
 """The default interval of progress notifications for idle etcd watches.
 
@@ -141,7 +143,9 @@ class Settings:
     watch_progress_ms: int = WATCH_PROGRESS_MS
     remove_dead_after_ms: int = 0  # 0: never
     stay_at_protocol: int = NEWEST_PROTOCOL
-    backup_to: Path | None = None
+    backup_to: Path | str | None = None  # a string starts with ``S3_SCHEME``
+    backup_continuous: bool = False
+    backup_recipients: tuple[str, ...] = ()
     backup_every_ms: int = 21_600_000
     backup_keep: int = 28
     backup_then: tuple[str, ...] = ()

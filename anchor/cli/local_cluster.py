@@ -106,6 +106,10 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
             "backup-every": f"{node.backup_every_ms}ms",
             "backup-keep": node.backup_keep,
         }
+    if node.backup_continuous:
+        flags["backup-continuous"] = "yes"
+    if node.backup_recipients:
+        flags["backup-recipient"] = ",".join(node.backup_recipients)
     if node.backup_then:
         flags["backup-then"] = shlex.join(node.backup_then)
     if node.credentials is not None:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
+from anchor.cli.config.backup_types import without_secrets
 from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
     INTERNAL_VARIABLES,
@@ -146,7 +147,8 @@ def read_environment(
         text = environ.get(option.variable, "")
         is_set = _strip_quotes(option, text) and not _is_service_link(option.variable, text)
         if is_set and option.name not in decided:
-            _parse_into(values, option, text, f"{option.variable}={printable(text, 80)}", problems)
+            label = f"{option.variable}={printable(without_secrets(text), 80)}"
+            _parse_into(values, option, text, label, problems)
     return values
 
 
@@ -277,7 +279,7 @@ def _strip_quotes(option: Option, text: str) -> str:
 
 def _quoted(text: str) -> str:
     """Format a value for a message, quoting it if it is empty or contains a space."""
-    shown = printable(text, 80)
+    shown = printable(without_secrets(text), 80)
     return f"'{shown}'" if not shown or " " in shown else shown
 
 

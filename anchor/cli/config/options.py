@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.cli.config import value_types
+from anchor.cli.config import backup_types, value_types
 from anchor.cli.config.value_types import missing_unit_warning
 from anchor.settings import (
     MAX_VALUE_BYTES_LIMIT,
@@ -165,15 +165,20 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number", missing_unit_warning(range(100_000), "ms", "h")),
     Option("stay-at-protocol", "N", value_types.integer(OLDEST_PROTOCOL, NEWEST_PROTOCOL),
            _TIMING, "pin the protocol version at N, so that a downgrade stays possible", "number"),
-    Option("backup-to", "DIR", value_types.directory, _BACKUPS,
-           "write scheduled backups to this directory; each is taken by one node of the cluster"),
+    Option("backup-to", "LOCATION", backup_types.location, _BACKUPS,
+           "write scheduled backups to this directory or to s3://BUCKET/PREFIX; each is taken by "
+           "one node of the cluster"),
+    Option("backup-continuous", "", value_types.boolean, _BACKUPS,
+           "also archive every change there within 10 s, for point-in-time restore", "switch"),
+    Option("backup-recipient", "KEY", backup_types.recipients, _BACKUPS,
+           "encrypt backups to this age public key (age1...); may be repeated", "list"),
     Option("backup-every", "TIME", value_types.milliseconds(1000, 31_622_400_000), _BACKUPS,
            "interval between backups (default 6h)", "number",
            missing_unit_warning(range(100_000), "ms", "h")),
     Option("backup-keep", "N", value_types.integer(1, 100_000), _BACKUPS,
            "number of backups to keep (default 28)", "number"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
-           "command to run after each backup, with the file's path as its last argument"),
+           "command to run after each backup, with its path or URL as the last argument"),
     Option("log-level", "LEVEL", value_types.one_of("debug", "info", "warning", "error"), _OTHER,
            "debug, info, warning or error (default info)"),
     Option("log-format", "FORMAT", value_types.one_of("auto", "text", "json"), _OTHER,

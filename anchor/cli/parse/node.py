@@ -41,6 +41,8 @@ _COMMON_SETTINGS = {
     "remove-dead-after": "remove_dead_after_ms",
     "stay-at-protocol": "stay_at_protocol",
     "backup-to": "backup_to",
+    "backup-continuous": "backup_continuous",
+    "backup-recipient": "backup_recipients",
     "backup-every": "backup_every_ms",
     "backup-keep": "backup_keep",
     "backup-then": "backup_then",
@@ -58,9 +60,16 @@ def _common_settings(sources: Sources) -> dict[str, Any]:
             f"{MIN_HEARTBEATS_PER_ELECTION_TIMEOUT} times the heartbeat, "
             f"which is {heartbeat}ms; {MIN_HEARTBEATS_PER_ELECTION_TIMEOUT * heartbeat}ms or more"
         )
-    for name in ("backup-every", "backup-keep", "backup-then"):
-        if name in sources.given and sources.is_unset("backup-to") and sources.all_read:
-            sources.add_problem(f"{sources.label(name)}: requires --backup-to DIR")
+    for name in (
+        "backup-every",
+        "backup-keep",
+        "backup-then",
+        "backup-continuous",
+        "backup-recipient",
+    ):
+        is_used = name in sources.given and sources.get(name) is not False
+        if is_used and sources.is_unset("backup-to") and sources.all_read:
+            sources.add_problem(f"{sources.label(name)}: requires --backup-to LOCATION")
     values = {setting: sources.get(option) for option, setting in _COMMON_SETTINGS.items()}
     return {
         "host": sources.get("host", "127.0.0.1"),

@@ -118,7 +118,7 @@ def _check(plan: RunInstall, *, is_stopped: bool) -> None:
     preflight.load_credentials(settings)
     paths = [("--dir", settings.directory), ("--backup-to", settings.backup_to)]
     for flag, path in (*paths, *(("TLS file", file) for file in _external_tls_files(plan))):
-        if path is not None and is_hidden(path.resolve()):
+        if isinstance(path, Path) and is_hidden(path.resolve()):
             raise StartError(
                 f"{flag} {path}: the service cannot access this path; use one under {STATE}"
             )
@@ -158,7 +158,9 @@ def _names_in(directory: Path) -> Iterator[str]:
 def _external_directories(settings: Settings) -> list[Path]:
     """Return the directories that the service writes to outside its state directory."""
     directories = [settings.directory.absolute(), settings.backup_to]
-    return [path for path in directories if path is not None and not path.is_relative_to(STATE)]
+    return [
+        path for path in directories if isinstance(path, Path) and not path.is_relative_to(STATE)
+    ]
 
 
 def _chown_to_service(directory: Path) -> bool:

@@ -13,15 +13,23 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class BackupOptions:
-    """Scheduled backups are off if ``directory`` is None."""
+    """Scheduled backups are off if ``location`` is None. A string is an S3 address."""
 
-    directory: Path | None = None
+    location: Path | str | None = None
     interval_seconds: float = 21_600.0
     keep: int = 28
     command: tuple[str, ...] = ()
+    continuous: bool = False
+    recipients: tuple[str, ...] = ()  # age public keys
 
     @classmethod
     def from_settings(cls, settings: Settings) -> BackupOptions:
         """Build the options from the node's settings."""
-        interval_seconds = settings.backup_every_ms / 1000
-        return cls(settings.backup_to, interval_seconds, settings.backup_keep, settings.backup_then)
+        return cls(
+            settings.backup_to,
+            settings.backup_every_ms / 1000,
+            settings.backup_keep,
+            settings.backup_then,
+            settings.backup_continuous,
+            settings.backup_recipients,
+        )

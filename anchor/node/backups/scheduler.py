@@ -47,7 +47,7 @@ class BackupScheduler:
         is_up_to_date: Callable[[], bool],
     ) -> None:
         self.options = options = deps.backups
-        self.failures = BackupFailures(deps.events, options.directory)
+        self.failures = BackupFailures(deps.events, options.location)
         self._snapshots = snapshots
         self._space = space
         self._deps = deps
@@ -71,7 +71,7 @@ class BackupScheduler:
 
     def run(self) -> None:
         """Run the schedule forever. Returns at once if no directory is configured."""
-        while self.options.directory is not None:
+        while self.options.location is not None:
             gevent.sleep(aligned_timers.until(CHECK_SECONDS))
             if self._cluster_id:
                 self._check()
@@ -115,7 +115,7 @@ class BackupScheduler:
 
     def _refresh_listing(self) -> bool:
         """List the directory; return False if it is unreadable or read-only."""
-        directory = self.options.directory
+        directory = self.options.location
         assert directory is not None  # noqa: S101 - ``run`` has checked it
         if self._pending_listing is None:
             call = partial(_list_or_error, directory, self._cluster_id, self._deps.raft.id)
@@ -167,7 +167,7 @@ class BackupScheduler:
                 old for old in self._listing.expired_names(options.keep) if old not in own_names
             ]
             task = Task(
-                str(options.directory),
+                str(options.location),
                 name,
                 marker_name(name),
                 options.command,
@@ -202,7 +202,7 @@ class BackupScheduler:
         name = newest.path.name
         options = self.options
         task = Task(
-            str(options.directory),
+            str(options.location),
             name,
             marker_name(name),
             options.command,

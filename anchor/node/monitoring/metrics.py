@@ -150,7 +150,7 @@ def _snapshots(node: NodeView) -> Iterator[Family]:
 def _backups(node: NodeView) -> Iterator[Family]:
     """Yield the backup metrics, unless scheduled backups are off."""
     scheduler = node.backups
-    if scheduler.options.directory is None:
+    if scheduler.options.location is None:
         return
     newest, failures = scheduler.newest, scheduler.failures
     yield family("backup_timestamp_seconds", newest.started_at if newest else 0.0)

@@ -37,7 +37,7 @@ class Harness:
             backups=options,
             version="1.2.3",
         )
-        self.directory = cast("Path", options.directory)
+        self.directory = cast("Path", options.location)
         self.restart()
 
     def restart(self) -> None:

@@ -1,0 +1,147 @@
+"""Encrypts and decrypts streams in the age format (https://age-encryption.org/v1), with pyrage.
+
+pyrage copies from one file to another in a single call. That call runs in a thread which takes
+turns with the caller: it requests input and delivers output through a queue. The caller's iterable
+is thus consumed in the caller's thread, and only a few chunks are in memory.
+"""
+
+from __future__ import annotations
+
+import threading
+from io import BytesIO
+from itertools import chain
+from queue import SimpleQueue
+from typing import TYPE_CHECKING
+
+from anchor.storage.errors import StorageError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+    from pathlib import Path
+
+SUFFIX = ".age"
+MAGIC = b"age-encryption.org/"
+
+_MAX_IDENTITY_FILE_BYTES = 1 << 20
+
+
+class DecryptionError(StorageError):
+    """The data cannot be decrypted. The message is one line, and does not name the data."""
+
+
+class WrongKeyError(DecryptionError):
+    """The data is encrypted, and no identity was given or none matches."""
+
+
+def load_identities(path: Path) -> tuple[object, ...]:
+    """Read the private keys from a file that ``age-keygen`` wrote. Raises DecryptionError."""
+    import pyrage  # noqa: PLC0415 - loaded only when it is used
+
+    try:
+        with path.open("rb") as file:
+            text = file.read(_MAX_IDENTITY_FILE_BYTES).decode("utf-8-sig", "replace")
+    except OSError as error:
+        raise DecryptionError(f"--identity {path}: cannot read it: {error.strerror}") from None
+    keys = [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]
+    try:
+        identities = tuple(map(pyrage.x25519.Identity.from_str, keys))
+    except pyrage.IdentityError:
+        identities = ()
+    if not identities:
+        raise DecryptionError(
+            f"--identity {path}: not an age identity file; use the unencrypted output of "
+            "age-keygen, with a line that starts with AGE-SECRET-KEY-1"
+        )
+    return identities
+
+
+def encrypt(chunks: Iterable[bytes], recipients: Sequence[str]) -> Generator[bytes]:
+    """Yield the data encrypted to these public keys, or unchanged if there are none."""
+    if not recipients:
+        yield from chunks
+        return
+    import pyrage  # noqa: PLC0415 - loaded only when it is used
+
+    keys = [pyrage.x25519.Recipient.from_str(recipient) for recipient in recipients]
+    pipe = _Pipe()
+    yield from pipe.run(lambda: pyrage.encrypt_io(pipe, pipe, keys), iter(chunks))
+    if pipe.error is not None:
+        raise StorageError(f"cannot encrypt: {pipe.error}")
+
+
+def decrypt(chunks: Iterable[bytes], identities: Sequence[object]) -> Generator[bytes]:
+    """Yield the data decrypted, or unchanged if it is not encrypted. Raises DecryptionError.
+
+    Each chunk is authenticated before it is yielded, but truncation shows only at the end.
+    """
+    rest, start = iter(chunks), b""
+    while len(start) < len(MAGIC) and (chunk := next(rest, None)) is not None:
+        start += chunk
+    if not start.startswith(MAGIC):
+        yield from filter(None, chain([start], rest))
+        return
+    if not identities:
+        raise WrongKeyError("it is encrypted; pass the private key with --identity FILE")
+    import pyrage  # noqa: PLC0415 - loaded only when it is used
+
+    pipe = _Pipe()
+    yield from pipe.run(
+        lambda: pyrage.decrypt_io(pipe, pipe, list(identities)), chain([start], rest)
+    )
+    if pipe.error is not None:
+        if "No matching keys" in pipe.error:
+            raise WrongKeyError("it was encrypted for another key than the one in --identity")
+        raise DecryptionError("decryption failed: it is truncated or was altered")
+
+
+class _Pipe:
+    """The file that pyrage reads and writes. ``error`` is the message of its failure."""
+
+    def __init__(self) -> None:
+        self.error: str | None = None
+        self._input: SimpleQueue[bytes | None] = SimpleQueue()  # None cancels the copy
+        self._requests: SimpleQueue[list[bytes] | None] = SimpleQueue()  # None follows the last
+        self._unread = BytesIO()
+        self._written: list[bytes] = []
+
+    def run(self, copy: Callable[[], object], chunks: Iterator[bytes]) -> Iterator[bytes]:
+        """Run ``copy`` in a thread, feed it the chunks and yield its output."""
+        chunks = filter(None, chunks)
+        thread = threading.Thread(target=self._copy, args=(copy,), daemon=True)
+        thread.start()
+        try:
+            while (output := self._requests.get()) is not None:
+                if output:
+                    yield b"".join(output)
+                self._input.put(next(chunks, b""))
+        finally:
+            self._input.put(None)
+            thread.join()
+        if self._written and self.error is None:
+            yield b"".join(self._written)
+
+    def read(self, size: int) -> bytes:
+        if data := self._unread.read(size):
+            return data
+        output, self._written = self._written, []
+        self._requests.put(output)
+        if (chunk := self._input.get()) is None:
+            self._input.put(None)  # for any further read
+            raise EOFError
+        self._unread = BytesIO(chunk)
+        return self._unread.read(size)
+
+    def write(self, data: bytes) -> int:
+        self._written.append(data)
+        return len(data)
+
+    def flush(self) -> None:
+        """Do nothing, because output is delivered with the next request for input."""
+
+    def _copy(self, copy: Callable[[], object]) -> None:
+        try:
+            copy()
+        except BaseException as error:  # noqa: BLE001 - a panic in Rust is not an Exception
+            self.error = str(error)
+        finally:
+            self._requests.put(None)
