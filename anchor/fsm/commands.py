@@ -98,7 +98,8 @@ class Compact(NamedTuple):
     """Compacts the history before ``revision`` and beyond the retention limits. 0 disables each.
 
     A change exceeds the limits when it is older than ``kept_ms`` and at least ``kept_revisions``
-    behind, or when the history from it onwards is larger than ``kept_bytes``.
+    behind, or when the history from it onwards is larger than ``kept_bytes``. From protocol 5
+    on, the limits remove nothing after ``revision``: see ``StateMachine.resolve_limits``.
     """
 
     revision: int = 0

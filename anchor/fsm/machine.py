@@ -17,7 +17,7 @@ from anchor.fsm.apply.auth_records import access_records, read_access_version
 from anchor.fsm.apply.batch import EXPIRY_INTERVAL_MS, AppliedEntry, BatchOutcome, StagedEntries
 from anchor.fsm.apply.context import NEVER_MS
 from anchor.fsm.apply.expiry_index import TtlQueueHead
-from anchor.fsm.apply.history import history_bytes, trimmed_key_range, would_compact
+from anchor.fsm.apply.history import history_bytes, resolve_limits, trimmed_key_range, would_compact
 from anchor.fsm.apply.idempotency import IdempotencySummary
 from anchor.fsm.apply.lease_grace import Grace
 from anchor.fsm.apply.purge import next_purge_step
@@ -155,6 +155,10 @@ class StateMachine(KeyReader):
     def would_compact(self, limits: Compact) -> bool:
         """Return whether the command would compact or remove anything now. Takes a few µs."""
         return would_compact(self._store, self._applied, limits)
+
+    def resolve_limits(self, limits: Compact) -> Compact:
+        """Return the command to propose for these retention limits. Takes up to a few ms."""
+        return resolve_limits(self._store, self._applied, limits)
 
     def history_bytes(self) -> int:
         """Return the uncompressed size of the history. Takes a few µs."""

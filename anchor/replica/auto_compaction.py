@@ -73,7 +73,7 @@ class AutoCompactor:
             return encode_batch(0, 0, []) if self.suffix() else None
         if not machine.would_compact(self.limits):
             return None
-        return encode_batch(0, 0, [encode_command(self.limits)])
+        return encode_batch(0, 0, [encode_command(machine.resolve_limits(self.limits))])
 
     def proposed(self, index: int) -> None:
         """Propose nothing further until this entry is applied."""

@@ -2,10 +2,15 @@
 
 A :class:`~anchor.fsm.commands.Compact` command makes old revisions unreadable immediately. Their
 records are then removed (trimmed) a bounded number at a time, so that no command takes long.
+
+The compaction revision decides the results of transactions and is part of the digest. From protocol
+5 on it therefore follows from the log alone, never from the history records, which a backup omits:
+the proposer turns its retention limits into a revision (:func:`resolve_limits`).
 """
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.fsm.commands import SESSION_ID_BYTES, Compact, Status
@@ -46,6 +51,7 @@ if TYPE_CHECKING:
     from anchor.fsm.encoding.records import AppliedState
     from anchor.fsm.mvcc.records import Change
     from anchor.fsm.mvcc.revocations import ReadableStore
+    from anchor.fsm.store import Items
 
 # The most history records, and bytes, that one Compact command removes.
 MAX_TRIMMED_RECORDS, MAX_TRIMMED_BYTES = 1000, 4 << 20
@@ -177,16 +183,11 @@ class StagedHistory:
         """Advance the compaction revision and remove a bounded number of compacted records."""
         kv = self._kv
         self.compacted = max(self.compacted, min(command.revision, kv.revision))
-        removed = removed_bytes = 0
-        for key, record in kv.iterate(HISTORY_PREFIX, history_key(self.trimmed + 1)):
-            last = last_revision_of(key)
-            now = kv.revision, context.clock_ms, self.written_bytes
-            # The changes at the compaction revision stay, for watches that start there.
-            if last >= self.compacted and not _exceeds_retention(command, last, record, now):
+        items = kv.iterate(HISTORY_PREFIX, history_key(self.trimmed + 1))
+        now = kv.revision, context.clock_ms, self.written_bytes
+        for last, key, record in _removable(items, self.compacted, command, now):
+            if last > self.compacted and context.grace.is_limited:
                 break
-            if removed == MAX_TRIMMED_RECORDS or removed_bytes > MAX_TRIMMED_BYTES:
-                break
-            removed, removed_bytes = removed + 1, removed_bytes + len(record)
             self.work_bytes += len(record)
             self._remove(key, record)
             self.trimmed = last
@@ -202,6 +203,30 @@ class StagedHistory:
         for revision, stored_key, is_deletion, _ in decode_changes(record, with_previous=False):
             if is_deletion:
                 changes[tombstone_key(stored_key, revision)] = None
+
+
+def _removable(
+    items: Items, compacted: int, limits: Compact, now: tuple[int, int, int]
+) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yield the history records that one command may remove, each after its last revision."""
+    removed_bytes = 0
+    for key, record in islice(items, MAX_TRIMMED_RECORDS):
+        last = last_revision_of(key)
+        # The changes at the compaction revision stay, for watches that start there.
+        if last >= compacted and not _exceeds_retention(limits, last, record, now):
+            return
+        yield last, key, record
+        removed_bytes += len(record)
+        if removed_bytes > MAX_TRIMMED_BYTES:
+            return
+
+
+def resolve_limits(store: ReadableStore, applied: AppliedState, limits: Compact) -> Compact:
+    """Return ``limits`` with the revision up to which one command can enforce them now."""
+    items = store.iterate(HISTORY_PREFIX, history_key(applied.trimmed + 1))
+    now = applied.revision, applied.clock_ms, applied.written_bytes
+    removable = [last for last, _, _ in _removable(items, applied.compacted, limits, now)]
+    return limits._replace(revision=max([limits.revision, *removable]))
 
 
 def would_compact(store: ReadableStore, applied: AppliedState, limits: Compact) -> bool:

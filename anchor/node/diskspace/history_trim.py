@@ -54,7 +54,7 @@ class HistoryTrimmer:
             self.deadline = self._clock() + PROPOSAL_TIMEOUT_SECONDS
             self._is_proposing = True
             try:
-                self._writes.add(encode_command(limits), None, self)
+                self._writes.add(encode_command(self._machine.resolve_limits(limits)), None, self)
             except Overloaded:
                 self._is_proposing = False
 

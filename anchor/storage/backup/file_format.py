@@ -54,6 +54,8 @@ class BackupHeader:
     """The origin and position of a backup.
 
     ``created`` is an RFC 3339 time in UTC. ``digest`` is the state machine's, in hexadecimal.
+    ``compacted`` is the compaction revision of the original state, which a replay of later entries
+    needs. It and ``revision`` are None in the backups of earlier releases.
     """
 
     cluster_id: str
@@ -65,6 +67,8 @@ class BackupHeader:
     digest: str
     created: str
     version: str
+    revision: int | None = None
+    compacted: int | None = None
 
     def encode(self) -> bytes:
         """Return the content of part ``H``."""
@@ -79,6 +83,8 @@ class BackupHeader:
             "created": self.created,
             "version": self.version,
         }
+        if self.revision is not None:
+            fields |= {"revision": self.revision, "compacted": self.compacted}
         return json.dumps(fields, sort_keys=True).encode()
 
     @classmethod
@@ -96,12 +102,18 @@ class BackupHeader:
                 str(fields["digest"]),
                 str(fields["created"]),
                 str(fields["version"]),
+                _optional_number(fields.get("revision")),
+                _optional_number(fields.get("compacted")),
             )
         except (AttributeError, KeyError, OverflowError, RecursionError, TypeError) as error:
             raise ValueError(f"not a header: {error!r}") from None
         if not 0 <= header.configuration_index <= header.last_included_index:
             raise ValueError("a state older than its configuration")
         return header
+
+
+def _optional_number(field: int | None) -> int | None:
+    return None if field is None else int(field)
 
 
 def encode_backup(

@@ -122,6 +122,8 @@ def backup_header(
         digest=machine.digest.hex(),
         created=created,
         version=version,
+        revision=machine.revision,
+        compacted=machine.compacted,
     )
 
 
