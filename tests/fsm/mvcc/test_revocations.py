@@ -219,10 +219,12 @@ def test_the_size_limit_of_the_history_leaves_watchers_time_to_read_the_deletion
     revoked_at, limits = machine.revision - 1, Compact(kept_revisions=100, kept_bytes=1 << 20)
     assert machine.history_bytes() > 12 * 300_000
     _, changes = next(machine.changes_after(revoked_at - 1, bool))
-    machine.apply([entry(4, limits, clock_ms=MIN_REVOCATION_KEPT_MS)])
+    machine.apply([entry(4, clock_ms=MIN_REVOCATION_KEPT_MS)])
+    machine.apply([entry(5, machine.resolve_limits(limits))])
     assert changes.is_retained
     assert len(changes.page(b"k", b"")) == 1
-    machine.apply([entry(5, limits, clock_ms=MIN_REVOCATION_KEPT_MS + 1)])
+    machine.apply([entry(6, clock_ms=MIN_REVOCATION_KEPT_MS + 1)])
+    machine.apply([entry(7, machine.resolve_limits(limits))])
     assert (changes.is_retained, machine.compacted) == (False, revoked_at)
     assert machine.history_bytes() < 1000
 
@@ -231,7 +233,7 @@ def test_a_lack_of_disk_space_does_not_wait_for_watchers():
     """The clock stands still while a full disk rejects writes, so that wait might never end."""
     machine, _ = with_large_lease()
     machine.apply([entry(2, CloseSession(1)), entry(3, Write(b"z", b""))])
-    machine.apply([entry(4, Compact(kept_bytes=1))])
+    machine.apply([entry(4, machine.resolve_limits(Compact(kept_bytes=1)))])
     assert machine.history_bytes() < 1000
 
 
