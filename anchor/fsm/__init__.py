@@ -75,6 +75,10 @@ watchers. After a restore from backup the log starts with a :class:`BumpRevision
 revision ever names two changes (``mvcc/revision_bump.py``). While disk space is low, the leader
 appends :func:`no_history_suffix` to its batches, and no history is kept.
 
+Since protocol 5, a batch names the authors of its commands (``attribution.py``), and the leader
+appends :func:`wall_suffix`. The history keeps both: see ``HistoryEntry.stamp_of``, and
+:class:`Timeline` for the revision at a time. Neither affects how a command is executed.
+
 Authorization data
 ==================
 
@@ -110,6 +114,7 @@ and an unknown format is an error.
                        ``03``, like 01 plus clock_ms, grace_ms, number of idempotency keys
                        ``04``, like 03 plus revision, compacted, trimmed, written_bytes
                        ``05``, like 04 plus elected_ms
+                       ``06``, like 05 plus time_us, time_clock_ms, run_after
 ``h`` + revision       one entry's changes, keyed by their last revision (``mvcc/records.py``)
 ``d`` + key length     (4 bytes), ``k`` + key, 2**64 - 1 - revision: a tombstone
 ``r`` + session ID     ``01``, revision, is_compacted (1 byte), next key: an unfinished purge
@@ -130,7 +135,13 @@ from anchor.fsm.apply.batch import EXPIRY_INTERVAL_MS, AppliedEntry, BatchOutcom
 from anchor.fsm.apply.expiry import MAX_ATTACHED
 from anchor.fsm.apply.history import records_without_history
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
-from anchor.fsm.attribution import MAX_MESSAGE_BYTES, Stamp, decode_author, encode_author
+from anchor.fsm.attribution import (
+    MAX_MESSAGE_BYTES,
+    Stamp,
+    decode_author,
+    encode_author,
+    encode_authors,
+)
 from anchor.fsm.commands import (
     ANY_TOKEN,
     BATCH_POSITION_BITS,
@@ -166,6 +177,7 @@ from anchor.fsm.encoding.batches import (
     may_delay,
     no_history_suffix,
     revisions_suffix,
+    wall_suffix,
 )
 from anchor.fsm.encoding.commands import (
     decode_command,
@@ -207,6 +219,7 @@ from anchor.fsm.mvcc.records import Change
 from anchor.fsm.mvcc.revision_bump import revision_by_clock
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, attached_keys, load_revocations
 from anchor.fsm.mvcc.revoked_changes import RevokedChanges
+from anchor.fsm.mvcc.timeline import Timeline
 from anchor.fsm.overlay import iterate_with_overlay
 from anchor.fsm.store import StateStore
 from anchor.fsm.transaction import (
@@ -299,6 +312,7 @@ __all__ = [
     "StateStore",
     "Status",
     "Target",
+    "Timeline",
     "Transaction",
     "Write",
     "accessed_ranges",
@@ -314,6 +328,7 @@ __all__ = [
     "decode_value",
     "decode_write_options",
     "encode_author",
+    "encode_authors",
     "encode_batch",
     "encode_command",
     "encode_condition",
@@ -348,6 +363,7 @@ __all__ = [
     "session_id",
     "session_of_options",
     "takes_space",
+    "wall_suffix",
     "write_options_offset",
     "written_keys",
 ]

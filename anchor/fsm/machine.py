@@ -426,6 +426,7 @@ class StateMachine(KeyReader):
         self._applied = applied
         self.applied_index, self.applied_term, self.digest = applied[:3]
         self.clock_ms = applied.clock_ms
+        self.time_us, self.time_clock_ms = applied.time_us, applied.time_clock_ms
         self.revision, self.compacted = applied.revision, applied.compacted
 
 

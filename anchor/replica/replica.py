@@ -36,6 +36,7 @@ from anchor.replica.errors import DiskFull, PermissionsChanged
 from anchor.replica.leader_clock import LeaderClock
 from anchor.replica.reads import ReadQueue
 from anchor.replica.step_down import give_up_leadership
+from anchor.replica.wall_clock import WallClock
 from anchor.replica.writes import Batch, Pending, WriteQueue
 from anchor.system.failpoints import point
 
@@ -138,6 +139,7 @@ class Replica:
         self.back_pressure = BackPressure(raft, load)
         self.reads = ReadQueue(*policies[1:])
         self.clock = LeaderClock(raft, machine, tick_ms)
+        self.wall_clock = WallClock(raft, machine, self.clock, wall_clock)
         self.auto_compactor = AutoCompactor(raft, machine, history, wall_clock)
         self._log = log
         self._host = host
@@ -207,8 +209,12 @@ class Replica:
         return self.raft.leader_id is not None
 
     def propose_expiry(self) -> None:
-        """As leader, propose an empty entry with the current time if anything may have expired."""
-        if self.machine.applied_index == self.raft.last_log_index and self.clock.is_due():
+        """As leader, propose an empty entry with the current time if anything may have expired.
+
+        The same entry dates a revision that has no time yet.
+        """
+        is_idle = self.machine.applied_index == self.raft.last_log_index
+        if is_idle and (self.clock.is_due() or self.wall_clock.is_due()):
             with suppress(RejectedError):
                 self.raft.propose(self._with_suffixes([b""]), takes_space=False)
 
@@ -250,9 +256,11 @@ class Replica:
 
     # ----------------------------------------------------------------- client requests
 
-    def write(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
+    def write(
+        self, command: bytes, key: bytes | None, waiter: Pending, author: bytes = b""
+    ) -> None:
         """Queue a client's command for the next batch. Raises Overloaded."""
-        self.writes.add(command, key, waiter)
+        self.writes.add(command, key, waiter, author)
 
     def read(self, waiter: Pending, *, lease: bool = False) -> None:
         """Resolve the waiter once this member may serve the read."""
@@ -508,6 +516,8 @@ class Replica:
             not (is_leader and self.machine.access_version)
             or has_current_permissions(self.raft, self.machine)
         ):
+            if not self.writes.sends_authors:
+                self.writes.sends_authors = self.wall_clock.is_enabled
             batches = self.writes.take_due(leader, with_bulk=self.back_pressure.admits_bulk)
         if batches:
             if self._access_version:
@@ -549,7 +559,7 @@ class Replica:
     def _with_suffixes(self, payloads: Sequence[bytes]) -> Sequence[bytes]:
         # After a pause the clock is behind, and sessions used now would get too early a timestamp.
         self._host.catch_up_with_time()
-        suffix = self.clock.suffix() + self.auto_compactor.suffix()
+        suffix = self.clock.suffix() + self.auto_compactor.suffix() + self.wall_clock.suffix()
         return [payload + suffix for payload in payloads] if suffix else payloads
 
     # ----------------------------------------------------------------- local ReadIndex requests

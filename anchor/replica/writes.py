@@ -37,7 +37,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm import CloseSession, encode_batch, encode_command
+from anchor.fsm import CloseSession, encode_authors, encode_batch, encode_command
 from anchor.replica.batch_policy import IMMEDIATE
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, Overloaded, PermissionsChanged
 
@@ -100,9 +100,10 @@ class Batch:
 
     is_bulk: bool = False
     commands: list[bytes] = field(default_factory=list)
+    authors: list[bytes] = field(default_factory=list)  # a tag per command, or one for all
     keys: set[bytes] = field(default_factory=set)
     waiters: list[Pending] = field(default_factory=list)
-    size_bytes: int = 0
+    size_bytes: int = 0  # of the commands and their authors
     replaced_bytes: int = 0  # an estimate of the large values that its commands replace
     has_single_waiter: bool = False  # one waiter stands for all commands
     auth_revision: int = 0  # see auth_revision.py; 0 until the batch is first sent
@@ -120,23 +121,23 @@ class Batch:
         """Whether the batch is a transaction that may write any key."""
         return self.keys is _EVERY_KEY and not self.has_single_waiter
 
-    def add(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
+    def add(self, command: bytes, key: bytes | None, waiter: Pending, author: bytes) -> None:
         self.commands.append(command)
+        self.authors.append(author)
         if key is not None:
             self.keys.add(key)
         self.waiters.append(waiter)
-        self.size_bytes += len(command)
+        self.size_bytes += len(command) + len(author)
 
     def fail_matching(self, error_for: Callable[[bytes, Pending], NodeError | None]) -> int:
         """Fail and remove each command that ``error_for`` has an error for; return their size."""
-        size_bytes, pairs = self.size_bytes, zip(self.commands, self.waiters, strict=True)
-        self.commands, self.waiters, self.size_bytes = [], [], 0
-        for command, waiter in pairs:
+        size_bytes = self.size_bytes
+        writes = zip(self.commands, self.waiters, self.authors, strict=True)
+        self.commands, self.waiters, self.authors, self.size_bytes = [], [], [], 0
+        for command, waiter, author in writes:
             error = error_for(command, waiter)
             if error is None:
-                self.commands.append(command)
-                self.waiters.append(waiter)
-                self.size_bytes += len(command)
+                self.add(command, None, waiter, author)
             else:
                 waiter.resolve(error)
         return size_bytes - self.size_bytes
@@ -181,6 +182,7 @@ class WriteQueue:
     ) -> None:
         """``replaced_bytes`` estimates the size of the value that a write of a key replaces."""
         self.bootstrap_reason = ""  # what the bootstrap is waiting for, used in timeout errors
+        self.sends_authors = False  # Members before protocol 5 cannot decode them.
         self._replaced_bytes = replaced_bytes
         self._origin = origin
         self._max_batch_bytes = max_batch_bytes
@@ -218,7 +220,7 @@ class WriteQueue:
         """The number of commands that are not applied yet."""
         return sum(len(batch.commands) for batch in (*self._queued, *self._in_flight.values()))
 
-    def add(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
+    def add(self, command: bytes, key: bytes | None, waiter: Pending, author: bytes = b"") -> None:
         """Queue an encoded command that writes ``key``, if any. Raises Overloaded.
 
         A second write of a key starts a new batch: ``mod_index`` is the entry's index, and two
@@ -227,31 +229,37 @@ class WriteQueue:
         replaced_bytes = 0 if key is None else self._replaced_bytes(key)
         if key is None and command[:1] == _CLOSE_SESSION_TAG:
             key = _SESSION_KEYS
-        batch = self._batch_for(len(command), replaced_bytes, (key,))
-        batch.add(command, key, waiter)
+        batch = self._batch_for(len(command) + len(author), replaced_bytes, (key,))
+        batch.add(command, key, waiter, author)
 
     def add_transaction(
-        self, command: bytes, keys: frozenset[bytes] | None, waiter: Pending
+        self, command: bytes, keys: frozenset[bytes] | None, waiter: Pending, author: bytes = b""
     ) -> None:
         """Queue an encoded command that writes these keys (None: any key). Raises Overloaded."""
         replaced_bytes = sum(map(self._replaced_bytes, keys or ()))
-        batch = self._batch_for(len(command), replaced_bytes, keys)
+        batch = self._batch_for(len(command) + len(author), replaced_bytes, keys)
         if keys is None:
             batch.keys = _EVERY_KEY
         else:
             batch.keys |= keys
-        batch.add(command, None, waiter)
+        batch.add(command, None, waiter, author)
 
-    def add_batch(self, commands: list[bytes], waiter: Pending) -> None:
+    def add_batch(
+        self, commands: list[bytes], waiter: Pending, authors: Sequence[bytes] = ()
+    ) -> None:
         """Queue the commands as one batch, whose waiter gets the BatchOutcome. Raises Overloaded.
 
         Two writes of one key in the batch share an index; the caller must separate them if that
-        matters.
+        matters. ``authors`` has a tag for each command, or one for all.
         """
         sizes = [*map(len, commands)]
         is_bulk = max(sizes, default=0) >= BULK_BYTES
-        self._reserve(sum(sizes), is_bulk=is_bulk)
-        batch = Batch(is_bulk, commands, _EVERY_KEY, [waiter], sum(sizes), has_single_waiter=True)
+        if len(authors) not in (0, 1, len(commands)):
+            raise ValueError(f"{len(commands)} commands cannot have {len(authors)} authors")
+        size_bytes = sum(sizes) + sum(map(len, authors))
+        self._reserve(size_bytes, is_bulk=is_bulk)
+        batch = Batch(is_bulk, commands, [*authors], _EVERY_KEY, [waiter], size_bytes)
+        batch.has_single_waiter = True
         self._lane_of(batch).append(batch)
 
     def _batch_for(
@@ -350,7 +358,8 @@ class WriteQueue:
             self._last_number += 1
             batch.number = self._last_number
             batch.round, batch.since = self._round, None
-            batch.payload = encode_batch(self._origin, batch.number, batch.commands)
+            authors = encode_authors(batch.authors) if self.sends_authors else b""
+            batch.payload = encode_batch(self._origin, batch.number, batch.commands, authors)
             self._in_flight[batch.number] = batch
         return taken
 
@@ -436,9 +445,9 @@ class WriteQueue:
 
     def _requeue(self, batch: Batch) -> None:
         # Its number cannot be reused. Its order among the other batches was never guaranteed.
-        fresh = Batch(batch.is_bulk, batch.commands, batch.keys, batch.waiters, batch.size_bytes)
+        fresh = Batch(batch.is_bulk, batch.commands, batch.authors, batch.keys, batch.waiters)
         fresh.replaced_bytes, fresh.auth_revision = batch.replaced_bytes, batch.auth_revision
-        fresh.has_single_waiter = batch.has_single_waiter
+        fresh.size_bytes, fresh.has_single_waiter = batch.size_bytes, batch.has_single_waiter
         self._lane_of(fresh).appendleft(fresh)
         self._queued_bytes += fresh.size_bytes
 

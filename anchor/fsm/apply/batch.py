@@ -18,6 +18,7 @@ from anchor.fsm.apply.idempotency import IdempotencySummary, StagedIdempotencyKe
 from anchor.fsm.apply.kv import StagedKv
 from anchor.fsm.apply.lease_grace import Grace
 from anchor.fsm.apply.txn import TransactionExecutor
+from anchor.fsm.attribution import has_several_authors
 from anchor.fsm.commands import (
     ANY_TOKEN,
     BumpRevision,
@@ -37,7 +38,7 @@ from anchor.fsm.commands import (
     write_from_fields,
 )
 from anchor.fsm.encoding import records
-from anchor.fsm.encoding.batches import decode_batch
+from anchor.fsm.encoding.batches import Batch, decode_batch
 from anchor.fsm.encoding.records import AppliedState, Origin
 from anchor.fsm.errors import FsmError, MalformedPayloadError, OutOfOrderError
 from anchor.fsm.transaction import Transaction
@@ -171,6 +172,9 @@ class StagedEntries:
             self.history.trimmed,
             self.history.written_bytes,
             self._grace.elected_ms,
+            self.history.time_us,
+            self.history.time_clock_ms,
+            self.history.run_after,
         )
 
     def _apply(self, entry: AppliedEntry) -> BatchOutcome | None:
@@ -208,15 +212,19 @@ class StagedEntries:
             batch = decode_batch(entry.payload)
         except MalformedPayloadError as error:
             raise MalformedPayloadError(f"entry {index}: {error}") from None
-        origin, number, clock_ms, writes, others, *_ = batch
+        origin, number, clock_ms = batch[:3]
         previous_ms = self._clock_ms
         self._clock_ms = max(previous_ms, clock_ms)  # the clock never goes back
         if batch.limits_grace:
             self._grace = self._grace.limited()
-        context = EntryContext(index, self._clock_ms, self._grace, trace, not batch.skips_history)
+        context = EntryContext(
+            index, self._clock_ms, self._grace, trace, not batch.skips_history, batch.wall_us
+        )
         if batch.revisions_by_clock:
             has_writes = bool(self._known_origins if self.origins is None else self.origins)
             self.history.enable_revisions(context, batch.revisions_by_clock, has_writes=has_writes)
+        if not self.history.time_us and batch.wall_us:
+            self.history.date_current_revision(context)
         if self._clock_ms // EXPIRY_INTERVAL_MS != previous_ms // EXPIRY_INTERVAL_MS:
             self._expire_due(context)
             self.idempotency_keys.expire(context)
@@ -225,12 +233,30 @@ class StagedEntries:
         replayed = not self._record_batch(origin, number, index)
         results: list[ResultFields | SessionResult] = []
         if not replayed:
-            results = self._execute_writes(writes, context)
-            for position, command in enumerate(others, len(writes)):
-                results.append(self._execute(command, position, context))
+            results = self._execute_commands(batch, context)
         self.history.add(context, len(entry.payload), keep_history=not batch.skips_history)
         trace.append(b"r" if replayed else b"a")
         return BatchOutcome(origin, number, results, replayed)
+
+    def _execute_commands(
+        self, batch: Batch, context: EntryContext
+    ) -> list[ResultFields | SessionResult]:
+        """Execute the commands, and note those that make no revision if their authors differ."""
+        kv, writes = self._kv, batch.writes
+        before = context.commands_after = kv.revision
+        context.authors = batch.authors
+        results = self._execute_writes(writes, context)
+        if not batch.others and kv.revision - before == len(writes):
+            return results
+        idle: list[int] = []
+        if has_several_authors(batch.authors):
+            idle = context.idle_commands = _idle_writes(results, before)
+        for position, command in enumerate(batch.others, len(writes)):
+            before = kv.revision
+            results.append(self._execute(command, position, context))
+            if kv.revision == before:
+                idle.append(position)
+        return results
 
     @property
     def ttl_queue(self) -> TtlQueueHead:
@@ -354,6 +380,18 @@ class StagedEntries:
         self.digest = extend(self.digest, parts)
         self.digests.append((entry.index, self.digest))
         self.applied_index, self.applied_term = entry.index, entry.term
+
+
+def _idle_writes(results: Sequence[ResultFields | SessionResult], revision: int) -> list[int]:
+    """Return the positions of the writes that made no revision. They began after ``revision``."""
+    idle: list[int] = []
+    for position, result in enumerate(results):
+        # The result of a duplicate has the revision of its first copy.
+        if not isinstance(result, SessionResult) and result[4] > revision:
+            revision = result[4]
+        else:
+            idle.append(position)
+    return idle
 
 
 def _origin_key(origin: int) -> bytes:

@@ -27,6 +27,7 @@ from anchor.fsm.encoding.records import (
     decode_applied,
     encode_applied,
 )
+from anchor.fsm.mvcc.clock_runs import next_time
 from anchor.fsm.mvcc.records import (
     decode_changes,
     decode_history_header,
@@ -41,6 +42,7 @@ from anchor.fsm.mvcc.records import (
 )
 from anchor.fsm.mvcc.revision_bump import unused_revision
 from anchor.fsm.mvcc.revocations import Revocation
+from anchor.fsm.mvcc.stamps import encode_trailer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -75,6 +77,8 @@ class StagedHistory:
         self.compacted = applied.compacted
         self.trimmed = applied.trimmed
         self.written_bytes = applied.written_bytes
+        self.time_us, self.time_clock_ms = applied.time_us, applied.time_clock_ms
+        self.run_after = applied.run_after
         self.first_revision = 0  # the first revision, if these entries enabled revisions
         self.was_bumped = False
         self.revoked_at = 0  # the last revision at which these entries ended a large session
@@ -104,9 +108,29 @@ class StagedHistory:
             self.trimmed = self.first_revision - 1
             self._restart_at(self.first_revision, context)
 
+    def date_current_revision(self, context: EntryContext) -> None:
+        """Note that the current revision, which has no time, was current at this entry's time."""
+        if self._kv.revision:
+            self.time_us, self.time_clock_ms = context.wall_us, context.clock_ms
+            self.run_after = self._kv.revision
+
+    def _stamp(self, first: int, context: EntryContext) -> bytes:
+        """Advance the time for the revisions from ``first`` on; return their record's trailer."""
+        previous_us, clock_ms = self.time_us, context.clock_ms
+        if not previous_us:
+            return b""
+        time_us, has_jumped = next_time(previous_us, context.wall_us, clock_ms - self.time_clock_ms)
+        self.time_us, self.time_clock_ms = time_us, clock_ms
+        if has_jumped:
+            self.run_after = first - 1
+        by_commands = max(0, self._kv.revision - context.commands_after)
+        times = time_us, previous_us, self.run_after
+        return encode_trailer(times, by_commands, context.authors, context.idle_commands)
+
     def _restart_at(self, revision: int, context: EntryContext) -> None:
         """Compact all history and continue at ``revision``, which gets an empty record."""
         self._kv.revision = self.compacted = revision
+        self.time_us = self.time_clock_ms = self.run_after = 0
         record = encode_no_changes(context.clock_ms, self.written_bytes, revision)
         self.written_bytes += len(record)
         self._kv.changes[history_key(revision)] = record
@@ -135,13 +159,14 @@ class StagedHistory:
         if not events:
             return
         kv.events = []
+        trailer = self._stamp(events[0][0], context)
         if not keep_history:
             replaced_bytes = sum([len(before or b"") for _, _, _, before in events])
             self.recent.append((events, payload_bytes + replaced_bytes))
             self.work_bytes += replaced_bytes
             self.compacted = kv.revision
             return
-        record = encode_changes(context.clock_ms, self.written_bytes, events)
+        record = encode_changes(context.clock_ms, self.written_bytes, events, trailer)
         self.written_bytes += len(record)
         self.work_bytes += len(record)
         self.recent.append((events, payload_bytes + len(record)))
@@ -161,8 +186,11 @@ class StagedHistory:
         revision = self.revoked_at = kv.revision = kv.revision + 1
         kv.revoke(session, Revocation(revision, is_compacted=not context.keeps_history))
         context.trace.append(b"v%b %d %d " % (session, revision, size_bytes))
+        trailer = self._stamp(revision, context)
         if context.keeps_history:
-            record = encode_revocation(context.clock_ms, self.written_bytes, revision, session)
+            record = encode_revocation(
+                context.clock_ms, self.written_bytes, revision, session, trailer
+            )
             kv.changes[history_key(revision)] = record
             self.written_bytes += len(record) + size_bytes
         else:

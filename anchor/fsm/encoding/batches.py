@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import struct
 from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from anchor.fsm.attribution import decode_authors
 from anchor.fsm.commands import (
     ANY_TOKEN,
     MAX_BATCH_COMMANDS,
@@ -36,6 +38,10 @@ _CLOCK_TAG = b"\x20"  # field 4, varint
 _REVISIONS_TAG = b"\x28"  # field 5, varint
 _NO_HISTORY = b"\x30\x01"  # field 6, true
 LIMITS_GRACE_SUFFIX = b"\x38\x01"  # field 7, true: see anchor.fsm.apply.lease_grace
+_AUTHORS_TAG = b"\x42"  # field 8, bytes
+_WALL_TAG = b"\x49"  # field 9, fixed 64 bits
+_pack_wall = struct.Struct("<cQ").pack
+MAX_WALL_US = 253_402_128_000_000_000  # 9999-12-30, which is a valid date in every time zone
 # Times derived from the state machine's clock must still fit in 64 bits.
 MAX_CLOCK_MS = 2**62
 
@@ -46,7 +52,7 @@ class Batch(NamedTuple):
     Its commands are ``writes`` followed by ``others``, which may include writes.
 
     ``clock_ms`` is 0 if the leader added no time. A non-zero ``revisions_by_clock`` enables
-    revisions (:mod:`anchor.fsm.mvcc.revision_bump`).
+    revisions (:mod:`anchor.fsm.mvcc.revision_bump`). ``wall_us`` is the leader's Unix time, or 0.
     """
 
     origin: int
@@ -57,6 +63,8 @@ class Batch(NamedTuple):
     revisions_by_clock: int
     skips_history: bool
     limits_grace: bool
+    authors: bytes = b""
+    wall_us: int = 0
 
 
 def keys_written(commands: Sequence[bytes]) -> list[bytes]:
@@ -92,11 +100,13 @@ def _has_values(batch: Batch) -> bool:
     return has_puts or any(map(stores_value, batch.others))
 
 
-def encode_batch(origin: int, number: int, commands: Sequence[bytes]) -> bytes:
+def encode_batch(
+    origin: int, number: int, commands: Sequence[bytes], authors: bytes = b""
+) -> bytes:
     """Combine encoded commands into the payload of one entry.
 
     ``origin`` (64 bits) identifies the process that built the batch, and ``number`` counts its
-    batches from 1.
+    batches from 1. ``authors`` comes from ``encode_authors``, and needs protocol 5.
     """
     parts: list[bytes] = []
     for command in commands:
@@ -105,12 +115,22 @@ def encode_batch(origin: int, number: int, commands: Sequence[bytes]) -> bytes:
         parts += (_ORIGIN_TAG, origin.to_bytes(8, "little"))
     if number:
         parts += (_NUMBER_TAG, varint(number))
+    if authors:
+        parts += (_AUTHORS_TAG, varint(len(authors)), authors)
     return b"".join(parts)
 
 
 def clock_suffix(clock_ms: int) -> bytes:
     """Return the suffix with which the leader timestamps a batch. Alone, it is an empty batch."""
     return _CLOCK_TAG + varint(clock_ms)
+
+
+def wall_suffix(unix_seconds: float) -> bytes:
+    """Return the suffix with which the leader dates a batch. It needs protocol 5."""
+    wall_us = int(unix_seconds * 1_000_000)
+    if not 0 < wall_us <= MAX_WALL_US:
+        wall_us = 1 if wall_us <= 0 else MAX_WALL_US
+    return _pack_wall(_WALL_TAG, wall_us)
 
 
 def revisions_suffix(by_clock: int) -> bytes:
@@ -159,6 +179,8 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
         message.revisions_by_clock,
         message.keeps_no_past,
         message.limits_grace,
+        message.authors,
+        message.wall_us,
     )
     return batch, message, rest
 
@@ -174,11 +196,15 @@ def check_batch(payload: bytes) -> int:
     batch, known, rest = _decode(payload)
     if known.SerializeToString() != rest:
         raise MalformedPayloadError("the batch is not canonically encoded")
-    if batch.clock_ms or batch.revisions_by_clock or batch.skips_history or batch.limits_grace:
+    has_time = batch.clock_ms or batch.wall_us
+    if has_time or batch.revisions_by_clock or batch.skips_history or batch.limits_grace:
         raise MalformedPayloadError("the batch has a field that only the leader may set")
     count = len(batch.writes) + len(batch.others)
     if count > MAX_BATCH_COMMANDS:
         raise MalformedPayloadError(f"too many commands in a batch: {count}")
+    _, positions = decode_authors(batch.authors)
+    if positions and len(positions) != count:
+        raise MalformedPayloadError(f"a batch has {count} commands but {len(positions)} authors")
     for command in batch.others:
         _check(command)
     return count

@@ -42,7 +42,7 @@ _REVISIONS_AND_TTL = struct.Struct(">x8Q")
 _HEADER_WITH_TTL = struct.Struct(">B8Q")
 _ORIGIN = struct.Struct(">BQQ")
 # The applied record's field count by format. Format 2 was never released.
-_APPLIED_FIELDS = {1: 3, 3: 6, 4: 10, 5: 11}
+_APPLIED_FIELDS = {1: 3, 3: 6, 4: 10, 5: 11, 6: 14}
 _APPLIED = {n: struct.Struct(f">BQQ{DIGEST_BYTES}s{k - 3}Q") for n, k in _APPLIED_FIELDS.items()}
 _CONFIGURATION_HEADER = struct.Struct(">BQ")
 _ACCESS_VERSION = struct.Struct(">BQ")
@@ -116,6 +116,9 @@ class AppliedState(NamedTuple):
     ``revision`` is the current revision, or 0 while revisions are disabled. Revisions before
     ``compacted`` are unreadable, and the history records up to ``trimmed`` have been deleted.
     ``written_bytes`` is the total size of all history records ever written.
+
+    ``time_us`` is the Unix time of the current revision, or 0 if it has none, and ``time_clock_ms``
+    was the state machine's time then. The wall clock has not jumped since revision ``run_after``.
     """
 
     last_index: int
@@ -129,6 +132,9 @@ class AppliedState(NamedTuple):
     trimmed: int = 0
     written_bytes: int = 0
     elected_ms: int = 0
+    time_us: int = 0
+    time_clock_ms: int = 0
+    run_after: int = 0
 
 
 class Origin(NamedTuple):
@@ -229,6 +235,8 @@ def decode_origin(record: bytes) -> Origin:
 def encode_applied(applied: AppliedState) -> bytes:
     """Encode the applied state in the oldest format that can represent it."""
     number = 5 if applied.elected_ms else 4 if applied.revision else 3 if any(applied[3:]) else 1
+    if applied.time_us:
+        number = 6
     return _APPLIED[number].pack(number, *applied[: _APPLIED_FIELDS[number]])
 
 

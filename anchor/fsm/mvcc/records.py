@@ -9,6 +9,8 @@ lead from a deleted key to its history.
 
 The end of a large session has a record of its own, which names the session and lists no changes
 (:mod:`anchor.fsm.mvcc.revocations`).
+
+Since protocol 5, both kinds end with their time and authors (:mod:`anchor.fsm.mvcc.stamps`).
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 from anchor.fsm.commands import SESSION_ID_BYTES
 from anchor.fsm.encoding.records import FORMAT, HISTORY_PREFIX, TOMBSTONE_PREFIX
 from anchor.fsm.errors import MalformedStateError
+from anchor.fsm.mvcc.stamps import RecordTimes, decode_times, trailer_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -31,6 +34,8 @@ _HEADER_OF_ONE = struct.Struct(">BQQQIIII")  # the header and the three numbers 
 _REVISION = struct.Struct(">Q")
 _TOMBSTONE_HEAD = struct.Struct(">cI")  # the prefix, the size of the stored key
 _FORMAT_OF_REVOCATION = 2  # the header is followed by a session ID
+_STAMPED, _STAMPED_REVOCATION = 3, 4  # like formats 1 and 2, with a trailer
+_REVOCATIONS = _FORMAT_OF_REVOCATION, _STAMPED_REVOCATION
 _LOWEST_BIT = bytes(number % 2 for number in range(256))
 _NUMBERS_PER_CHANGE = 3  # 4-byte numbers per change: see ``encode_changes``
 
@@ -103,18 +108,21 @@ def tombstone_revision(key: bytes) -> int:
     return 2**64 - 1 - int.from_bytes(key[-8:], "big")
 
 
-def encode_changes(clock_ms: int, bytes_before: int, events: Sequence[Change]) -> bytes:
+def encode_changes(
+    clock_ms: int, bytes_before: int, events: Sequence[Change], trailer: bytes = b""
+) -> bytes:
     """Encode one entry's changes as a history record.
 
     After the header come three arrays: the key lengths; the previous records' lengths plus 1, or 0
     if there was none; and twice each revision's offset from the first, plus 1 for a deletion. The
     keys and the previous records follow. ``HistoryHeader`` explains the first two arguments.
     """
+    number = _STAMPED if trailer else FORMAT
     if len(events) == 1:  # fast path for a single client, where this cost is measurable
         ((revision, key, after, old),) = events
         sizes = len(key), 0 if old is None else len(old) + 1, after is None
-        head = _HEADER_OF_ONE.pack(FORMAT, clock_ms, bytes_before, revision, 1, *sizes)
-        return b"".join((head, key, old or b""))
+        head = _HEADER_OF_ONE.pack(number, clock_ms, bytes_before, revision, 1, *sizes)
+        return b"".join((head, key, old or b"", trailer))
     revisions, keys, afters, previous = zip(*events, strict=True)
     first = revisions[0]
     numbers = [*map(len, keys)]
@@ -123,9 +131,9 @@ def encode_changes(clock_ms: int, bytes_before: int, events: Sequence[Change]) -
     if None in afters:
         at = 2 * len(events)
         numbers[at:] = [n + (after is None) for n, after in zip(numbers[at:], afters, strict=True)]
-    head = _HEADER.pack(FORMAT, clock_ms, bytes_before, first, len(events))
+    head = _HEADER.pack(number, clock_ms, bytes_before, first, len(events))
     encoded = struct.pack(f">{len(numbers)}I", *numbers)
-    return b"".join((head, encoded, *keys, *filter(None, previous)))
+    return b"".join((head, encoded, *keys, *filter(None, previous), trailer))
 
 
 def encode_no_changes(clock_ms: int, bytes_before: int, revision: int) -> bytes:
@@ -133,14 +141,28 @@ def encode_no_changes(clock_ms: int, bytes_before: int, revision: int) -> bytes:
     return _HEADER.pack(FORMAT, clock_ms, bytes_before, revision, 0)
 
 
-def encode_revocation(clock_ms: int, bytes_before: int, revision: int, session: bytes) -> bytes:
+def encode_revocation(
+    clock_ms: int, bytes_before: int, revision: int, session: bytes, trailer: bytes = b""
+) -> bytes:
     """Encode the record of a revision that deleted all keys of a large session."""
-    return _HEADER.pack(_FORMAT_OF_REVOCATION, clock_ms, bytes_before, revision, 0) + session
+    number = _STAMPED_REVOCATION if trailer else _FORMAT_OF_REVOCATION
+    return _HEADER.pack(number, clock_ms, bytes_before, revision, 0) + session + trailer
 
 
 def revoked_session(record: bytes) -> bytes:
     """Return the session ID in the output of ``encode_revocation``; ``b""`` for other records."""
-    return record[_HEADER.size :] if record and record[0] == _FORMAT_OF_REVOCATION else b""
+    is_revocation = record and record[0] in _REVOCATIONS
+    return record[_HEADER.size : _HEADER.size + SESSION_ID_BYTES] if is_revocation else b""
+
+
+def times_of(record: bytes) -> RecordTimes | None:
+    """Return the times of a history record, or None if it has none."""
+    return decode_times(record) if record[0] >= _STAMPED else None
+
+
+def stamp_trailer(record: bytes) -> bytes:
+    """Return the end of a history record that ``Stamps`` decodes, or ``b""`` if it has none."""
+    return record[-trailer_bytes(record) :] if record[0] >= _STAMPED else b""
 
 
 def decode_history_header(record: bytes) -> HistoryHeader:
@@ -177,13 +199,14 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[StoredC
         key = record[keys_at : keys_at + key_bytes]
         keys_at += key_bytes
         changes.append(StoredChange(first + revision // 2, key, revision % 2 == 1, previous))
-    if previous_at + (SESSION_ID_BYTES if record[0] == _FORMAT_OF_REVOCATION else 0) != len(record):
+    end = previous_at + (SESSION_ID_BYTES if record[0] in _REVOCATIONS else 0)
+    if end + (trailer_bytes(record) if record[0] >= _STAMPED else 0) != len(record):
         raise MalformedStateError(f"a record of {count} changes has {len(record)} bytes")
     return changes
 
 
 def _read_header(record: bytes) -> tuple[int, int, int, int]:
-    if len(record) < _HEADER.size or record[0] not in (FORMAT, _FORMAT_OF_REVOCATION):
+    if len(record) < _HEADER.size or not FORMAT <= record[0] <= _STAMPED_REVOCATION:
         raise MalformedStateError(f"invalid history record of format {record[:1].hex()}")
     _, clock_ms, bytes_before, first, count = _HEADER.unpack_from(record)
     return clock_ms, bytes_before, first, count

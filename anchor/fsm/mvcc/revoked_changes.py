@@ -27,7 +27,7 @@ class RevokedChanges:
 
     def __init__(self, store: ReadableStore, session: bytes, revision: int) -> None:
         self._store = store
-        self._session = session
+        self.session = session
         self.revision = revision
 
     @property
@@ -60,4 +60,4 @@ class RevokedChanges:
         return changes
 
     def _next_keys(self, prefix: bytes, start: bytes) -> list[bytes]:
-        return list(islice(attached_keys(self._store, self._session, prefix, start), PAGE_KEYS))
+        return list(islice(attached_keys(self._store, self.session, prefix, start), PAGE_KEYS))

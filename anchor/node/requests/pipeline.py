@@ -143,11 +143,12 @@ class RequestPipeline:
         self._check_write(request)
         writes = self._replica.writes
         if isinstance(request, Write):
-            self._replica.write(request.command, request.key, pending)
+            self._replica.write(request.command, request.key, pending, request.author)
         elif isinstance(request, Txn):
-            writes.add_transaction(request.command, request.keys, pending)
+            writes.add_transaction(request.command, request.keys, pending, request.author)
         else:
-            writes.add_batch(request.commands, pending)
+            authors = (request.author,) if isinstance(request, WriteAll) else request.authors
+            writes.add_batch(request.commands, pending, authors)
         if not writes.is_blocked:  # otherwise the end of that round runs the replica
             self._loop.wake()
 
