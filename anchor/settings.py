@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import ipaddress
 import re
+from urllib.parse import unquote_to_bytes
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -233,6 +234,20 @@ def check_message(message: str) -> str:
             f"the message has {size_bytes} bytes; shorten it to at most {MAX_MESSAGE_BYTES}"
         )
     return message
+
+
+def decode_message(field: bytes) -> str:
+    """Return the message in a header or in gRPC metadata. Raises ValueError if it is invalid.
+
+    The field is UTF-8 and may be percent-encoded. As in ``grpc-message``, a ``%`` that is not
+    followed by two hexadecimal digits stands for itself.
+    """
+    try:
+        return check_message(unquote_to_bytes(field).decode())
+    except UnicodeDecodeError:
+        raise ValueError(
+            "the message is not valid UTF-8; percent-encode its UTF-8 bytes, and write % as %25"
+        ) from None
 
 
 def parse_port(text: str) -> int:

@@ -53,6 +53,7 @@ from anchor.api.http.wsgi import (
 )
 from anchor.api.kv.collection import KeysResource
 from anchor.api.kv.locks import LocksResource
+from anchor.api.kv.message import MessageHeader
 from anchor.api.kv.queries import KeyQueries
 from anchor.api.kv.single_key import METHODS, SingleKeyHandler, value_too_large
 from anchor.api.kv.transactions import TransactionResource
@@ -108,7 +109,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     auth_middleware = [] if authorizer is None else [AuthMiddleware(authorizer)]
     app: App = falcon.App(
         router=router,
-        middleware=[*auth_middleware, HostRequired(), origin_policy or OriginPolicy(), counters],
+        middleware=[*auth_middleware, HostRequired(), origin_policy or OriginPolicy(), MessageHeader(), counters],
     )
     app.add_route("/", IndexResource(store))
     app.add_route("/kv", KeysResource(store, limits))

@@ -26,6 +26,12 @@ class Requester(Protocol):
 
 current_requester: ContextVar[Requester | None] = ContextVar("requester", default=None)
 
+client_address: ContextVar[str] = ContextVar("client_address", default="")
+"""The IP address of the client whose request is being served."""
+
+current_message: ContextVar[str] = ContextVar("message", default="")
+"""The message that the client has attached to this request, for the history."""
+
 
 def spawn_with_context(function: Callable[..., _T], *arguments: object) -> gevent.Greenlet[..., _T]:
     """Spawn a greenlet with a copy of the context variables, such as the authenticated user.

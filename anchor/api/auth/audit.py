@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
-from anchor.api.net.connection import client_address
+from anchor.system.request_context import client_address
 from anchor.security.access_policy import current_caller
 from anchor.security.tokens import TOKEN_PREFIX
 

@@ -26,7 +26,7 @@ from anchor.api.auth.authorized_watches import AuthorizedWatches, delegate
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.ownership import SessionOwnership, failed_on_missing_session, uses_sessions
 from anchor.api.auth.user_admin import UserAdmin, member_ids
-from anchor.api.net.connection import client_address
+from anchor.system.request_context import client_address
 from anchor.fsm import (
     CloseSession,
     Compact,
@@ -40,6 +40,8 @@ from anchor.fsm import (
     keys_written,
     write_options_offset,
 )
+from anchor.fsm.commands import make_tuple
+from anchor.node.requests.authors import author_tag
 from anchor.node.requests.blocking import BlockingCalls, execute
 from anchor.node.requests.request import Read, Txn, Write, WriteAll
 from anchor.replica.errors import PermissionsChanged
@@ -80,6 +82,7 @@ if TYPE_CHECKING:
 # Bound once, because on the hot path the attribute lookup costs as much as the call.
 _get_caller = current_caller.get
 
+_COMMANDS = Write, Txn
 _BY_CONDITION = ", which its condition requires"
 _BY_TRANSACTION = ", which this transaction requires"
 
@@ -162,17 +165,21 @@ class AuthorizedStore(BlockingCalls):
         else:
             _spawn(partial(self._authorize_and_submit, request, on_done))
 
-    def submit_as(
-        self, token: bytes | None, cert_user: str, host: str, request: Request, on_done: OnDone
+    def submit_as(  # noqa: PLR0913, PLR0917 - an object for the client would slow down every request
+        self, token: bytes | None, cert_user: str, host: str, request: Request, on_done: OnDone, message: str = ""
     ) -> bool:
         """Like ``submit``, for a client that has no greenlet and so is not the current caller.
 
         Returns False and submits nothing unless local state knows the user, because deciding that
-        may block.
+        may block. The user becomes the author of a write.
         """
         caller = self._access.caller(token, cert_user)
         if not caller.name or caller.permissions is None:
             return False
+        if isinstance(request, _COMMANDS):
+            command, keys, timeout_seconds, _ = request
+            author = author_tag(caller.name, message)
+            request = make_tuple(type(request), (command, keys, timeout_seconds, author))
         context = _context_template(caller, host).copy()  # It cannot be entered twice at once.
         if self._is_known_allowed(caller, request):
             self._forward(context, request, on_done)

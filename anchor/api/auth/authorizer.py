@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.api.auth.audit import AuditLog
-from anchor.api.net.connection import client_address
+from anchor.system.request_context import client_address
 from anchor.api.net.permissive_warnings import PermissiveModeWarner
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
@@ -47,7 +47,6 @@ def authorize_grpc_call(
     authorizer: Authorizer, token: bytes | None, grpc_socket: GrpcSocket, call: str
 ) -> None:
     """Authorize an etcd call that arrived over gRPC; raises EtcdError."""
-    client_address.set(grpc_socket.host)
     requirement = CALL_REQUIREMENTS.get(call)
     try:
         authorizer.authorize(token, grpc_socket.user, requirement, f"etcd's call {call}")

@@ -18,7 +18,7 @@ class Batch(Protocol):
     count: int
     size_bytes: int
 
-    def add(self, key: bytes, command: bytes, waiter: Pending) -> None:
+    def add(self, key: bytes, command: bytes, waiter: Pending, author: bytes) -> None:
         """Add a request."""
 
     def resolve(self, outcome: object) -> None:
@@ -36,7 +36,7 @@ class ReadBatch:
         self.waiters: dict[bytes, list[Pending]] = {}
         self.count = 0
 
-    def add(self, key: bytes, _command: bytes, waiter: Pending) -> None:
+    def add(self, key: bytes, _command: bytes, waiter: Pending, _author: bytes) -> None:
         """Add a read."""
         self.count += 1
         if key in self.waiters:
@@ -62,6 +62,7 @@ class WriteBatch:
     __slots__ = (
         "_next_group",
         "_ordered_group",
+        "authors",
         "commands",
         "count",
         "remaining",
@@ -71,16 +72,17 @@ class WriteBatch:
 
     def __init__(self) -> None:
         self.commands: list[list[bytes]] = []
+        self.authors: list[list[bytes]] = []
         self.waiters: list[list[Pending]] = []
         self.count = self.size_bytes = 0
         self.remaining = 0  # writes without an outcome, once the batch is sent
         self._next_group: dict[bytes, int] = {}  # the first group that may write each key
         self._ordered_group = 0  # the first group that may take a write that keeps its order
 
-    def add(self, key: bytes, command: bytes, waiter: Pending) -> None:
+    def add(self, key: bytes, command: bytes, waiter: Pending, author: bytes = b"") -> None:
         """Add a write."""
         self.count += 1
-        self.size_bytes += len(command)
+        self.size_bytes += len(command) + len(author)
         group = self._next_group.get(key, 0)
         if len(command) != command[1] + _HEADER_BYTES and len(command) != write_options_offset(
             command
@@ -88,9 +90,11 @@ class WriteBatch:
             group = self._ordered_group = max(group, self._ordered_group)
         if group == len(self.commands):
             self.commands.append([])
+            self.authors.append([])
             self.waiters.append([])
         self._next_group[key] = group + 1
         self.commands[group].append(command)
+        self.authors[group].append(author)
         self.waiters[group].append(waiter)
 
     def resolve(self, outcome: object) -> None:

@@ -90,7 +90,8 @@ class RemoteStore(BlockingCalls):
         elif isinstance(request, Read):
             self._reads.add(pending, request[1:], request.key)
         elif isinstance(request, Write) and request.key is not None:
-            self._writes.add(pending, request.timeout_seconds, request.key, request.command)
+            command, _, timeout_seconds, author = request
+            self._writes.add(pending, timeout_seconds, request.key, command, author)
         else:
             pending.resolve(NeedsMainProcess("submit"))
 
@@ -122,7 +123,7 @@ class RemoteStore(BlockingCalls):
         version, number = self.access_records.access_version, self._next_number()
         writes.remaining = writes.count
         self._sent_writes[number] = writes
-        self._channel.send((WRITE, number, version, timeout_seconds, writes.commands))
+        self._channel.send((WRITE, number, version, timeout_seconds, writes.commands, writes.authors))
         self._channel.flush()
 
     def _send_reads(self, kind: tuple[Consistency, float], reads: ReadBatch) -> None:

@@ -24,6 +24,7 @@ from anchor.api.http.request_headers import (
     make_named_tuple,
 )
 from anchor.security.tokens import parse_authorization
+from anchor.settings import decode_message
 
 MAX_LINE_BYTES = 16 << 10  # a fully escaped key of 4 KiB, and a margin
 MAX_HEAD_BYTES = 32 << 10
@@ -66,7 +67,7 @@ _METHODS = _WITH_BODY | {b"GET", b"HEAD", b"DELETE"}
 _HOST, _LENGTH, _CONNECTION, _CONSISTENCY, _ACCEPT, _TYPE, _AUTHORIZATION, _UNSUPPORTED = range(
     1, 9
 )
-_LANGUAGE, _FETCH_MODE = -1, -2
+_LANGUAGE, _FETCH_MODE, _MESSAGE = -1, -2, -3
 _HEADER_KINDS = {
     b"host": _HOST,
     b"content-length": _LENGTH,
@@ -75,6 +76,7 @@ _HEADER_KINDS = {
     b"accept": _ACCEPT,
     b"content-type": _TYPE,  # ignored, but must not be repeated
     b"authorization": _AUTHORIZATION,
+    b"x-message": _MESSAGE,
     b"transfer-encoding": _UNSUPPORTED,
     b"trailer": _UNSUPPORTED,
     b"te": _UNSUPPORTED,
@@ -101,13 +103,13 @@ class IncompleteError(Exception):
     """The request head is incomplete, and may still turn out to be acceptable."""
 
 
-RequestHead: TypeAlias = "tuple[bytes, bytes, HeaderValues, int, int, bool, bytes | None]"
+RequestHead: TypeAlias = "tuple[bytes, bytes, HeaderValues, int, int, bool, bytes | None, str]"
 """A parsed head: method, target, options, body length, head length, whether to close the connection
-after the response, and the bearer token, if any.
+after the response, the bearer token, if any, and the message for the history.
 """
 
-# Parsed headers: options, body length, whether to close the connection, and the token.
-_Headers: TypeAlias = "tuple[HeaderValues, int | None, bool, bytes | None]"
+# Parsed headers: options, body length, whether to close the connection, token and message.
+_Headers: TypeAlias = "tuple[HeaderValues, int | None, bool, bytes | None, str]"
 
 
 def parse_head(buffer: bytes, max_body_bytes: int) -> RequestHead | None:
@@ -131,12 +133,12 @@ def parse_head(buffer: bytes, max_body_bytes: int) -> RequestHead | None:
         or not 4 <= head_bytes <= MAX_HEAD_BYTES
     ):
         return None
-    options, body_bytes, close, token = parsed
+    options, body_bytes, close, token, message = parsed
     if body_bytes is None:
         body_bytes = 0
     elif body_bytes > max_body_bytes or method not in _WITH_BODY:
         return None
-    return method, target, options, body_bytes, head_bytes, close, token
+    return method, target, options, body_bytes, head_bytes, close, token, message
 
 
 def _may_be_incomplete(buffer: bytes, begin: int) -> bool:
@@ -195,8 +197,8 @@ def _parse_retry_headers(block: bytes) -> _Headers | None:
 
 
 def _with_conditions(parsed: _Headers, conditions: ConditionHeaders | WriteConditions) -> _Headers:
-    (consistency, as_json, _), body_bytes, close, token = parsed
-    return (consistency, as_json, conditions), body_bytes, close, token
+    (consistency, as_json, _), body_bytes, close, token, message = parsed
+    return (consistency, as_json, conditions), body_bytes, close, token, message
 
 
 def _parse_constant_headers(block: bytes) -> _Headers | None:
@@ -204,9 +206,11 @@ def _parse_constant_headers(block: bytes) -> _Headers | None:
     if not _FIELDS.fullmatch(block):
         return None
     fields = _relevant_fields(block[2:-4])
-    if fields is None:
+    if fields is None or (_LANGUAGE in fields and _FETCH_MODE not in fields):
         return None
-    if _LANGUAGE in fields and _FETCH_MODE not in fields:
+    try:
+        message = decode_message(fields[_MESSAGE]) if _MESSAGE in fields else ""
+    except ValueError:
         return None
     close = _CLOSES.get(fields.get(_CONNECTION, b"keep-alive").lower())
     host = fields.get(_HOST)
@@ -221,7 +225,7 @@ def _parse_constant_headers(block: bytes) -> _Headers | None:
         if len(_tokens) >= _MAX_CACHED:
             _tokens.clear()
         token = _tokens.setdefault(token, token)
-    parsed = options, None if length is None else int(length), close, token
+    parsed = options, None if length is None else int(length), close, token, message
     if len(block) <= _MAX_CACHED_BYTES:
         if len(_header_cache) >= _MAX_CACHED:
             _header_cache.clear()

@@ -31,10 +31,12 @@ from anchor.api.kv.ttl import (
 from anchor.api.sessions import require_sessions
 from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
+from anchor.node.requests.authors import author_tag, current_author
 from anchor.node.requests.blocking import wait_for
 from anchor.node.requests.request import Read, Write
 from anchor.replica.errors import NodeError, Unauthenticated
 from anchor.system.plurals import counted
+from anchor.system.request_context import current_message
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -95,15 +97,15 @@ class SingleKeyHandler:
         consistency = None
         try:
             consistency = parse_consistency(options[0])
-            request, encode = self.decode(method, target, options, read_body)
+            request, encode = self.decode(method, target, options, read_body, current_author(), current_message.get())
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             if consistency is not None and method in _READS:
                 return self.read_error_response(error, consistency)
             return self.error_response(error)
         return encode(wait_for(self._store, request))
 
-    def decode(
-        self, method: bytes, target: bytes, options: HeaderValues, read_body: Callable[[], bytes]
+    def decode(  # noqa: PLR0913, PLR0917 - the parts of a request
+        self, method: bytes, target: bytes, options: HeaderValues, read_body: Callable[[], bytes], author: str, message: str
     ) -> tuple[Read | Write, Encoder]:
         """Return the request to submit for a target in origin form, and its encoder.
 
@@ -139,7 +141,8 @@ class SingleKeyHandler:
             command = encode_delete(key)
         if conditions is not None or expiry is not None:
             command = self._with_options(command, conditions, expiry)
-        write = make_named_tuple(Write, (command, key, limits.request_timeout))
+        tag = author_tag(author, message)
+        write = make_named_tuple(Write, (command, key, limits.request_timeout, tag))
         return write, partial(self._encode_write, is_put, conditions, expiry)
 
     def _with_options(

@@ -7,7 +7,6 @@ import math
 import select
 import socket
 import struct
-from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, cast
 
 import gevent
@@ -37,8 +36,10 @@ _PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Only Linux has it.
 _LINGER = struct.Struct("ii")  # struct linger: enabled, seconds
 
 
-client_address: ContextVar[str] = ContextVar("place", default="")
-"""The IP address of the client whose request is being served."""
+def _host_of(address: object) -> str:
+    """Return a peer's IP address, or "" on a Unix socket. IPv4 on an IPv6 socket is unmapped."""
+    host = str(address[0]) if isinstance(address, tuple) else ""
+    return host.removeprefix("::ffff:") if "." in host else host
 
 
 class RequestTimeout(Problem):
@@ -87,7 +88,7 @@ class Connection:
     ) -> None:
         self.sock = sock
         self.address = address
-        self.host = str(address[0]) if isinstance(address, tuple) else ""  # "" on a Unix socket
+        self.host = _host_of(address)
         self.user = ""  # the user named in the client certificate
         self.connections = connections
         self.awaited = "the request"

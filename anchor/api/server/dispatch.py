@@ -40,12 +40,12 @@ from anchor.api.http.responses import (
 )
 from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.net.chunked import ChunkedBody
-from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection, client_address
+from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.request_counters import NO_ROUTE
 from anchor.api.net.response_budget import try_reserve
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
-from anchor.system.request_context import current_requester
+from anchor.system.request_context import client_address, current_message, current_requester
 from anchor.system.yielding import yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:
@@ -108,17 +108,17 @@ class Dispatcher:
         parsed = parse_head(data, self._limits.max_value_bytes)
         if parsed is None:
             return False
-        method, target, options, body_bytes, head_bytes, close, token = parsed
+        method, target, options, body_bytes, head_bytes, close, token, message = parsed
         if close or len(data) != head_bytes + body_bytes or not target.startswith(KEY_PREFIX):
             return False
         request, encode = self._key_values.decode(
-            method, target, options, lambda: data[head_bytes:]
+            method, target, options, lambda: data[head_bytes:], connection.host, message
         )
         on_done = partial(self._respond_from_loop, connection, data, method, encode)
         if self._submit_as is None:
             self._store.submit(request, on_done)
             return True
-        return self._submit_as(token, connection.user, connection.host, request, on_done)
+        return self._submit_as(token, connection.user, connection.host, request, on_done, message)
 
     def _respond_from_loop(
         self, connection: Connection, data: bytes, method: bytes, encode: Encoder, outcome: object
@@ -254,7 +254,8 @@ class Dispatcher:
     def _serve_fast(  # noqa: C901, PLR0912 - the hot path, where calls cost time
         self, connection: Connection, buffer: bytes, head: RequestHead
     ) -> bytes | None:
-        method, target, options, body_bytes, head_bytes, close, token = head
+        method, target, options, body_bytes, head_bytes, close, token, message = head
+        current_message.set(message)
         connection.deadline = NEVER
         end = head_bytes + body_bytes
         if len(buffer) < end:

@@ -40,6 +40,7 @@ class Call(Stream):
     deadline: float  # the client's
     requires_leader: bool
     token: bytes | None
+    history_message: str = ""
     connection_id: int = 0
     message_deadline: float = NEVER  # when the rest of the current message must have arrived
     is_closed: bool = False

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.http2.grpc_framing import parse_timeout
 from anchor.http2.headers import MAX_CACHED_BLOCKS, is_small
 from anchor.security.tokens import parse_authorization
+from anchor.settings import decode_message
 
 if TYPE_CHECKING:
     from anchor.http2.headers import Field, Headers
@@ -35,6 +36,8 @@ class RequestHead(NamedTuple):
     encoding: bytes = b""
     is_grpc: bool = True
     http1: bytes = b""  # otherwise its head as HTTP/1.1, without the empty line; "" if too large
+    history_message: str = ""  # what the history records with the call's writes
+    error: str = ""  # why its metadata is invalid
 
 
 Request = tuple[RequestHead, float | None]
@@ -71,6 +74,10 @@ def _parse_head(fields: Headers) -> RequestHead:
     content_type = values.get(b"content-type", b"")
     if values[b":method"] != b"POST" or not content_type.startswith(b"application/grpc"):
         return RequestHead(content_length=length, is_grpc=False, http1=_to_http1(fields, values))
+    try:
+        history_message = decode_message(values.get(b"anchor-message", b""))
+    except ValueError as error:
+        return RequestHead(values[b":path"], error=f"anchor-message: {error}; nothing was done")
     encoding = values.get(b"grpc-encoding", b"")
     return RequestHead(
         path=values[b":path"],
@@ -79,6 +86,7 @@ def _parse_head(fields: Headers) -> RequestHead:
         is_ordinary=length is None and encoding in {b"", b"identity"},
         content_length=length,
         encoding=encoding,
+        history_message=history_message,
     )
 
 

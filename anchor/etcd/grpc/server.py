@@ -27,7 +27,7 @@ from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import serialize
 from anchor.http2.frames import NO_ERROR, rst_stream
 from anchor.system import aligned_timers
-from anchor.system.request_context import current_requester
+from anchor.system.request_context import client_address, current_message, current_requester
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -158,14 +158,15 @@ class GrpcServer:
                 frames.status(stream_id, Code.UNIMPLEMENTED, _unknown_method(head.path))
             )
             return
-        if handler.is_streaming and (error := self._too_many_streams(handler.name)):
-            handler.status_counts[Code.RESOURCE_EXHAUSTED] += 1
-            connection.write(frames.status(stream_id, Code.RESOURCE_EXHAUSTED, error))
+        if error := head.error or (handler.is_streaming and self._too_many_streams(handler.name)):
+            code = Code.INVALID_ARGUMENT if head.error else Code.RESOURCE_EXHAUSTED
+            handler.status_counts[code] += 1
+            connection.write(frames.status(stream_id, code, error))
             connection.write(rst_stream(stream_id, NO_ERROR))
             return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
-        call = Call(handler, deadline, head.requires_leader, head.token)
+        call = Call(handler, deadline, head.requires_leader, head.token, head.history_message)
         if not head.is_ordinary:
             call.assembler = RequestBody(head.content_length, head.encoding)
         connection.add_call(call, stream_id)
@@ -258,11 +259,17 @@ class GrpcServer:
             self._idle_workers.append(getcurrent())
             connection, call = hub.switch()
 
+    def _identify(self, connection: Connection, call: Call) -> None:
+        """Make the call's client that of the current greenlet. Raises EtcdError."""
+        client_address.set(connection.client.host)
+        current_message.set(call.history_message)
+        if self._authenticate is not None:
+            self._authenticate(call.token, connection.client, call.handler.name)
+
     def _run_unary(self, connection: Connection, call: Call) -> None:
         try:
             if call.resume is None:  # After a write, no error may claim that it had no effect.
-                if self._authenticate is not None:
-                    self._authenticate(call.token, connection.client, call.handler.name)
+                self._identify(connection, call)
                 if call.requires_leader:
                     check_leader(self._store)
             response = self._execute(connection, call)
@@ -309,8 +316,7 @@ class GrpcServer:
 
     def _run_streaming(self, connection: Connection, call: Call, requests: RequestQueue) -> None:
         try:
-            if self._authenticate is not None:
-                self._authenticate(call.token, connection.client, call.handler.name)
+            self._identify(connection, call)
             with require_leader(self._store) if call.requires_leader else nullcontext():
                 call.handler.execute(requests, _StreamSender(connection, call))
             connection.finish(call)
@@ -380,10 +386,10 @@ class _CallbackCall:
         self._connection = connection
         self._call = call
 
-    def credentials(self) -> tuple[bytes | None, str, str]:
-        """Return the client's token, the user of its certificate, and its host."""
-        socket = self._connection.client
-        return self._call.token, socket.user, socket.host
+    def origin(self) -> tuple[bytes | None, str, str, str]:
+        """Return the client's token, the user of its certificate, its host and its message."""
+        socket, call = self._connection.client, self._call
+        return call.token, socket.user, socket.host, call.history_message
 
     def respond(self, response: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""

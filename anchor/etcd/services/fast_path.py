@@ -34,6 +34,7 @@ from anchor.fsm import (
 from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.fast_path import varint
 from anchor.node.consistency import Consistency
+from anchor.node.requests.authors import author_tag
 from anchor.node.requests.request import Read, Txn, Write
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES
@@ -59,8 +60,8 @@ _LINEARIZABLE, _ABORTED = Consistency.LINEARIZABLE, Status.ABORTED
 class UnaryCall(Protocol):
     """A call that waits for its response. It is ended by one of the last three methods."""
 
-    def credentials(self) -> tuple[bytes | None, str, str]:
-        """Return the client's token, the user of its certificate, and its host."""
+    def origin(self) -> tuple[bytes | None, str, str, str]:
+        """Return the client's token, the user of its certificate, its host and its message."""
 
     def respond(self, response: bytes) -> None:
         """Send a serialized response. Never blocks."""
@@ -138,7 +139,7 @@ class FastPathService:
                 return False
             if lifetime := lease_expiry(put.lease):
                 command += encode_lifetime(lifetime)
-        request = make_tuple(Write, (command, key, self._timeout))
+        request = make_tuple(Write, (command, key, self._timeout, self._author_of(call)))
         return self._submit(request, call, partial(self._on_written, call))
 
     def txn(self, message: bytes, call: UnaryCall) -> bool:
@@ -159,7 +160,15 @@ class FastPathService:
         if self._submit_as is not None and next(writes_with_prev_kv(request), None) is not None:
             return False  # Authorizing that may block.
         on_done = partial(self._on_transacted, call, message, request)
-        return self._submit(Txn(encode_command(transaction), keys, self._timeout), call, on_done)
+        txn = Txn(encode_command(transaction), keys, self._timeout, self._author_of(call))
+        return self._submit(txn, call, on_done)
+
+    def _author_of(self, call: UnaryCall) -> bytes:
+        """Return the author of a call's write, unless that is left to ``submit_as``."""
+        if self._submit_as is not None:
+            return b""
+        _, _, host, message = call.origin()
+        return author_tag(host, message)
 
     def _submit(self, request: Read | Write | Txn, call: UnaryCall, on_done: OnDone) -> bool:
         if not self._store.revision:  # enabling revisions blocks
@@ -167,8 +176,8 @@ class FastPathService:
         if self._submit_as is None:
             self._store.submit(request, on_done)
             return True
-        token, cert_user, host = call.credentials()
-        return self._submit_as(token, cert_user, host, request, on_done)
+        token, cert_user, host, message = call.origin()
+        return self._submit_as(token, cert_user, host, request, on_done, message)
 
     def _on_read(
         self, call: UnaryCall, key: bytes, outcome: tuple[KeyValue | None, int] | Exception

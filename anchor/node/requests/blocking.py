@@ -8,6 +8,7 @@ from gevent import get_hub, getcurrent
 from gevent.exceptions import BlockingSwitchOutError
 from gevent.hub import Waiter
 
+from anchor.node.requests.authors import current_author_tag
 from anchor.node.requests.request import Read, Txn, Write, WriteAll
 
 if TYPE_CHECKING:
@@ -44,7 +45,10 @@ def execute(store: Submitter, request: Request) -> Any:  # noqa: ANN401 - as abo
 
 
 class BlockingCalls:
-    """Gives a store that implements ``submit`` its blocking methods, which raise NodeError."""
+    """Gives a store that implements ``submit`` its blocking methods, which raise NodeError.
+
+    Writes are attributed to the client whose request the greenlet serves.
+    """
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a request. ``on_done`` is called later with its result or an exception."""
@@ -59,17 +63,20 @@ class BlockingCalls:
         self, command: bytes, key: bytes | None, timeout_seconds: float
     ) -> Result | SessionResult:
         """Apply a serialized command that writes one key, or none."""
-        result: Result | SessionResult = execute(self, Write(command, key, timeout_seconds))
+        request = Write(command, key, timeout_seconds, current_author_tag())
+        result: Result | SessionResult = execute(self, request)
         return result
 
     def transact(
         self, command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
     ) -> Result | SessionResult:
         """Apply a serialized command that writes these keys; None means any key."""
-        result: Result | SessionResult = execute(self, Txn(command, keys, timeout_seconds))
+        request = Txn(command, keys, timeout_seconds, current_author_tag())
+        result: Result | SessionResult = execute(self, request)
         return result
 
     def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
         """Apply serialized commands in order as one log entry; return the last one's revision."""
-        revision: int = execute(self, WriteAll(commands, timeout_seconds)).revision
+        request = WriteAll(commands, timeout_seconds, current_author_tag())
+        revision: int = execute(self, request).revision
         return revision

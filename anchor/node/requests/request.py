@@ -86,8 +86,11 @@ class WriteGroup(NamedTuple):
 WriteRequest: TypeAlias = Write | Txn | WriteAll | WriteGroup
 Request: TypeAlias = Read | ReadGroup | WriteRequest
 OnDone: TypeAlias = "Callable[[Any], None]"
-SubmitAs: TypeAlias = "Callable[[bytes | None, str, str, Request, OnDone], bool]"
-"""Submits a request for a token, certificate user and host; False if the user is not yet known."""
+SubmitAs: TypeAlias = "Callable[[bytes | None, str, str, Request, OnDone, str], bool]"
+"""Submits a request for a token, certificate user and host; False if the user is not yet known.
+
+A write is attributed to that user, with the message in the last argument.
+"""
 
 
 class Submitter(Protocol):

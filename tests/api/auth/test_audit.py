@@ -13,7 +13,7 @@ from anchor.api.auth.audit import MAX_DENIAL_GROUPS, SUMMARY_INTERVAL_SECONDS, A
 from anchor.api.auth.authorized_store import with_authorization
 from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.api.limits import Limits
-from anchor.api.net.connection import client_address
+from anchor.system.request_context import client_address
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.node.events import Events

@@ -31,8 +31,8 @@ class Call:
         self.outcome: AsyncResult[bytes] = AsyncResult()
         self.retried = b""
 
-    def credentials(self) -> tuple[bytes | None, str, str]:
-        return None, "", ""
+    def origin(self) -> tuple[bytes | None, str, str, str]:
+        return None, "", "", ""
 
     def respond(self, response: bytes) -> None:
         self.outcome.set(response)
