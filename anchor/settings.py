@@ -9,9 +9,9 @@ from __future__ import annotations
 import errno
 import ipaddress
 import re
-from urllib.parse import unquote_to_bytes
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+from urllib.parse import unquote_to_bytes
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -109,7 +109,13 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     auth_middleware = [] if authorizer is None else [AuthMiddleware(authorizer)]
     app: App = falcon.App(
         router=router,
-        middleware=[*auth_middleware, HostRequired(), origin_policy or OriginPolicy(), MessageHeader(), counters],
+        middleware=[
+            *auth_middleware,
+            HostRequired(),
+            origin_policy or OriginPolicy(),
+            MessageHeader(),
+            counters,
+        ],
     )
     app.add_route("/", IndexResource(store))
     app.add_route("/kv", KeysResource(store, limits))

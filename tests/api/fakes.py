@@ -169,11 +169,11 @@ class FakeStore:
         if isinstance(request, Read):
             return self.read(*request), self.revision
         if isinstance(request, Write):
-            return self.write(*request)
+            return self.write(*request[:-1])
         if isinstance(request, Txn):
-            return self.transact(*request)
+            return self.transact(*request[:-1])
         if isinstance(request, WriteAll):
-            return SimpleNamespace(revision=self.write_all(*request))
+            return SimpleNamespace(revision=self.write_all(*request[:-1]))
         if isinstance(request, ReadGroup):
             for key in request.keys:
                 self.read(key, request.consistency, request.timeout_seconds)

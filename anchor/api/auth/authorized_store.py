@@ -26,7 +26,6 @@ from anchor.api.auth.authorized_watches import AuthorizedWatches, delegate
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.ownership import SessionOwnership, failed_on_missing_session, uses_sessions
 from anchor.api.auth.user_admin import UserAdmin, member_ids
-from anchor.system.request_context import client_address
 from anchor.fsm import (
     CloseSession,
     Compact,
@@ -52,6 +51,7 @@ from anchor.security.permissions import (
     prefix_range,
     single_key_range,
 )
+from anchor.system.request_context import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -166,7 +166,13 @@ class AuthorizedStore(BlockingCalls):
             _spawn(partial(self._authorize_and_submit, request, on_done))
 
     def submit_as(  # noqa: PLR0913, PLR0917 - an object for the client would slow down every request
-        self, token: bytes | None, cert_user: str, host: str, request: Request, on_done: OnDone, message: str = ""
+        self,
+        token: bytes | None,
+        cert_user: str,
+        host: str,
+        request: Request,
+        on_done: OnDone,
+        message: str = "",
     ) -> bool:
         """Like ``submit``, for a client that has no greenlet and so is not the current caller.
 

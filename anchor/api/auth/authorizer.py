@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.api.auth.audit import AuditLog
-from anchor.system.request_context import client_address
 from anchor.api.net.permissive_warnings import PermissiveModeWarner
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
@@ -25,6 +24,7 @@ from anchor.security.access_policy import (
     meets_requirement,
 )
 from anchor.security.permissions import Permissions, contains_key, is_single_key, prefix_range
+from anchor.system.request_context import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

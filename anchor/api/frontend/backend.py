@@ -113,10 +113,17 @@ class FrontendLink:
         self._handlers[kind](*fields)
 
     def _write(
-        self, number: int, access_version: int, timeout_seconds: float, groups: list[list[bytes]], authors: list[list[bytes]]
+        self,
+        number: int,
+        access_version: int,
+        timeout_seconds: float,
+        groups: list[list[bytes]],
+        authors: list[list[bytes]],
     ) -> None:
         for group, commands in enumerate(groups):
-            request = WriteGroup(commands, timeout_seconds, follows=group > 0, authors=authors[group])
+            request = WriteGroup(
+                commands, timeout_seconds, follows=group > 0, authors=authors[group]
+            )
             on_done = partial(self._on_group_written, number, group, request, access_version)
             self._submit_write(request, access_version, on_done)
 
@@ -143,7 +150,9 @@ class FrontendLink:
             self._respond(WRITE_RESULT, number, group, 0, outcome.raw_results)
         else:
             for position, key in enumerate(keys_written(commands)):
-                write = Write(commands[position], key, request.timeout_seconds, request.authors[position])
+                write = Write(
+                    commands[position], key, request.timeout_seconds, request.authors[position]
+                )
                 on_done = partial(self._on_written, number, group, position)
                 self._submit_write(write, access_version, on_done)
 

@@ -54,7 +54,9 @@ class Batcher(Generic[Kind, BatchT]):
         )
         self._wait_timer = Timer(IN_FLIGHT_WAIT_SECONDS, self._send_all)
 
-    def add(self, waiter: Pending, kind: Kind, key: bytes, command: bytes = b"", author: bytes = b"") -> None:
+    def add(
+        self, waiter: Pending, kind: Kind, key: bytes, command: bytes = b"", author: bytes = b""
+    ) -> None:
         """Add a request to the open batch of its kind."""
         batch = self._open_batches.get(kind)
         if batch is not None and batch.size_bytes + len(command) > MAX_BATCH_BYTES:

@@ -123,7 +123,9 @@ class RemoteStore(BlockingCalls):
         version, number = self.access_records.access_version, self._next_number()
         writes.remaining = writes.count
         self._sent_writes[number] = writes
-        self._channel.send((WRITE, number, version, timeout_seconds, writes.commands, writes.authors))
+        self._channel.send(
+            (WRITE, number, version, timeout_seconds, writes.commands, writes.authors)
+        )
         self._channel.flush()
 
     def _send_reads(self, kind: tuple[Consistency, float], reads: ReadBatch) -> None:

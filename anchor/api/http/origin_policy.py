@@ -48,7 +48,9 @@ _PREFLIGHT_HEADERS = (
     b"Access-Control-Allow-Methods: GET, HEAD, PUT, POST, DELETE\r\n"
     b"Access-Control-Allow-Headers: %b\r\n"
     b"Access-Control-Max-Age: 7200\r\n"
-) % ", ".join(("Authorization", "Content-Type", "X-Consistency", "X-Message", *CONDITION_HEADER_NAMES)).encode()
+) % ", ".join(
+    ("Authorization", "Content-Type", "X-Consistency", "X-Message", *CONDITION_HEADER_NAMES)
+).encode()
 
 
 def is_browser(environ: Mapping[str, str]) -> bool:

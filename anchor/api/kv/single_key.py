@@ -97,7 +97,9 @@ class SingleKeyHandler:
         consistency = None
         try:
             consistency = parse_consistency(options[0])
-            request, encode = self.decode(method, target, options, read_body, current_author(), current_message.get())
+            request, encode = self.decode(
+                method, target, options, read_body, current_author(), current_message.get()
+            )
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             if consistency is not None and method in _READS:
                 return self.read_error_response(error, consistency)
@@ -105,7 +107,13 @@ class SingleKeyHandler:
         return encode(wait_for(self._store, request))
 
     def decode(  # noqa: PLR0913, PLR0917 - the parts of a request
-        self, method: bytes, target: bytes, options: HeaderValues, read_body: Callable[[], bytes], author: str, message: str
+        self,
+        method: bytes,
+        target: bytes,
+        options: HeaderValues,
+        read_body: Callable[[], bytes],
+        author: str,
+        message: str,
     ) -> tuple[Read | Write, Encoder]:
         """Return the request to submit for a target in origin form, and its encoder.
 

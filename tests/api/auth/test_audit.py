@@ -13,13 +13,13 @@ from anchor.api.auth.audit import MAX_DENIAL_GROUPS, SUMMARY_INTERVAL_SECONDS, A
 from anchor.api.auth.authorized_store import with_authorization
 from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.api.limits import Limits
-from anchor.system.request_context import client_address
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.node.events import Events
 from anchor.replica.errors import Unauthenticated
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.credentials import DAY_SECONDS, Credentials
+from anchor.system.request_context import client_address
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.fakes import FakeStore
 from tests.security.pki import create_pki, files_in

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from anchor.node.requests.request import OnDone, Request
 
 GROUPS = [[encode_put(b"a", b"v"), encode_delete(b"b")], [encode_put(b"a", b"w")]]
+AUTHORS = [[b"ann", b"bob"], [b"cy"]]
 
 
 class FullStore(FakeStore):
@@ -26,8 +27,10 @@ class FullStore(FakeStore):
     def __init__(self, group_outcome: object) -> None:
         super().__init__()
         self._group_outcome = group_outcome
+        self.requests: list[Request] = []
 
     def submit(self, request: Request, on_done: OnDone) -> None:
+        self.requests.append(request)
         if not isinstance(request, Write):
             on_done(self._group_outcome)
         elif request.key == b"a":
@@ -40,7 +43,7 @@ def responses_to_groups(group_outcome: object, access_version: int = 0) -> list[
     """Send two groups of writes, and return the responses that follow the node's state."""
     channel = RecordingChannel()
     link = FrontendLink(FullStore(group_outcome), cast("Channel", channel), authorizes=False)
-    link.on_message(WRITE, 3, access_version, 5.0, GROUPS)
+    link.on_message(WRITE, 3, access_version, 5.0, GROUPS, AUTHORS)
     state, *responses = channel.messages
     assert state[0] == STATE
     assert {response[:2] for response in responses} == {(WRITE_RESULT, 3)}
@@ -60,6 +63,14 @@ def test_an_error_is_reported_for_every_write_of_a_group() -> None:
 def test_a_split_group_lets_a_deletion_through_on_a_full_disk() -> None:
     rejected = [("disk_full", "no space")]
     assert responses_to_groups(None) == [(0, 0, rejected), (0, 1, [PUT_DONE]), (1, 0, rejected)]
+
+
+def test_the_writes_of_a_split_group_keep_their_authors() -> None:
+    store = FullStore(None)
+    link = FrontendLink(store, cast("Channel", RecordingChannel()), authorizes=False)
+    link.on_message(WRITE, 3, 0, 5.0, GROUPS, AUTHORS)
+    authors = [each.author for each in store.requests if isinstance(each, Write)]
+    assert authors == [b"ann", b"bob", b"cy"]
 
 
 def test_writes_authorized_with_other_permissions_are_rejected() -> None:

@@ -96,7 +96,7 @@ def test_writes_of_one_iteration_share_a_message_but_not_an_outcome(
 ) -> None:
     writes = [write(store, key) for key in (b"a", b"b", b"c")]
     await_messages(recorded, 1)
-    kind, number, version, timeout_seconds, groups = recorded.messages.pop()
+    kind, number, version, timeout_seconds, groups, _ = recorded.messages.pop()
     assert (kind, version, timeout_seconds) == (WRITE, 0, 5.0)
     assert groups == [[put(b"a"), put(b"b"), put(b"c")]]
     store.on_message(WRITE_RESULT, number, 0, 2, [("no_leader", "nobody leads")])

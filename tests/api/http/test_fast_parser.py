@@ -27,6 +27,7 @@ from anchor.api.http.responses import Problem
 from anchor.api.kv import preconditions as api_conditions
 from anchor.api.server.application import options
 from anchor.security.tokens import parse_authorization
+from anchor.settings import decode_message
 from tests.scale import scaled
 
 if TYPE_CHECKING:
@@ -48,10 +49,11 @@ def test_a_simple_request_is_parsed() -> None:
         len(payload) - 5,
         False,
         None,
+        "",
     )
     payload = b"GET /kv/a HTTP/1.1\r\nConnection: Close\r\nX-Consistency: lease\r\nHost:\r\n\r\n"
     assert parse_head(payload, LIMIT) == (
-        b"GET", b"/kv/a", RequestHeaders(b"lease"), 0, len(payload), True, None,
+        b"GET", b"/kv/a", RequestHeaders(b"lease"), 0, len(payload), True, None, "",
     )  # fmt: skip
 
 
@@ -201,7 +203,7 @@ def test_session_headers_do_not_change_the_framing(connection: bytes) -> None:
         payload = lines + b"x" * body_bytes + SIMPLE_PUT
         found = parse_head(payload, LIMIT)
         assert found is not None
-        assert found[3:] == (body_bytes, len(lines), connection == b"close", None)
+        assert found[3:] == (body_bytes, len(lines), connection == b"close", None, "")
 
 
 def test_headers_before_and_after_the_session_are_cached_together() -> None:
@@ -341,8 +343,8 @@ OPTION_NAMES = ("X-Consistency", *CONDITION_HEADER_NAMES)
 
 def as_gunicorn_reads(
     payload: bytes,
-) -> tuple[bytes, bytes, int, list[list[bytes]], bool, bool, bytes | None]:
-    """Return the method, target, body length, options, close flag and token that Gunicorn reads."""
+) -> tuple[bytes, bytes, int, list[list[bytes]], bool, bool, bytes | None, str]:
+    """Return the method, target, body length, options, close flag, token and message."""
     cfg = Config()
     for name, value in options(0).items():
         if name.startswith(("limit_", "forward", "secure_")):
@@ -375,6 +377,11 @@ def as_gunicorn_reads(
             )
             or None
         ),
+        decode_message(
+            b",".join(
+                value.encode("latin-1") for name, value in request.headers if name == "X-MESSAGE"
+            )
+        ),
     )
 
 
@@ -392,6 +399,7 @@ FIELDS = [
     b'if-match: "5"', b"If-Match:", b"IF-NONE-MATCH: *", b"X_Session: 5", b"X-Sequence : 7",
     b"X-Session\t: 7", b"Authorization: Bearer t", b"authorization:bearer  u ", b"Authorization: x",
     b"A: b\tc", b"A:", b" folded", b": no name", b"no colon", b"A\x00: b", b"A: b\rc", b"A: b\nc",
+    b"X-Message: a%20b", b"x-message:voil\xc3\xa0 ", b"X-Message: \xff", b"X_Message: c",
 ]  # fmt: skip
 LINES = [
     b"%s %s HTTP/1.1" % (method, target)
@@ -424,13 +432,13 @@ def check_gunicorn_agrees(payload: bytes) -> None:
         return
     if parsed is None:
         return
-    method, target, option_values, body_bytes, head_bytes, close, token = parsed
+    method, target, option_values, body_bytes, head_bytes, close, token, message = parsed
     consistency, as_json, conditions = option_values
     if len(payload) < head_bytes + body_bytes:
         return
     values = (consistency, *(as_sent(conditions) if conditions else ConditionHeaders()))
     expected_headers = [[] if value is None else [value] for value in values]
-    ours = (method, target, body_bytes, expected_headers, as_json, close, token)
+    ours = (method, target, body_bytes, expected_headers, as_json, close, token, message)
     assert as_gunicorn_reads(payload) == ours, payload
 
 
