@@ -1,4 +1,4 @@
-"""Scheduled backups, written to a directory that is either shared by all nodes or local to each.
+"""Scheduled backups, written to S3 or to a directory that is shared or local to each node.
 
 The nodes need no agreement: each one checks its directory and which peers are up. The first voter
 in name order takes the backups, so that local directories hold one complete series and not

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from pathlib import Path
 
     from anchor.node.backups.directory import BackupFile, BackupListing
     from anchor.raft import Raft
@@ -32,19 +31,19 @@ class ProgressTracker:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._changed_at = clock()
-        self._finished: list[Path] = []
+        self._finished: list[str] = []
         # Each node's first attempt since the finished backups changed. Retries do not count,
         # because a failing node may retry forever.
         self._attempts: dict[str, BackupFile] = {}
 
     def idle_seconds(self, listing: BackupListing) -> float:
         """Record a listing; return the seconds since a backup appeared, vanished or grew."""
-        finished = [file.path for file in listing.files]
+        finished = [file.name for file in listing.files]
         if finished != self._finished:
             self._finished, self._attempts, self._changed_at = finished, {}, self._clock()
         for file in listing.in_progress:
             seen = self._attempts.get(file.node_id)
-            if seen is None or (seen.path == file.path and seen != file):
+            if seen is None or (seen.name == file.name and seen != file):
                 self._attempts[file.node_id], self._changed_at = file, self._clock()
         return self._clock() - self._changed_at
 
@@ -59,6 +58,8 @@ class BackupAssignment:
         is_up_to_date: Callable[[], bool],
         interval_seconds: float,
         clock: Callable[[], float] = time.monotonic,
+        *,
+        is_shared: bool = False,
     ) -> None:
         """``is_up_to_date`` returns False while this node is partitioned or catching up."""
         self._raft = raft
@@ -69,7 +70,7 @@ class BackupAssignment:
         self._clock = clock
         self._unseen_since: dict[str, float] = {}  # for members that have sent nothing yet
         self._progress = ProgressTracker(clock)
-        self._is_shared = False  # stays True after the other nodes' files are deleted
+        self._is_shared = is_shared  # stays True after the other nodes' files are deleted
 
     def is_due(self, listing: BackupListing, now: float) -> bool:
         """Return whether this node should take a backup at Unix time ``now``. Call periodically."""

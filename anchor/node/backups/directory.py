@@ -1,10 +1,8 @@
-"""The backup directory: file names, listing and retention.
+"""The backups of one cluster in a location, and which of them have expired.
 
-``anchor-<cluster>-<time>-<node>.backup`` is a finished backup. A file gets this name only after it
-has been verified and synced. Names sort by time. ``<cluster>`` is a prefix of the cluster id, so
-two clusters can share a directory. Files with any other name are left alone.
-
-The marker ``.<name>.then`` exists until the post-backup command has succeeded.
+:mod:`anchor.storage.locations.backups` defines their names. Files with any other name are left
+alone, except for two hidden ones: ``.<name>.<number>.part`` exists while a backup is being written,
+and the marker ``.<name>.then`` until the post-backup command has succeeded.
 
 A wrong clock can date a backup in the future. Such a backup is older than the next one to be made,
 whatever its name says, so it is deleted first. It does not count as the newest backup, not even
@@ -18,34 +16,37 @@ from __future__ import annotations
 import errno
 import os
 import re
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from anchor.storage.locations import StoredObject
+from anchor.storage.locations.backups import backup_prefix, parse_backup_name
+
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from pathlib import Path
 
-CLUSTER_PREFIX_LENGTH = 8
+    from anchor.storage.locations import Location
+    from anchor.storage.locations.backups import Position
+
 ABANDONED_SECONDS = 86_400.0  # another node's partial file is deleted after this long unchanged
 MAX_DELETIONS = 100
 
-_TIME_FORMAT = "%Y%m%dT%H%M%SZ"
-_NAME = re.compile(
-    r"anchor-(?P<cluster>\w+)-(?P<time>\d{8}T\d{6}Z)-(?P<node>[A-Za-z0-9._-]+)\.backup"
-)
-_UNFINISHED = re.compile(rf"\.(?P<backup>{_NAME.pattern})\.(then|\d+\.part)")
+_UNFINISHED = re.compile(r"\.(?P<backup>.+)\.(then|\d+\.part)")
 
 
 @dataclass(frozen=True, slots=True)
 class BackupFile:
     """A backup file. ``started_at`` and ``modified_at`` are Unix times."""
 
-    path: Path
+    name: str
     started_at: float
     modified_at: float  # by the file server's clock
     node_id: str
     size_bytes: int
     command_pending: bool
+    position: Position | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,17 +56,21 @@ class BackupListing:
     files: tuple[BackupFile, ...] = ()
     in_progress: tuple[BackupFile, ...] = ()  # partial files that other nodes may still be writing
     leftovers: tuple[str, ...] = ()  # names of files left behind by a crash
-    misdated: frozenset[Path] = frozenset()  # of ``files``: seen with a date in the future
+    misdated: frozenset[str] = frozenset()  # of ``files``: seen with a date in the future
 
     def with_misdated(self, earlier: BackupListing, latest: float) -> BackupListing:
         """Mark the backups that are dated after ``latest``, or that ``earlier`` has marked."""
-        paths = (f.path for f in self.files if f.started_at > latest or f.path in earlier.misdated)
-        return replace(self, misdated=frozenset(paths))
+        names = (f.name for f in self.files if f.started_at > latest or f.name in earlier.misdated)
+        return replace(self, misdated=frozenset(names))
 
     def newest(self, now: float) -> BackupFile | None:
         """Return the newest backup, ignoring those that are dated in the future."""
-        files = (file for file in reversed(self.files) if file.path not in self.misdated)
+        files = (file for file in reversed(self.files) if file.name not in self.misdated)
         return next((file for file in files if file.started_at <= now), None)
+
+    def includes(self, index: int) -> bool:
+        """Return whether a backup is known to include this log entry."""
+        return any(file.position and file.position.index >= index for file in self.files)
 
     def is_shared(self, node_id: str) -> bool:
         """Return whether the directory holds backups of other nodes."""
@@ -76,16 +81,10 @@ class BackupListing:
 
         At most ``MAX_DELETIONS`` backups are returned.
         """
-        by_age = sorted(self.files, key=lambda file: file.path not in self.misdated)
+        by_age = sorted(self.files, key=lambda file: file.name not in self.misdated)
         files = by_age[: max(0, len(self.files) + 1 - keep)][:MAX_DELETIONS]
-        markers = [marker_name(file.path.name) for file in files if file.command_pending]
-        return (*markers, *(file.path.name for file in files))
-
-
-def backup_name(cluster_id: str, node_id: str, started_at: datetime) -> str:
-    """Return the file name of a backup."""
-    cluster = cluster_id[:CLUSTER_PREFIX_LENGTH]
-    return f"anchor-{cluster}-{started_at.strftime(_TIME_FORMAT)}-{node_id}.backup"
+        markers = [marker_name(file.name) for file in files if file.command_pending]
+        return (*markers, *(file.name for file in files))
 
 
 def marker_name(name: str) -> str:
@@ -100,31 +99,52 @@ def list_backups(directory: Path, cluster_id: str, node_id: str, now: float) -> 
         raise OSError(errno.EROFS, "the file system is read-only", str(directory))
     if not os.access(directory, os.W_OK | os.X_OK):
         raise PermissionError(errno.EACCES, "this user has no write permission", str(directory))
+    objects = []
+    for name in names:
+        if name.startswith(name_prefixes(cluster_id)):
+            with suppress(FileNotFoundError):  # deleted by another node
+                status = (directory / name).stat()
+                objects.append(StoredObject(name, status.st_size, status.st_mtime))
+    return build_listing(objects, node_id, now)
+
+
+def list_objects(location: Location, cluster_id: str) -> list[StoredObject]:
+    """Return this cluster's backups and hidden files in S3. Raises LocationError."""
+    return [each for prefix in name_prefixes(cluster_id) for each in location.list(prefix)]
+
+
+def name_prefixes(cluster_id: str) -> tuple[str, str]:
+    """Return how this cluster's names start.
+
+    Hidden files are listed first, so that a backup which is finished meanwhile is not missed.
+    """
+    return f".{backup_prefix(cluster_id)}", backup_prefix(cluster_id)
+
+
+def build_listing(objects: Iterable[StoredObject], node_id: str, now: float) -> BackupListing:
+    """Classify one cluster's objects as the node ``node_id`` sees them at Unix time ``now``."""
+    by_name = {each.name: each for each in objects}
     files, in_progress, leftovers = [], [], []
-    for name in sorted(names):
-        parsed = _NAME.fullmatch(name) or _UNFINISHED.fullmatch(name)
-        if parsed is None or parsed["cluster"] != cluster_id[:CLUSTER_PREFIX_LENGTH]:
-            continue
-        try:
-            started_at = (
-                datetime.strptime(parsed["time"], _TIME_FORMAT).replace(tzinfo=UTC).timestamp()
-            )
-            status = (directory / name).stat()
-        except (FileNotFoundError, ValueError):  # deleted by another node, or an invalid date
+    for name, stored in sorted(by_name.items()):
+        unfinished = _UNFINISHED.fullmatch(name)
+        backup = parse_backup_name(unfinished["backup"] if unfinished else name)
+        if backup is None:
             continue
         file = BackupFile(
-            directory / name,
-            started_at,
-            modified_at=status.st_mtime,
-            node_id=parsed["node"],
-            size_bytes=status.st_size,
-            command_pending=marker_name(name) in names,
+            name,
+            backup.started_at,
+            modified_at=stored.modified_at,
+            node_id=backup.node_id,
+            size_bytes=stored.size_bytes,
+            command_pending=marker_name(name) in by_name,
+            position=backup.position,
         )
-        if parsed.re is _NAME:
+        if unfinished is None:
             files.append(file)
-        elif parsed["backup"] not in names:
+        elif backup.name not in by_name or name.endswith(".part"):
             if file.node_id == node_id or file.modified_at < now - ABANDONED_SECONDS:
                 leftovers.append(name)
             elif name.endswith(".part"):
                 in_progress.append(file)
+    files.sort(key=lambda file: (file.started_at, file.position.index if file.position else 0))
     return BackupListing(tuple(files), tuple(in_progress), tuple(leftovers[:MAX_DELETIONS]))

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from anchor.node.events import Events
 
 _MESSAGES = {
-    "folder": "cannot use the backup directory {directory}: {reason}",
+    "folder": "cannot use {location}: {reason}",
     "backup": "backup failed: {reason}",
     "command": "the backup succeeded, but the post-backup command failed: {reason}",
 }
@@ -24,10 +24,10 @@ class BackupFailures:
     """The current backup failures of one node."""
 
     def __init__(
-        self, events: Events, directory: object, clock: Callable[[], float] = time.time
+        self, events: Events, location: str, clock: Callable[[], float] = time.time
     ) -> None:
         self._events = events
-        self._directory = directory
+        self._location = location
         self._clock = clock
         self.current: dict[str, str] = {}  # the logged message, by step
         self._reasons: dict[str, str] = {}
@@ -39,7 +39,7 @@ class BackupFailures:
         if step not in self.current or self._reasons[step] != reason:
             self._reasons[step] = reason
             details = f"{reason}: {output}" if output else reason
-            message = _MESSAGES[step].format(directory=self._directory, reason=details)
+            message = _MESSAGES[step].format(location=self._location, reason=details)
             self.current[step] = message
             self._events.emit("snapshot", message, logging.WARNING, backup_step=step)
 

@@ -14,7 +14,7 @@ from anchor.node.backups.subprocess_io import ChildProcess
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.backups.worker import Task
+    from anchor.node.backups.task import Task
 
 PROGRESS_TIMEOUT_SECONDS = 300.0
 """A worker that reports no progress for this long is blocked on a hung directory."""
@@ -41,7 +41,7 @@ class BackupLauncher:
         """Run the task and pass each progress report to ``on_report``. Raises BackupError."""
         step = "backup" if task.state else "command"
         if self._previous is not None and not self._previous.wait_for_exit(_EXIT_TIMEOUT_SECONDS):
-            raise BackupError(step, "the previous backup is still blocked on the directory")
+            raise BackupError(step, "the previous backup is still blocked on the location")
         try:
             child = ChildProcess(Path(__file__).with_name("worker.py"), task.encode())
         except OSError as error:
@@ -51,7 +51,7 @@ class BackupLauncher:
             _read_reports(child, step, on_report)
         except gevent.Timeout:
             child.terminate(signal.SIGKILL)
-            raise BackupError(step, "no progress: the directory does not respond") from None
+            raise BackupError(step, "no progress: the location does not respond") from None
         except BaseException:
             child.terminate()
             raise

@@ -22,6 +22,12 @@ class BackupOptions:
     continuous: bool = False
     recipients: tuple[str, ...] = ()  # age public keys
 
+    @property
+    def description(self) -> str:
+        """The location, as messages name it."""
+        kind = "location" if isinstance(self.location, str) else "directory"
+        return f"the backup {kind} {self.location}"
+
     @classmethod
     def from_settings(cls, settings: Settings) -> BackupOptions:
         """Build the options from the node's settings."""

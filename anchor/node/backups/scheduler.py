@@ -1,8 +1,9 @@
-"""The backup schedule: polls the backup directory, starts due backups and reports the results."""
+"""The backup schedule: polls the location, starts due backups and reports the results."""
 
 from __future__ import annotations
 
 import logging
+import math
 import time
 from datetime import UTC, datetime
 from functools import partial
@@ -11,11 +12,14 @@ from typing import TYPE_CHECKING, Any
 import gevent
 
 from anchor.node.backups.assignment import BackupAssignment
-from anchor.node.backups.directory import BackupListing, backup_name, list_backups, marker_name
+from anchor.node.backups.directory import BackupListing, list_backups
 from anchor.node.backups.failures import BackupFailures
 from anchor.node.backups.launcher import BackupError, BackupLauncher
-from anchor.node.backups.worker import Task
+from anchor.node.backups.remote_listing import list_remote_backups
+from anchor.node.backups.retention import MAX_CLOCK_SKEW_SECONDS
+from anchor.node.backups.task import Task
 from anchor.storage import DiskFullError
+from anchor.storage.locations.backups import backup_name
 from anchor.storage.snapshots.store import STATE
 from anchor.system import aligned_timers
 
@@ -30,14 +34,15 @@ if TYPE_CHECKING:
 
 CHECK_SECONDS = 1.0  # interval between checks for a due backup
 LIST_INTERVAL_SECONDS = 60.0  # interval between directory listings
+# Each listing of S3 starts a process. The second interval applies while the listing fails.
+REMOTE_LIST_INTERVAL_SECONDS, REMOTE_RETRY_SECONDS = 300.0, 20.0
 LIST_TIMEOUT_SECONDS = 30.0  # timeout of one listing
 RETRY_SECONDS, MAX_RETRY_SECONDS = 60.0, 900.0
 COMMAND_TIMEOUT_SECONDS = 3600.0
-MAX_CLOCK_SKEW_SECONDS = 600.0  # between nodes that share a directory
 
 
 class BackupScheduler:
-    """Takes scheduled backups if a directory is configured. Start ``run`` in its own greenlet."""
+    """Takes scheduled backups if a location is configured. Start ``run`` in its own greenlet."""
 
     def __init__(
         self,
@@ -47,18 +52,23 @@ class BackupScheduler:
         is_up_to_date: Callable[[], bool],
     ) -> None:
         self.options = options = deps.backups
-        self.failures = BackupFailures(deps.events, options.location)
+        self.failures = BackupFailures(deps.events, options.description)
         self._snapshots = snapshots
         self._space = space
         self._deps = deps
         self._assignment = BackupAssignment(
-            deps.raft, deps.transport, is_up_to_date, options.interval_seconds
+            deps.raft,
+            deps.transport,
+            is_up_to_date,
+            options.interval_seconds,
+            is_shared=isinstance(options.location, str),
         )
         self._launcher = BackupLauncher()
         self._pending_listing: Any = None  # the listing that is running in a native thread
         self._listing = BackupListing()
         self._next_listing_at = self._retry_at = 0.0
         self._backoff_seconds = RETRY_SECONDS
+        self._required_index = 0
 
     @property
     def newest(self) -> BackupFile | None:
@@ -69,22 +79,32 @@ class BackupScheduler:
     def _cluster_id(self) -> str:
         return self._deps.directory.identity.cluster_id
 
+    def require_backup(self, index: int) -> None:
+        """Take a backup at once, whatever this node's rank, unless one includes entry ``index``.
+
+        Failed attempts are repeated. An index of 0 withdraws the request.
+        """
+        if index and not self._is_required():
+            self._retry_at = 0.0
+        self._required_index = index
+
     def run(self) -> None:
-        """Run the schedule forever. Returns at once if no directory is configured."""
+        """Run the schedule forever. Returns at once if no location is configured."""
         while self.options.location is not None:
             gevent.sleep(aligned_timers.until(CHECK_SECONDS))
             if self._cluster_id:
                 self._check()
 
     def _check(self) -> None:
-        if time.monotonic() >= self._next_listing_at and not self._refresh_listing():
+        is_fresh = time.monotonic() >= self._next_listing_at
+        if is_fresh and not self._refresh_listing():
             return
         if self._due_job() is None:
             self.failures.clear()
             return
         if time.monotonic() < self._retry_at:
             return
-        if not self._refresh_listing():  # another node may have taken the backup meanwhile
+        if not is_fresh and not self._refresh_listing():  # another node may have taken it meanwhile
             return
         job = self._due_job()
         if job is None:
@@ -93,9 +113,8 @@ class BackupScheduler:
             job()
         except BackupError as failure:
             self.failures.record_failure(failure.step, str(failure), failure.output)
-            self._retry_at = time.monotonic() + min(
-                self._backoff_seconds, self.options.interval_seconds
-            )
+            delay_seconds = RETRY_SECONDS if self._is_required() else self._backoff_seconds
+            self._retry_at = time.monotonic() + min(delay_seconds, self.options.interval_seconds)
             self._backoff_seconds = min(2 * self._backoff_seconds, MAX_RETRY_SECONDS)
         else:
             self._backoff_seconds = RETRY_SECONDS
@@ -104,38 +123,51 @@ class BackupScheduler:
     def _due_job(self) -> Callable[[], None] | None:
         """Return the job that this node should run now, if any."""
         newest = self.newest
-        if self._assignment.is_due(self._listing, time.time()):
+        if self._assignment.is_due(self._listing, time.time()) or self._is_required():
             return self._take_backup
         if newest is not None and newest.command_pending and self.options.command:
             is_own = newest.node_id == self._deps.raft.id
             return partial(self._run_command, newest) if is_own else None
         return None
 
-    # ----------------------------------------------------------------- listing the directory
+    def _is_required(self) -> bool:
+        index = self._required_index
+        return 0 < index <= self._deps.raft.last_applied and not self._listing.includes(index)
+
+    # ----------------------------------------------------------------- listing the location
 
     def _refresh_listing(self) -> bool:
-        """List the directory; return False if it is unreadable or read-only."""
-        directory = self.options.location
-        assert directory is not None  # noqa: S101 - ``run`` has checked it
+        """List the location; return False if it is unreadable or read-only."""
+        location = self.options.location
+        assert location is not None  # noqa: S101 - ``run`` has checked it
+        if isinstance(location, str):
+            listing = list_remote_backups(location, self._cluster_id, self._deps.raft.id)
+            has_failed = isinstance(listing, str)
+            seconds = REMOTE_RETRY_SECONDS if has_failed else REMOTE_LIST_INTERVAL_SECONDS
+        else:
+            listing, seconds = self._list_directory(location), LIST_INTERVAL_SECONDS
+        self._next_listing_at = time.monotonic() + min(seconds, self.options.interval_seconds)
+        if isinstance(listing, str):
+            if isinstance(location, str):
+                self._retry_at = max(self._retry_at, self._next_listing_at)
+            self.failures.record_failure("folder", listing)
+            return False
+        self._store_listing(listing)
+        if self.failures.record_success("folder"):
+            self._deps.events.emit("snapshot", f"{self.options.description} is usable again")
+        return True
+
+    def _list_directory(self, directory: Path) -> BackupListing | str:
+        """Return the listing, or the reason why there is none."""
         if self._pending_listing is None:
             call = partial(_list_or_error, directory, self._cluster_id, self._deps.raft.id)
             self._pending_listing = gevent.get_hub().threadpool.spawn(call)
         self._pending_listing.wait(LIST_TIMEOUT_SECONDS)
-        self._next_listing_at = time.monotonic() + min(
-            LIST_INTERVAL_SECONDS, self.options.interval_seconds
-        )
         if not self._pending_listing.ready():
-            self.failures.record_failure("folder", "it does not respond")
-            return False
-        listing, self._pending_listing = self._pending_listing.get(), None
-        if isinstance(listing, OSError):
-            hint = "; create or mount it" if isinstance(listing, FileNotFoundError) else ""
-            self.failures.record_failure("folder", f"{listing.strerror or listing}{hint}")
-            return False
-        self._store_listing(listing)
-        if self.failures.record_success("folder"):
-            self._deps.events.emit("snapshot", f"the backup directory {directory} is usable again")
-        return True
+            return "it does not respond"
+        listing: BackupListing | str = self._pending_listing.get()
+        self._pending_listing = None
+        return listing
 
     def _store_listing(self, listing: BackupListing) -> None:
         """Store the listing, and log backups that are newly found with a date in the future."""
@@ -160,16 +192,10 @@ class BackupScheduler:
         except DiskFullError as error:
             raise BackupError("backup", str(error)) from None
         with held:
-            name = backup_name(self._cluster_id, self._deps.raft.id, now)
-            # After the clock was set back, the new backup can have the name of an old one.
-            own_names = (name, marker_name(name))
-            expired = [
-                old for old in self._listing.expired_names(options.keep) if old not in own_names
-            ]
+            encrypted = bool(options.recipients)
             task = Task(
                 str(options.location),
-                name,
-                marker_name(name),
+                backup_name(self._cluster_id, self._deps.raft.id, now, encrypted=encrypted),
                 options.command,
                 COMMAND_TIMEOUT_SECONDS,
                 state=str(held.snapshot.path / STATE),
@@ -177,45 +203,41 @@ class BackupScheduler:
                 node_id=self._deps.raft.id,
                 created=now.strftime("%Y-%m-%dT%H:%M:%SZ"),
                 version=self._deps.version,
+                recipients=options.recipients,
+                time_ms=math.ceil(time.time() * 1000) if options.continuous else 0,
                 data_directory=str(self._deps.directory.path),
                 reserve_bytes=2 * self._space.reserve_bytes,
                 leftovers=self._listing.leftovers,
-                expired=tuple(expired),
+                expired=self._listing.expired_names(options.keep),
             )
 
             def on_report(report: dict[str, Any]) -> None:
                 if report.get("read"):
                     held.release()
                 elif "made" in report:
-                    self._on_backup_written(task, time.monotonic() - started_at, **report["made"])
+                    self._on_backup_written(time.monotonic() - started_at, **report["made"])
 
             self._launcher.run(task, on_report)
         self.failures.record_success("command")
 
-    def _on_backup_written(self, task: Task, seconds: float, size_bytes: int, index: int) -> None:
+    def _on_backup_written(self, seconds: float, address: str, size_bytes: int, index: int) -> None:
         self.failures.record_success("backup")
-        message = f"backed up all data as of entry {index} to {task.path} in {seconds:.1f} s"
-        self._deps.events.emit("snapshot", message, backup=str(task.path), size_bytes=size_bytes)
+        message = f"backed up all data as of entry {index} to {address} in {seconds:.1f} s"
+        self._deps.events.emit("snapshot", message, backup=address, size_bytes=size_bytes)
 
     def _run_command(self, newest: BackupFile) -> None:
         """Retry the post-backup command for the newest backup. Raises BackupError."""
-        name = newest.path.name
         options = self.options
-        task = Task(
-            str(options.location),
-            name,
-            marker_name(name),
-            options.command,
-            COMMAND_TIMEOUT_SECONDS,
-        )
+        task = Task(str(options.location), newest.name, options.command, COMMAND_TIMEOUT_SECONDS)
         self._launcher.run(task, lambda _facts: None)
         self.failures.record_success("command")
-        self._deps.events.emit("snapshot", f"ran {options.command[0]} after {newest.path}")
+        self._deps.events.emit("snapshot", f"ran {options.command[0]} after {task.address}")
 
 
-def _list_or_error(directory: Path, cluster_id: str, node_id: str) -> BackupListing | OSError:
-    """Return an OSError instead of raising it, because gevent's thread pool would print it."""
+def _list_or_error(directory: Path, cluster_id: str, node_id: str) -> BackupListing | str:
+    """Return the reason for an error, because gevent's thread pool would print an exception."""
     try:
         return list_backups(directory, cluster_id, node_id, time.time())
     except OSError as error:
-        return error
+        hint = "; create or mount it" if isinstance(error, FileNotFoundError) else ""
+        return f"{error.strerror or error}{hint}"

@@ -54,6 +54,11 @@ class FullBackup:
         return self.name.endswith(SUFFIX)
 
 
+def backup_prefix(cluster_id: str) -> str:
+    """Return the prefix of the names of a cluster's backups."""
+    return f"anchor-{cluster_id[:CLUSTER_PREFIX_LENGTH]}-"
+
+
 def backup_name(
     cluster_id: str,
     node_id: str,
@@ -63,7 +68,7 @@ def backup_name(
     encrypted: bool = False,
 ) -> str:
     """Return the name of a backup. ``started_at`` is in UTC."""
-    name = f"anchor-{cluster_id[:CLUSTER_PREFIX_LENGTH]}-{started_at:{_TIME_FORMAT}}-{node_id}"
+    name = f"{backup_prefix(cluster_id)}{started_at:{_TIME_FORMAT}}-{node_id}"
     if position is not None:
         name += f"@{position.index}-{position.revision}-{position.time_ms}"
     return f"{name}.backup{SUFFIX if encrypted else ''}"
@@ -87,6 +92,6 @@ def parse_backup_name(name: str, size_bytes: int = 0) -> FullBackup | None:
 
 def list_full_backups(location: Location, cluster_id: str = "") -> list[FullBackup]:
     """Return the backups of one cluster or of all, in name order. Raises LocationError."""
-    prefix = f"anchor-{cluster_id[:CLUSTER_PREFIX_LENGTH]}-" if cluster_id else "anchor-"
+    prefix = backup_prefix(cluster_id) if cluster_id else "anchor-"
     backups = (parse_backup_name(each.name, each.size_bytes) for each in location.list(prefix))
     return [backup for backup in backups if backup is not None]

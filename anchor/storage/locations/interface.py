@@ -32,6 +32,7 @@ class LocationError(StorageError):
     def __init__(self, problem: Problem, address: str, reason: str) -> None:
         super().__init__(f"{address}: {reason}")
         self.problem = problem
+        self.address = address
         self.reason = reason
 
 

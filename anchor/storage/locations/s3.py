@@ -95,6 +95,11 @@ class S3Location:
             with self._translated():
                 self._store.delete(names)
 
+    def touch(self, name: str) -> None:
+        """Create or replace an empty object."""
+        with self._translated(name):
+            self._store.put(name, b"")
+
     def _create_in_parts(self, name: str, chunks: Iterator[bytes]) -> bool:
         failures: list[Exception] = []
 

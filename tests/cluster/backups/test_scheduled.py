@@ -59,7 +59,9 @@ def test_another_node_takes_over_scheduled_backups(tmp_path: Path) -> None:
         killed_at = time.time()
         newest, *_ = eventually(
             "another node makes a backup",
-            lambda: [file.path for file in backups_in(copies) if file.started_at > killed_at],
+            lambda: [
+                copies / file.name for file in backups_in(copies) if file.started_at > killed_at
+            ],
         )
         with newest.open("rb") as file:
             records = [

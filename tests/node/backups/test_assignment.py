@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from math import inf
-from pathlib import Path
 from types import SimpleNamespace
 
 from anchor.node.backups.assignment import TAKEOVER_SECONDS, BackupAssignment
@@ -16,9 +15,7 @@ INTERVAL, NOW = 21_600.0, 1e9
 
 def backup_by(node_id: str, hours: float, modified_at: float = 0.0) -> BackupFile:
     """Return a backup that the node started this many hours ago."""
-    return BackupFile(
-        Path(f"{node_id}-{hours}"), NOW - hours * 3600, modified_at, node_id, 1, False
-    )
+    return BackupFile(f"{node_id}-{hours}", NOW - hours * 3600, modified_at, node_id, 1, False)
 
 
 class World:

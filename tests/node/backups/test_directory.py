@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.backups.directory import BackupListing, backup_name, list_backups, marker_name
+from anchor.node.backups.directory import BackupListing, list_backups, marker_name
+from anchor.storage.locations.backups import backup_name
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -36,7 +37,7 @@ def test_names_sort_by_time_and_contain_the_node_id(tmp_path: Path) -> None:
     names = [put(tmp_path, node, hours) for node, hours in (("node9", 0), ("node1", 1), ("a-b", 3))]
     assert names == sorted(names)
     files = list_as(tmp_path).files
-    assert [(file.path.name, file.node_id) for file in files] == list(
+    assert [(file.name, file.node_id) for file in files] == list(
         zip(names, ("node9", "node1", "a-b"), strict=True)
     )
     assert [(NOW - file.started_at) / 3600 for file in files] == [5, 4, 2]
@@ -65,7 +66,7 @@ def test_future_dated_backup_is_not_the_newest(tmp_path: Path) -> None:
     name = put(tmp_path)
     newest = list_as(tmp_path).newest(NOW)
     assert newest is not None
-    assert newest.path.name == name
+    assert newest.name == name
 
 
 def test_partial_files_are_leftovers_unless_another_node_wrote_them_within_a_day(
@@ -81,7 +82,7 @@ def test_partial_files_are_leftovers_unless_another_node_wrote_them_within_a_day
     os.utime(tmp_path / abandoned, (NOW - 90_000, NOW - 90_000))
     assert set(list_as(tmp_path).leftovers) == {own, abandoned, stale_marker}
     (in_progress,) = list_as(tmp_path).in_progress
-    assert (in_progress.path.name, in_progress.started_at, in_progress.modified_at) == (
+    assert (in_progress.name, in_progress.started_at, in_progress.modified_at) == (
         others,
         NOON.timestamp(),
         NOW,
@@ -110,4 +111,4 @@ def test_future_dated_backups_are_deleted_first_and_never_become_the_newest(
     assert listing.expired_names(2) == (*future, good[0])
     newest = listing.newest(later)
     assert newest is not None
-    assert newest.path.name == good[1]
+    assert newest.name == good[1]

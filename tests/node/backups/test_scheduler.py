@@ -180,7 +180,7 @@ def test_worker_without_progress_is_killed_and_its_snapshot_released(
     monkeypatch.setattr(launcher, "PROGRESS_TIMEOUT_SECONDS", 0.5)
     harness = make_harness()
     harness.run_until(lambda: "backup" in harness.backups.failures.current)
-    assert harness.messages == ["backup failed: no progress: the directory does not respond"]
+    assert harness.messages == ["backup failed: no progress: the location does not respond"]
     last = harness.backups._launcher._previous
     assert last is not None
     assert last.wait_for_exit(10)

@@ -7,20 +7,16 @@ import os
 import sys
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
-from anchor.node.backups import worker
-from anchor.node.backups.worker import ProgressReporter, Task, run_task
+from anchor.node.backups import writing
+from anchor.node.backups.task import ProgressReporter, Task
+from anchor.node.backups.worker import run_task
 from anchor.storage.backup.reader import BackupReader
 from tests.storage.builders import opened
 from tests.storage.snapshots.test_store import grow
-
-if TYPE_CHECKING:
-    from typing import BinaryIO
-
-    from anchor.storage.backup.file_format import BackupHeader
 
 NAME, MARKER = "new.backup", ".new.backup.then"
 
@@ -39,7 +35,7 @@ def task(tmp_path: Path, state: Path) -> Task:
     for name in ("part", "old", "other"):
         (tmp_path / name).touch()
     return Task(
-        str(tmp_path), NAME, MARKER, state=str(state), cluster_id="c", node_id="node1",
+        str(tmp_path), NAME, state=str(state), cluster_id="c", node_id="node1",
         created="2026-01-02T12:00:00Z", version="1.2.3", data_directory=str(tmp_path),
         leftovers=("part", "gone"), expired=("old",),
     )  # fmt: skip
@@ -69,7 +65,9 @@ def test_backup_is_valid_and_expired_files_are_deleted(task: Task) -> None:
     """It has the format of ``snapshot save``, and the snapshot is left unchanged."""
     read, made, done = run_and_collect(task)
     assert (read, done) == ({"read": True}, {"done": True})
-    assert made == {"made": {"size_bytes": task.path.stat().st_size, "index": 30}}
+    assert made == {
+        "made": {"address": str(task.path), "size_bytes": task.path.stat().st_size, "index": 30}
+    }
     with task.path.open("rb") as file:
         reader = BackupReader(file.read, "it")
         reader.verify()
@@ -81,18 +79,15 @@ def test_backup_is_valid_and_expired_files_are_deleted(task: Task) -> None:
 def test_corruption_on_write_fails_the_backup_and_keeps_older_ones(
     task: Task, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write = worker.write_backup
+    verify = writing.verify
 
-    def damage(
-        task: Task, file: BinaryIO, progress: ProgressReporter
-    ) -> tuple[BackupHeader, bytes]:
-        made = write(task, file, progress)
-        file.seek(200)
-        file.write(b"\0\0\0")
-        file.flush()
-        return made
+    def damage(path, *arguments):
+        with path.open("r+b") as file:
+            file.seek(200)
+            file.write(b"\0\0\0")
+        verify(path, *arguments)
 
-    monkeypatch.setattr(worker, "write_backup", damage)
+    monkeypatch.setattr(writing, "verify", damage)
     failed = run_and_collect(task)[-1]
     assert failed["failed"] == "backup"
     assert "verification failed" in failed["reason"]
@@ -104,7 +99,7 @@ def test_verification_updates_the_modification_time(tmp_path: Path) -> None:
     path = tmp_path / "part"
     path.write_bytes(b"all of it")
     os.utime(path, (0, 0))
-    worker.verify(path, sha256(b"all of it").digest(), ProgressReporter(lambda: None))
+    writing.verify(path, sha256(b"all of it").digest(), ProgressReporter(lambda: None))
     assert path.stat().st_mtime >= tmp_path.stat().st_mtime
 
 
@@ -115,7 +110,7 @@ def test_backup_does_not_use_the_reserve_of_the_data_disk(task: Task) -> None:
 
 
 def test_missing_directory_is_reported_with_its_path(task: Task) -> None:
-    (failed,) = run_and_collect(task, directory="/gone", leftovers=())
+    (failed,) = run_and_collect(task, location="/gone", leftovers=())
     assert (failed["failed"], failed["reason"]) == ("backup", "No such file or directory")
     assert failed["output"].startswith("/gone/")
 
@@ -131,7 +126,7 @@ def test_retention_failure_is_reported_but_keeps_the_new_backup(task: Task) -> N
 
 def test_command_receives_the_path_and_runs_without_a_shell(task: Task) -> None:
     copy = "import shutil, sys; assert sys.argv[1] == '$HOME *'; shutil.copy(sys.argv[2], 'copy')"
-    program = f"import os; os.chdir({task.directory!r}); {copy}"
+    program = f"import os; os.chdir({task.location!r}); {copy}"
     assert run_and_collect(task, command=(*python(program), "$HOME *"))[-1] == {"done": True}
     assert names(task) == {NAME, "copy", "other"}
 
