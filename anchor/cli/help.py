@@ -33,12 +33,14 @@ if TYPE_CHECKING:
 _SWITCH_HELP = {
     "--learner": "add it as a non-voting member",
     "--prefix": "treat KEY as a prefix",
+    "--exact": "treat PREFIX as one whole key",
+    "--values": "also show how each value changed",
     "--dry-run": "list the keys that would be deleted, and delete nothing",
     "--allow-empty-values": "accept an etcd export in which all values are empty",
     "--state": "permission to read status, events and metrics",
     "--compact": "permission to compact the history",
     "--admin": "all permissions",
-    "--json": "print JSON instead of a table",
+    "--json": "print JSON instead of text",
     "--show": "show the node's state without changing anything",
     "--yes": "do not ask for confirmation",
     "--skip-hash-check": "accept an etcd database that has no hash",
@@ -52,6 +54,10 @@ _LEFT_COLUMN_WIDTH = 28
 _EXIT_CODES = """\
 Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 txn conditions not
 met or edit conflict, 5 no leader, 6 lock held by another client, 7 unreachable."""
+
+POINT_HELP = """\
+POINT is a revision (4711), an age (10m, 1h30m, 2d) or a date and time
+('2026-03-01 09:30', 2026-03-01T08:30:00Z). Without a zone it is local time."""
 
 _OVERVIEW = """\
 anchor: a small, strongly consistent key-value store on Raft, in one file.
@@ -137,6 +143,8 @@ def subcommand_help(name: str, program: str) -> str:
     lines += [_format_columns([(switch, _SWITCH_HELP[switch])]) for switch in subcommand.switches]
     if name in WITH_JSON:
         lines.append(_format_columns([("--json", _SWITCH_HELP["--json"])]))
+    if any(option.metavar == "POINT" for option in options):
+        lines += ["", POINT_HELP]
     lines += ["", "Connection options can also be set as ANCHOR_ENDPOINTS, ANCHOR_CA and so on."]
     lines.append(_EXIT_CODES)
     return "\n".join(lines)

@@ -59,6 +59,10 @@ class GuardedOutput(io.RawIOBase):
         self._send(self._escape(bytes(content)) if self._is_terminal else content)
         return len(content)
 
+    def write_unescaped(self, content: bytes) -> None:
+        """Write bytes as they are, even to a terminal."""
+        self._send(content)
+
     def close(self) -> None:
         """Write the bytes of an incomplete last character."""
         if not self.closed:
@@ -84,6 +88,16 @@ class GuardedOutput(io.RawIOBase):
             except KeyboardInterrupt:
                 self._has_failed = True  # the flush at exit must not wait for a stalled reader
                 raise
+
+
+def write_unescaped(content: bytes) -> None:
+    """Write output with colors to standard output. The caller has escaped the text in it."""
+    sys.stdout.flush()
+    raw = getattr(sys.stdout.buffer, "raw", None)
+    if isinstance(raw, GuardedOutput):
+        raw.write_unescaped(content)
+    else:
+        sys.stdout.buffer.write(content)
 
 
 @contextmanager

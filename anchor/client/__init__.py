@@ -12,6 +12,7 @@
         client.keys("greet").entries  # the keys with this prefix
         list(client.items("greet"))   # the same with their values
         client.delete("greeting")
+        list(client.log("greet", since="1h"))  # who changed these keys, and when
         with client.watch(prefix="greet") as changes:
             for change in changes:    # blocks until the next change
                 print(change.key, change.value)
@@ -79,6 +80,8 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
+from anchor.client.history.blocking import History
+from anchor.client.history.changes import Difference, HistoryChange
 from anchor.client.items.blocking import Items
 from anchor.client.lock import Election, Lock
 from anchor.client.ticks.blocking import Ticks
@@ -97,8 +100,11 @@ __all__ = [
     "ConfigSnapshot",
     "ConfigTimeout",
     "ConfigUpdate",
+    "Difference",
     "Election",
     "Entry",
+    "History",
+    "HistoryChange",
     "Items",
     "Key",
     "KeyPage",

@@ -14,6 +14,8 @@ from anchor.client.core.credentials import find_credentials
 from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
 from anchor.client.core.operations import TIMEOUT_SECONDS, Operations
 from anchor.client.endpoints import parse_endpoints
+from anchor.client.history.blocking import History
+from anchor.client.history.queries import diff_reader, log_reader, selection
 from anchor.client.items.blocking import Items
 from anchor.client.lock import Election, Lock
 from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
     from anchor.client.config.snapshot import ConfigUpdate, K
     from anchor.client.core.credentials import StrPath
     from anchor.client.errors import ClientError
+    from anchor.client.history.changes import Difference, HistoryChange
+    from anchor.client.history.points import PointLike
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -141,14 +145,62 @@ class Client:
         *,
         consistency: str | None = None,
         revision: int | None = None,
+        at: PointLike | None = None,
         timeout: float | None = None,
     ) -> Items:
         """Return an iterator over the entries below a prefix, in key order and at one revision.
 
-        That is the current revision or ``revision``, and the iterator's ``revision`` reports it.
+        That is the current one, ``revision`` or that of the point ``at``; see ``Items.revision``.
         Entries are read in pages, the first one by this call; ``timeout`` applies to each page.
         """
-        return Items(self._operations.item_reader(prefix, revision, consistency, timeout))
+        return Items(self._operations.item_reader(prefix, revision, consistency, timeout, at))
+
+    def log(  # noqa: PLR0913 - the query's options
+        self,
+        prefix: str | bytes = b"",
+        *,
+        key: str | bytes | None = None,
+        since: PointLike | None = None,
+        until: PointLike | None = None,
+        limit: int | None = None,
+        values: bool = False,
+        readable: bool = False,
+        consistency: str | None = None,
+        timeout: float | None = None,
+    ) -> History[HistoryChange]:
+        """Return an iterator over the changes to a prefix, or to one ``key``, oldest first.
+
+        It yields the retained changes after the point ``since``, up to and including ``until``, or
+        the newest ``limit`` of those. ``values`` adds each key's new and previous entry.
+        ``readable`` omits the keys that the user may not read, instead of raising Refused. Changes
+        are read in pages, the first one by this call; ``timeout`` applies to each page.
+        """
+        call, keys = (
+            self._operations.page_reads(consistency, timeout),
+            selection(prefix, key, readable=readable),
+        )
+        return History(log_reader(call, keys, since, until, limit, values=values))
+
+    def diff(  # noqa: PLR0913 - the query's options
+        self,
+        prefix: str | bytes = b"",
+        *,
+        key: str | bytes | None = None,
+        from_: PointLike,
+        to: PointLike | None = None,
+        readable: bool = False,
+        consistency: str | None = None,
+        timeout: float | None = None,
+    ) -> History[Difference]:
+        """Return an iterator over the keys that differ between two points, in key order.
+
+        ``to`` is the present by default. The other arguments are those of ``log``.
+        """
+        call, keys = (
+            self._operations.page_reads(consistency, timeout),
+            selection(prefix, key, readable=readable),
+        )
+        return History(diff_reader(call, keys, from_, to))
 
     def lock(
         self,
@@ -228,6 +280,7 @@ class Client:
     get = _blocking(_Operations.get)
     entry = _blocking(_Operations.entry)
     keys = _blocking(_Operations.keys)
+    revision_at = _blocking(_Operations.revision_at)
     put = _blocking(_Operations.put)
     put_if = _blocking(_Operations.put_if)
     delete = _blocking(_Operations.delete)

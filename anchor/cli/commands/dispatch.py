@@ -9,7 +9,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from anchor.cli.errors import endpoints_hint, fail
+from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
 from anchor.client import BadCredentials, Client, CommitUnknown, NoLeader, Refused, Unreachable
 
@@ -23,6 +23,7 @@ HANDLERS = {
     "get": "keys.get", "put": "keys.put", "del": "keys.delete", "ls": "keys.list_keys",
     "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.run", "elect": "lock.run",
     "import": "import_export.transfer", "export": "import_export.transfer",
+    "log": "history.log", "diff": "history.diff",
     "cron": "cron.run", "edit": "edit.edit",
     "status": "status.status", "ready": "status.ready",
     "members": "members.members", "member add": "members.add", "member remove": "members.remove",
@@ -56,6 +57,8 @@ def run(plan: RunSubcommand) -> int:
     """Run the subcommand and return the exit code."""
     subject = " ".join((plan.subcommand, *plan.operands[:1]))
     handler = load_handler(plan.subcommand)
+    for note in plan.notes:
+        print_note(note)
     with connect(plan) as client:
         try:
             return handler(client, plan)

@@ -16,18 +16,17 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
-from urllib.parse import urlencode
 
 from anchor.cli.commands.export_target import PrefixDetector, check_target
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
+from anchor.cli.history.source import open_source
 from anchor.cli.importers import ImportFormatError, read_source
 from anchor.cli.output import ERROR, OK
 from anchor.cli.progress import Progress
 from anchor.cli.streams import STDIO, file_size, is_standard_output, open_output, open_seekable
 from anchor.client import ClientError, PreconditionFailed, Refused
-from anchor.client.connections import Request
-from anchor.client.download import open_download
+from anchor.client.history.points import Point
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
@@ -184,13 +183,10 @@ def export_lines(client: Client, plan: RunSubcommand) -> None:
 
 def _export(client: Client, plan: RunSubcommand, output: BinaryIO, detector: PrefixDetector) -> int:
     """Stream the export to ``output`` and return the number of lines."""
-    accept = {"Accept": "application/x-ndjson", "X-Consistency": plan.consistency}
-    parameters = {"prefix": os.fsencode(plan.prefix or "") or None, "revision": plan.revision}
-    query = urlencode({name: value for name, value in parameters.items() if value is not None})
-    request = Request("GET", f"/kv?{query}" if query else "/kv", headers=accept)
+    at = Point(revision=plan.revision) if plan.revision else plan.points.get("at")
     count = 0
-    with open_download(client, request) as download, Progress("exporting") as progress:
-        while chunk := download.read(1 << 16):
+    with open_source(client, plan) as source, Progress("exporting") as progress:
+        for chunk in source.export(os.fsencode(plan.prefix or ""), at):
             detector.inspect(chunk)
             output.write(chunk)
             count += chunk.count(b"\n")

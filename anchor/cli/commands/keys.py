@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.commands import prefixes
 from anchor.cli.errors import fail
+from anchor.cli.history.source import revision_of
 from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write, write_keys
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
@@ -21,7 +22,9 @@ def get(client: Client, plan: RunSubcommand) -> int:
     if plan.as_prefix:
         return prefixes.get(client, plan)
     key = os.fsencode(plan.operands[0])
-    value = client.get(key, consistency=plan.consistency, revision=plan.revision)
+    value = client.get(
+        key, consistency=plan.consistency, revision=plan.revision, at=plan.points.get("at")
+    )
     if value is None:
         return fail(f"get {plan.operands[0]}", "not found", NOT_FOUND)
     write(value + b"\n" if sys.stdout.isatty() else value)
@@ -57,11 +60,10 @@ def delete(client: Client, plan: RunSubcommand) -> int:
 def list_keys(client: Client, plan: RunSubcommand) -> int:
     """Print keys, one per line. Control characters are escaped only on a terminal."""
     prefix = os.fsencode("".join(plan.operands))
+    revision = plan.revision or revision_of(client, plan.points.get("at"), plan.consistency)
     after: bytes | None = b""
     while after is not None:
-        page = client.keys(
-            prefix, after=after, consistency=plan.consistency, revision=plan.revision
-        )
+        page = client.keys(prefix, after=after, consistency=plan.consistency, revision=revision)
         write_keys(entry.key for entry in page.entries)
         after = page.next
     return OK

@@ -141,7 +141,7 @@ class _LockRunner:
         lost = LOST, self._run_count
         lock_handle = self._client.semaphore(
             os.fsencode(self._plan.operands[0]),
-            self._plan.limit,
+            self._plan.limit or 1,
             wait=wait,
             ttl=TTL_SECONDS if self._plan.ttl_ms is None else self._plan.ttl_ms / 1000,
             value=None if self._plan.value is None else os.fsencode(self._plan.value),

@@ -22,7 +22,8 @@ def get(client: Client, plan: RunSubcommand) -> int:
     """Print the keys with a prefix and their values: text on a terminal, otherwise JSON lines."""
     prefix = os.fsencode(plan.operands[0])
     format_entry = _text_line if sys.stdout.isatty() else _json_line
-    for entry in client.items(prefix, revision=plan.revision, consistency=plan.consistency):
+    at = plan.points.get("at")
+    for entry in client.items(prefix, revision=plan.revision, at=at, consistency=plan.consistency):
         sys.stdout.buffer.write(format_entry(entry))
     sys.stdout.buffer.flush()
     return OK

@@ -255,7 +255,14 @@ CRON_OPTIONS: tuple[Option, ...] = (
            _CLIENT, "how late a run may still start, such as 12h (default 5m)"),
 )  # fmt: skip
 
+
+def point_option(name: str, help_text: str) -> Option:
+    """Return an option whose value is a point in history; see ``RunSubcommand.points``."""
+    return Option(name, "POINT", value_types.point, _CLIENT, help_text)
+
+
 # For ``get``, ``ls`` and ``export``.
+AT_OPTION = point_option("at", "read the state at this point in history (default: now)")
 REVISION_OPTION = Option(
     "revision", "N", value_types.revision, _CLIENT, "read at this revision (default: the latest)",
 )  # fmt: skip
@@ -264,6 +271,20 @@ REVISION_OPTION = Option(
 PREFIX_OPTION = Option(
     "prefix", "PREFIX", str, _CLIENT, "export only the keys with this prefix (default: all keys)",
 )  # fmt: skip
+
+# For ``log``.
+LOG_OPTIONS: tuple[Option, ...] = (
+    point_option("since", "show the changes after this point (default: all that are retained)"),
+    point_option("until", "show the changes up to this point (default: now)"),
+    Option("limit", "N", value_types.integer(1, 999_999_999), _CLIENT,
+           "show only the newest N of those changes"),
+)  # fmt: skip
+
+# For ``diff``.
+DIFF_OPTIONS: tuple[Option, ...] = (
+    point_option("from", "the old state (required)"),
+    point_option("to", "the new state (default: now)"),
+)
 
 # For ``watch``.
 SINCE_OPTION = Option(

@@ -5,11 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from anchor.cli.config.options import (
+    AT_OPTION,
     CRON_OPTIONS,
+    DIFF_OPTIONS,
     GRANT_OPTIONS,
     LOCK_LIMIT_OPTION,
     LOCK_TTL_OPTION,
     LOCK_WAIT_OPTION,
+    LOG_OPTIONS,
     MESSAGE_OPTION,
     PREFIX_OPTION,
     REVISION_OPTION,
@@ -40,7 +43,7 @@ SUBCOMMANDS = {
         "escaped and a newline is added. "
         "--prefix prints all keys with the prefix and their values, at one revision and one per "
         "line: as text on a terminal, otherwise as JSON in the format of export.",
-        ("--prefix",), (REVISION_OPTION,),
+        ("--prefix",), (AT_OPTION, REVISION_OPTION),
     ),
     "put": Subcommand(
         "put KEY [VALUE]", (1, 2), "set a key's value",
@@ -65,7 +68,21 @@ SUBCOMMANDS = {
     "ls": Subcommand(
         "ls [PREFIX]", (0, 1), "list all keys, or the keys with a prefix",
         "Prints one key per line, in byte order. Keys written during the listing may be missing.",
-        options=(REVISION_OPTION,),
+        options=(AT_OPTION, REVISION_OPTION),
+    ),
+    "log": Subcommand(
+        "log [PREFIX]", (0, 1), "show who changed which keys, and when",
+        "Prints one line per change, oldest first: revision, local time, author, operation, key "
+        "and message. With --json, each line is an object with revision, time, author, type and "
+        "key.",
+        ("--exact", "--values"), LOG_OPTIONS,
+    ),
+    "diff": Subcommand(
+        "diff [PREFIX] --from POINT", (0, 1), "compare keys at two points in history",
+        "Prints each key that was added, changed or removed, with a line diff of its value. With "
+        "--json, each line is an object with type, key, old and new. The exit code is 0 "
+        "whether or not keys differ.",
+        ("--exact",), DIFF_OPTIONS,
     ),
     "watch": Subcommand(
         "watch KEY [-- COMMAND...]", (1, 1), "print changes, or run a command",
@@ -126,7 +143,7 @@ SUBCOMMANDS = {
         "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
         "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
         "is complete. Expiring keys are omitted.",
-        options=(PREFIX_OPTION, REVISION_OPTION),
+        options=(PREFIX_OPTION, AT_OPTION, REVISION_OPTION),
     ),
     "status": Subcommand(
         "status", (0, 0), "show the status of each endpoint",
@@ -214,5 +231,6 @@ OFFLINE_SUBCOMMANDS = {
 }  # fmt: skip
 SHELLS = ("bash", "zsh", "fish")
 
-WITH_JSON = {"status", "members", "leader"}
-WITH_CONSISTENCY = {"get", "ls", "export"}
+WITH_JSON = ("log", "diff", "status", "members", "leader")
+JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
+WITH_CONSISTENCY = {"get", "ls", "log", "diff", "export"}

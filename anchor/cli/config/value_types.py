@@ -327,6 +327,13 @@ def revision(text: str) -> int:
     return int(text)
 
 
+def point(text: str) -> object:
+    """Parse a point in history into a ``Point``."""
+    from anchor.client.history.points import parse_point  # noqa: PLC0415 - imports the client
+
+    return parse_point(text)
+
+
 class OneOf:
     """A case-insensitive parser that accepts only the given choices."""
 

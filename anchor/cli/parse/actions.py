@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
+    from anchor.client.history.points import Point
     from anchor.settings import Settings
 
 
@@ -71,15 +72,21 @@ class RunSubcommand:
     allow_empty_values: bool = False
     revision: int | None = None
     since: int | None = None
+    points: Mapping[str, Point] = field(default_factory=dict)
+    """The points in history that were given, by the name of their option."""
+    is_exact: bool = False
+    with_values: bool = False
     ttl_ms: int | None = None
+    limit: int | None = None
     message: str | None = None
-    limit: int = 1
     value: str | None = None
     timezone: str | None = None
     grace_ms: int | None = None
     grants: Mapping[str, object] | None = None
     command: tuple[str, ...] = ()
     """The command that ``watch``, ``lock``, ``elect`` or ``cron`` runs."""
+    notes: tuple[str, ...] = ()
+    """How times without a zone were read."""
     variables: Variables = ()
     warnings: tuple[str, ...] = ()
 

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import Flags, read_flags, unknown_variables
 from anchor.cli.config.options import NODE_CONFIG_OPTION, NODE_OPTIONS, SUBCOMMAND_OPTIONS
-from anchor.cli.config.subcommands import SUBCOMMANDS, WITH_CONSISTENCY, WITH_JSON
+from anchor.cli.config.subcommands import JSON_SUBCOMMANDS, SUBCOMMANDS, WITH_CONSISTENCY, WITH_JSON
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import subcommand_help
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.file_names import looks_like_prefix, prefix_hint
+from anchor.cli.parse.points import point_notes, points_in
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, credential_variables
 
 if TYPE_CHECKING:
@@ -19,6 +21,8 @@ if TYPE_CHECKING:
 
 _REQUIRE_COMMAND = frozenset({"lock", "elect", "cron"})
 _ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
+
+_WITH_PREFIX = frozenset({"ls", "log", "diff"})
 
 _FIELDS = {name: name for name in ("endpoints", "consistency", "revision", "since", "value")}
 _FIELDS |= {f"{name}_ms": name for name in ("timeout", "wait", "ttl")}
@@ -57,23 +61,24 @@ def parse(
     if not low <= len(operands) <= high and not flags.unknown:
         problems.append(f"{subcommand}: usage: {SUBCOMMANDS[subcommand].synopsis}")
     if not is_read and "consistency" in flags.options:
-        problems.append(f"--consistency: applies to get, ls and export, not to {subcommand}")
+        problems.append(f"--consistency: applies to reads such as get, not to {subcommand}")
     if subcommand not in WITH_JSON and "--json" in flags.switches:
-        problems.append(f"--json: applies to status, members and leader, not to {subcommand}")
+        problems.append(f"--json: applies to {JSON_SUBCOMMANDS}, not to {subcommand}")
     as_prefix = "--prefix" in flags.switches
     problems += _operand_errors(subcommand, operands[:high], as_prefix=as_prefix)
     problems += _export_errors(operands[:high], sources) if subcommand == "export" else []
+    problems += _history_errors(subcommand, operands, flags)
     if problems:
-        hint = f"Try: {program} {subcommand} --help"
-        if high and flags.unknown and subcommand not in _ACCEPT_COMMAND:
-            hint += "\nPut '--' before a key or value that starts with '-'."
-        if subcommand == "cron" and len(operands) > high:
-            hint += "\nQuote the schedule, as in '*/5 * * * *', so that the shell leaves it alone."
+        hint = _hint(subcommand, operands, flags, program)
         return UsageErrors(tuple(dict.fromkeys(problems)), hint)
+    points = points_in(sources, options)
     fields = option_fields(sources, flags)
+    if "since" in points:
+        del fields["since"]
     if subcommand.startswith("member "):
         fields.setdefault("timeout_ms", MEMBERSHIP_TIMEOUT_MS)
-    prefixes = operands if as_prefix or subcommand == "ls" else (fields.get("prefix", ""),)
+    has_prefix = subcommand in _WITH_PREFIX and "--exact" not in flags.switches
+    prefixes = operands if as_prefix or has_prefix else (fields.get("prefix", ""),)
     return RunSubcommand(
         subcommand,
         operands,
@@ -82,11 +87,28 @@ def parse(
         as_prefix=as_prefix,
         is_dry_run="--dry-run" in flags.switches,
         allow_empty_values="--allow-empty-values" in flags.switches,
+        is_exact="--exact" in flags.switches,
+        with_values="--values" in flags.switches,
+        points=points,
+        notes=point_notes(sources, options),
         command=command,
         grants=_grants(sources, flags.switches),
         warnings=(*unknown_variables(environ), *_wildcard_warnings(prefixes)),
         **fields,
     )
+
+
+def _hint(subcommand: str, operands: Sequence[str], flags: Flags, program: str) -> str:
+    """Return the advice that follows the usage errors."""
+    high = SUBCOMMANDS[subcommand].operands[1]
+    hint = f"Try: {program} {subcommand} --help"
+    if high and flags.unknown and subcommand not in _ACCEPT_COMMAND:
+        hint += "\nPut '--' before a key or value that starts with '-'."
+    if subcommand == "cron" and len(operands) > high:
+        hint += "\nQuote the schedule, as in '*/5 * * * *', so that the shell leaves it alone."
+    if any(re.match(r"[0-9]{1,2}:[0-9]{2}", each) for each in operands[high:]):
+        hint += "\nQuote a time that contains a space, as in '2026-03-01 09:30'."
+    return hint
 
 
 def _wildcard_warnings(prefixes: Sequence[str]) -> list[str]:
@@ -130,6 +152,17 @@ def _split_command(
     if subcommand in _REQUIRE_COMMAND:
         problems.append(f"{subcommand}: usage: {SUBCOMMANDS[subcommand].synopsis}")
     return arguments, ()
+
+
+def _history_errors(subcommand: str, operands: Sequence[str], flags: Flags) -> list[str]:
+    errors = []
+    if {"at", "revision"} <= flags.options.keys():
+        errors.append("--at: cannot be combined with --revision; specify one of them")
+    if subcommand == "diff" and "from" not in flags.options and not flags.unknown:
+        errors.append("diff: --from is required, as in --from 1h or --from 4711")
+    if "--exact" in flags.switches and not any(operands):
+        errors.append("--exact: requires a key")
+    return errors
 
 
 def _export_errors(operands: Sequence[str], sources: Sources) -> list[str]:

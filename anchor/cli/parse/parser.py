@@ -16,7 +16,7 @@ from anchor.cli.config.options import (
     SECURE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
-from anchor.cli.config.subcommands import OFFLINE_SUBCOMMANDS, SHELLS, SUBCOMMANDS
+from anchor.cli.config.subcommands import JSON_SUBCOMMANDS, OFFLINE_SUBCOMMANDS, SHELLS, SUBCOMMANDS
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import offline_help, overview, usage_hint
 from anchor.cli.parse import aliases, client_commands, dashboard, offline, secure, service
@@ -145,7 +145,7 @@ _SUBCOMMAND_FLAGS = {
     option.flag: "applies to subcommands such as get, put and status"
     for option in SUBCOMMAND_OPTIONS
 } | {
-    "--json": "applies to status, members and leader",
+    "--json": f"applies to {JSON_SUBCOMMANDS}",
     **{f"--{name}": "applies to recover" for name in ("members", "show", "yes")},
 }
 

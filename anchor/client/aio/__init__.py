@@ -14,7 +14,8 @@ It has the same names, arguments, errors, results and guarantees as :class:`anch
 with these differences:
 
 - Blocking methods are coroutines. Callbacks (``on_lost``, ``on_quiet``) are ordinary functions.
-- A watch, or ``items``, starts when it is awaited, entered with ``async with`` or first iterated.
+- A watch, ``items``, ``log`` or ``diff`` starts when it is awaited, entered with ``async with`` or
+  first iterated.
 - Locks, campaigns and watches work in ``async with``, with or without ``await``. Awaiting a lock
   acquires it.
 - Any call can be canceled, for example by ``asyncio.timeout``. A canceled write may have been
@@ -33,7 +34,9 @@ from anchor.client import (
     ConfigSnapshot,
     ConfigTimeout,
     ConfigUpdate,
+    Difference,
     Entry,
+    HistoryChange,
     Key,
     KeyPage,
     Leader,
@@ -50,6 +53,7 @@ from anchor.client import (
     compat,
 )
 from anchor.client.aio.client import Client
+from anchor.client.aio.history import History
 from anchor.client.aio.items import Items
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.ticks import Ticks
@@ -67,8 +71,11 @@ __all__ = [
     "ConfigSnapshot",
     "ConfigTimeout",
     "ConfigUpdate",
+    "Difference",
     "Election",
     "Entry",
+    "History",
+    "HistoryChange",
     "Items",
     "Key",
     "KeyPage",

@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from anchor.client.aio.connection import connect
+from anchor.client.aio.history import History
 from anchor.client.aio.items import Items
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.ticks import Ticks
@@ -19,6 +20,7 @@ from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
 from anchor.client.core.operations import TIMEOUT_SECONDS, Operations
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.errors import Unreachable
+from anchor.client.history.queries import diff_reader, log_reader, selection
 from anchor.client.ticks.protocol import GRACE_SECONDS, TickProtocol
 from anchor.client.ticks.schedule import make_schedule
 
@@ -32,6 +34,8 @@ if TYPE_CHECKING:
     from anchor.client.core.operations import Send
     from anchor.client.core.retry import TimeBudget
     from anchor.client.errors import ClientError
+    from anchor.client.history.changes import Difference, HistoryChange
+    from anchor.client.history.points import PointLike
 
 MAX_CONCURRENT_CALLS = 100
 """More calls would not finish sooner: each needs a connection, and each write a session."""
@@ -82,10 +86,49 @@ class Client(Operations[Watch]):
         *,
         consistency: str | None = None,
         revision: int | None = None,
+        at: PointLike | None = None,
         timeout: float | None = None,
     ) -> Items:
         """Return an iterator for ``async for``; see ``anchor.client.Client.items``."""
-        return Items(self.item_reader(prefix, revision, consistency, timeout))
+        return Items(self.item_reader(prefix, revision, consistency, timeout, at))
+
+    def log(  # noqa: PLR0913 - the query's options
+        self,
+        prefix: str | bytes = b"",
+        *,
+        key: str | bytes | None = None,
+        since: PointLike | None = None,
+        until: PointLike | None = None,
+        limit: int | None = None,
+        values: bool = False,
+        readable: bool = False,
+        consistency: str | None = None,
+        timeout: float | None = None,
+    ) -> History[HistoryChange]:
+        """Return an iterator for ``async for``; see ``anchor.client.Client.log``."""
+        call, keys = (
+            self.page_reads(consistency, timeout),
+            selection(prefix, key, readable=readable),
+        )
+        return History(log_reader(call, keys, since, until, limit, values=values))
+
+    def diff(  # noqa: PLR0913 - the query's options
+        self,
+        prefix: str | bytes = b"",
+        *,
+        key: str | bytes | None = None,
+        from_: PointLike,
+        to: PointLike | None = None,
+        readable: bool = False,
+        consistency: str | None = None,
+        timeout: float | None = None,
+    ) -> History[Difference]:
+        """Return an iterator for ``async for``; see ``anchor.client.Client.diff``."""
+        call, keys = (
+            self.page_reads(consistency, timeout),
+            selection(prefix, key, readable=readable),
+        )
+        return History(diff_reader(call, keys, from_, to))
 
     def lock(
         self,

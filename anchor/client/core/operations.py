@@ -10,7 +10,6 @@ import json
 import os
 import random
 import socket
-from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
 
@@ -49,6 +48,9 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
+from anchor.client.history.points import to_point
+from anchor.client.history.queries import read_point
+from anchor.client.history.reader import resolve
 from anchor.client.items.reader import ItemReader
 from anchor.client.sessions import MAX_TTL_SECONDS, TTL_SECONDS, SessionPool
 from anchor.client.transactions import Outcome, checked_part, outcome_of, ttl_text
@@ -58,6 +60,8 @@ if TYPE_CHECKING:
 
     from anchor.client.connections import ConnectionPool, Response
     from anchor.client.core.credentials import Credentials
+    from anchor.client.history.points import Point, PointLike
+    from anchor.client.history.reader import Call
 
 LEADER_STATUS_SECONDS = 1.0
 TIMEOUT_SECONDS = 10.0
@@ -125,14 +129,16 @@ class Operations(Generic[W]):
         *,
         consistency: str | None = None,
         revision: int | None = None,
+        at: PointLike | None = None,
         timeout: float | None = None,
     ) -> bytes | None:
         """Return a key's value, or None if the key does not exist.
 
         ``consistency`` is "linearizable" (the default), "lease" or "stale". ``revision`` reads the
-        value at that revision, and raises Compacted if it was compacted.
+        value at that revision, and ``at`` at a revision, an age or a time. Both raise Compacted for
+        a point before the retained history.
         """
-        response = await self._read(key, consistency, revision, timeout)
+        response = await self._read(key, consistency, read_point(revision, at), timeout)
         return None if response is None else response.body
 
     async def entry(
@@ -141,10 +147,12 @@ class Operations(Generic[W]):
         *,
         consistency: str | None = None,
         revision: int | None = None,
+        at: PointLike | None = None,
         timeout: float | None = None,
     ) -> Entry | None:
         """Return a key's value and metadata, or None if the key does not exist."""
-        response = await self._read(key, consistency, revision, timeout, Accept="application/json")
+        point = read_point(revision, at)
+        response = await self._read(key, consistency, point, timeout, Accept="application/json")
         return None if response is None else entry_of(response)
 
     async def keys(  # noqa: PLR0913 - listing options
@@ -156,24 +164,25 @@ class Operations(Generic[W]):
         delimiter: str | bytes = b"",
         consistency: str | None = None,
         revision: int | None = None,
+        at: PointLike | None = None,
         timeout: float | None = None,
     ) -> KeyPage:
         """List up to ``limit`` keys that start with ``prefix`` and sort after ``after``.
 
         Keys with a ``delimiter`` after the prefix are grouped into one entry. If the page's
-        ``next`` is not None, pass it as ``after`` to get the next page. ``revision`` lists the keys
-        at that revision.
+        ``next`` is not None, pass it as ``after`` to get the next page. ``revision`` or ``at``
+        lists the keys at that point; for the next page, pass this page's ``revision``.
         """
         parameters = {
             **_given(prefix=prefix, after=after),
             "limit": str(limit),
             **_given(delimiter=delimiter),
         }
-        if revision is not None:
-            parameters["revision"] = str(to_revision(revision, "revision"))
+        call = self._one_read(consistency, timeout)
+        if (point := read_point(revision, at)) is not None:
+            parameters["revision"] = str(await _revision_of(point, call))
         query = urlencode({name: value for name, value in parameters.items() if value})
-        headers = {} if consistency is None else {"X-Consistency": consistency}
-        return page_of(await self._call(Request("GET", f"/kv?{query}", None, headers), timeout))
+        return page_of(await call(Request("GET", f"/kv?{query}")))
 
     def item_reader(
         self,
@@ -181,11 +190,29 @@ class Operations(Generic[W]):
         revision: int | None = None,
         consistency: str | None = None,
         timeout: float | None = None,
+        at: PointLike | None = None,
     ) -> ItemReader:
         """Return a reader for the entries below a prefix. ``timeout`` applies to each request."""
-        at = None if revision is None else to_revision(revision, "revision")
-        call = partial(self._call, timeout=timeout)
-        return ItemReader(call, to_bytes(prefix, "prefix"), at, consistency)
+        call = self.page_reads(consistency, timeout)
+        return ItemReader(call, to_bytes(prefix, "prefix"), read_point(revision, at))
+
+    async def revision_at(
+        self, point: PointLike, *, consistency: str | None = None, timeout: float | None = None
+    ) -> int:
+        """Return the revision that was current at a point: a revision, an age or a time.
+
+        Raises Compacted for a point before the retained history.
+        """
+        return await resolve(self._one_read(consistency, timeout), to_point(point, "point"))
+
+    def page_reads(self, consistency: str | None, timeout: float | None) -> Call:
+        """Return a function that sends reads, each with its own deadline."""
+        return lambda request: self._call(_with_consistency(request, consistency), timeout)
+
+    def _one_read(self, consistency: str | None, timeout: float | None) -> Call:
+        """Return a function that sends the requests of one read, within one deadline."""
+        budget = self._budget(timeout)
+        return lambda request: self._send(_with_consistency(request, consistency), budget)
 
     async def put(
         self,
@@ -531,16 +558,14 @@ class Operations(Generic[W]):
         self,
         key: str | bytes,
         consistency: str | None,
-        revision: int | None,
+        point: int | Point | None,
         timeout: float | None,
         **headers: str,
     ) -> Response | None:
-        if consistency is not None:
-            headers["X_Consistency"] = consistency
-        path = _path(key)
-        if revision is not None:
-            path += f"?revision={to_revision(revision, 'revision')}"
-        response = await self._call(Request("GET", path).with_headers(**headers), timeout)
+        path, call = _path(key), self._one_read(consistency, timeout)
+        if point is not None:
+            path += f"?revision={await _revision_of(point, call)}"
+        response = await call(Request("GET", path).with_headers(**headers))
         return None if response.status == 404 else response
 
     def _budget(self, timeout: float | None) -> TimeBudget:
@@ -579,6 +604,15 @@ class Operations(Generic[W]):
 def _path(key: str | bytes, ttl_seconds: float | None = None) -> str:
     path = path_of(key)
     return path if ttl_seconds is None else f"{path}?ttl={ttl_text(ttl_seconds)}"
+
+
+def _with_consistency(request: Request, consistency: str | None) -> Request:
+    return request if consistency is None else request.with_headers(X_Consistency=consistency)
+
+
+async def _revision_of(point: int | Point, call: Call) -> int:
+    """Resolve a point in a request of its own, because old nodes could ignore ``at=``."""
+    return point if isinstance(point, int) else await resolve(call, point)
 
 
 def _given(**arguments: str | bytes | None) -> dict[str, bytes]:

@@ -38,7 +38,8 @@ A deduplicated write retries on it, because the client has already seen the clus
 """
 
 _UNSUPPORTED_BY_OLD_NODE = frozenset(
-    {("/watch", "not_found"), ("/txn", "not_found"), ("/kv", "method_not_allowed")}
+    {(path, "not_found") for path in ("/watch", "/txn", "/history", "/diff", "/revision")}
+    | {("/kv", "method_not_allowed")}
 )
 """The paths and error codes with which an older node responds to an unsupported feature."""
 
@@ -156,7 +157,8 @@ def _normalize_old_problem(request: Request, problem: dict[str, Any]) -> dict[st
     """Translate an older node's response to an unsupported feature into the current error."""
     if (request.path.partition("?")[0], str(problem.get("code"))) not in _UNSUPPORTED_BY_OLD_NODE:
         return problem
-    reason = "a node runs an older version without this feature; nothing was changed"
+    outcome = "upgrade the nodes" if request.method == "GET" else "nothing was changed"
+    reason = f"a node runs an older version without this feature; {outcome}"
     return {"code": UPGRADING, "detail": reason}
 
 

@@ -1,14 +1,12 @@
-"""The results of ``log`` and ``diff``."""
+"""The results of ``log`` and ``diff``, and their JSON parsers."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal
+from datetime import datetime
+from typing import Any, Literal
 
-if TYPE_CHECKING:
-    from datetime import datetime
-
-    from anchor.client.entries import Entry
+from anchor.client.entries import Entry, bytes_of, entry_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +42,39 @@ class Difference:
     after: Entry | None
 
     @property
-    def type(self) -> Literal["added", "deleted", "modified"]:
+    def type(self) -> Literal["added", "removed", "changed"]:
         """What happened to the key between the two points."""
         if self.before is None:
             return "added"
-        return "deleted" if self.after is None else "modified"
+        return "removed" if self.after is None else "changed"
+
+
+def logged_change_in(fields: dict[str, Any]) -> HistoryChange:
+    """Parse a change of ``GET /history``. Raises KeyError, TypeError or ValueError."""
+    key, time, author = _key_in(fields), fields["time"], fields["author"]
+    if fields["type"] not in {"put", "delete", "expire"}:
+        raise ValueError(fields["type"])
+    return HistoryChange(
+        int(fields["revision"]),
+        fields["type"],
+        key,
+        None if time is None else datetime.fromisoformat(time),
+        None if author is None else str(author),
+        str(fields.get("message") or ""),
+        entry_in(fields, key) if "value" in fields else None,
+        _state_in(fields.get("previous"), key),
+    )
+
+
+def difference_in(fields: dict[str, Any]) -> Difference:
+    """Parse a difference of ``GET /diff``. Raises KeyError, TypeError or ValueError."""
+    key = _key_in(fields)
+    return Difference(key, _state_in(fields["old"], key), _state_in(fields["new"], key))
+
+
+def _key_in(fields: dict[str, Any]) -> bytes:
+    return bytes_of(fields["key"], fields.get("key_encoding", "utf-8"))
+
+
+def _state_in(fields: dict[str, Any] | None, key: bytes) -> Entry | None:
+    return None if fields is None else entry_in(fields, key)

@@ -14,10 +14,13 @@ from decimal import Decimal
 from typing import TypeAlias
 
 from anchor.client.core.arguments import to_revision, wrong_type
-from anchor.client.ticks.zones import MILLISECOND, to_datetime, to_ms
+from anchor.client.ticks.zones import MILLISECOND, to_datetime
 
 CLOCK_SKEW_MS = 60_000
 """A time may be this far ahead, because it may have been read from another host's clock."""
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MICROSECOND = timedelta(microseconds=1)
 
 _EXAMPLE = "2026-03-01 09:30"
 _FORMS = f"use a revision such as 4711, an age such as 10m, or a time such as '{_EXAMPLE}'"
@@ -52,26 +55,31 @@ _OFFSET = r"([+-])([01][0-9]|2[0-3])(?::?([0-5][0-9]))?"
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """A point in history. Exactly one of ``revision``, ``age_ms`` and ``time_ms`` is set.
+    """A point in history. Exactly one of ``revision``, ``age_ms`` and ``time_us`` is set.
 
-    ``time_ms`` counts from the Unix epoch. ``note`` says how a time without a zone was read, and is
+    ``time_us`` counts from the Unix epoch. ``note`` says how a time without a zone was read, and is
     otherwise empty. ``str()`` gives a text that means the same point in every time zone.
     """
 
     revision: int | None = None
     age_ms: int | None = None
-    time_ms: int | None = None
+    time_us: int | None = None
     note: str = field(default="", compare=False)
 
     def __str__(self) -> str:
-        if self.time_ms is not None:
-            return format_time(to_datetime(self.time_ms))
+        if self.time_us is not None:
+            return format_time(_EPOCH + self.time_us * _MICROSECOND)
         if self.age_ms is None:
             return str(self.revision)
         unit_ms = max(each for each in _UNITS if self.age_ms % each == 0) if self.age_ms else 1000
         return f"{self.age_ms // unit_ms}{_UNITS[unit_ms].split()[0]}"
 
-    def time_at(self, now_ms: int) -> int | None:
+    @property
+    def time_ms(self) -> float | None:
+        """The time in milliseconds, with a fraction."""
+        return None if self.time_us is None else self.time_us / 1000
+
+    def time_at(self, now_ms: float) -> float | None:
         """Return the time in ms, with an age counted back from ``now_ms``; None for a revision."""
         return self.time_ms if self.age_ms is None else now_ms - self.age_ms
 
@@ -79,7 +87,7 @@ class Point:
 PointLike: TypeAlias = int | str | datetime | timedelta | Point
 
 
-def parse_point(text: str, now_ms: int | None = None) -> Point:
+def parse_point(text: str, now_ms: float | None = None) -> Point:
     """Parse a point. A time without a zone is local time. Raises ValueError.
 
     ``now_ms`` replaces the clock in the check that a time is not in the future.
@@ -114,15 +122,20 @@ def to_point(value: object, name: str) -> Point:
             return _age(value // MILLISECOND)
         if isinstance(value, datetime):  # if it is naive, it is local time, as always in Python
             _check_year(value.year)
-            return _not_in_the_future(Point(time_ms=to_ms(value.astimezone(UTC))), None)
+            return _not_in_the_future(Point(time_us=_to_us(value.astimezone(UTC))), None)
         return _revision(value)
     except ValueError as error:
         raise ValueError(f"{name}={str(value)[:_MAX_LENGTH]!r}: {error}") from None
 
 
 def format_time(moment: datetime) -> str:
-    """Format an aware datetime in UTC with milliseconds (RFC 3339), as the HTTP API does."""
-    return moment.astimezone(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    """Format an aware datetime in UTC (RFC 3339), with milliseconds unless it needs more digits."""
+    digits = "microseconds" if moment.microsecond % 1000 else "milliseconds"
+    return moment.astimezone(UTC).isoformat(timespec=digits).replace("+00:00", "Z")
+
+
+def _to_us(moment: datetime) -> int:
+    return (moment - _EPOCH) // _MICROSECOND
 
 
 def _revision(revision: int) -> Point:
@@ -149,17 +162,17 @@ def _parse_age(text: str) -> Point:
 
 def _parse_time(match: re.Match[str], zone: str) -> Point:
     year, month, day, hour, minute, second = (int(each or 0) for each in match.groups()[:6])
-    millisecond = int((match[7] or "").ljust(3, "0")[:3])
+    microsecond = int((match[7] or "").ljust(6, "0")[:6])
     _check_year(year)
     try:
-        naive = datetime(year, month, day, hour, minute, second, millisecond * 1000)  # noqa: DTZ001 - the zone follows
+        naive = datetime(year, month, day, hour, minute, second, microsecond)  # noqa: DTZ001 - the zone follows
     except ValueError as error:
         order = f"write year-month-day and a 24-hour time, as in '{_EXAMPLE}'"
         raise ValueError(f"no such date or time ({error}); {order}") from None
     if not zone:
         return _local_time(naive)
     if zone.strip().upper() in {"Z", "UTC", "GMT"}:
-        return Point(time_ms=to_ms(naive.replace(tzinfo=UTC)))
+        return Point(time_us=_to_us(naive.replace(tzinfo=UTC)))
     offset = re.fullmatch(_OFFSET, zone.strip())
     if offset is None or match[4] is None:  # in 2026-03-01-09:30, the end is hardly an offset
         advice = f"write '{_EXAMPLE}' for local time, '{_EXAMPLE}Z' for UTC or '{_EXAMPLE}+01:00'"
@@ -167,7 +180,7 @@ def _parse_time(match: re.Match[str], zone: str) -> Point:
             advice += "; in a URL, a + is written %2B"
         raise ValueError(f"cannot read {zone.strip()!r} after {match[0]}; {advice}")
     shift = int(offset[1] + "1") * timedelta(hours=int(offset[2]), minutes=int(offset[3] or 0))
-    return Point(time_ms=to_ms(naive.replace(tzinfo=timezone(shift))))
+    return Point(time_us=_to_us(naive.replace(tzinfo=timezone(shift))))
 
 
 def _check_year(year: int) -> None:
@@ -181,8 +194,8 @@ def _local_time(naive: datetime) -> Point:
     exact = [each for each in readings if each.replace(tzinfo=None) == naive]
     if len(exact) == 1:
         local = exact[0]
-        note = f"local time, {_readable(local)} ({format_time(local).replace('.000', '')})"
-        return Point(time_ms=to_ms(local), note=note)
+        note = f"local time, {_readable(local)} ({format_time(local).replace('.000Z', 'Z')})"
+        return Point(time_us=_to_us(local), note=note)
     if exact:
         first, second = map(_readable, exact)
         raise ValueError(
@@ -197,14 +210,15 @@ def _local_time(naive: datetime) -> Point:
 
 
 def _readable(moment: datetime) -> str:
-    return moment.isoformat(" ", "milliseconds" if moment.microsecond else "seconds")
+    is_whole_ms = moment.microsecond and not moment.microsecond % 1000
+    return moment.isoformat(" ", "milliseconds" if is_whole_ms else "auto")
 
 
-def _not_in_the_future(point: Point, now_ms: int | None) -> Point:
+def _not_in_the_future(point: Point, now_ms: float | None) -> Point:
     now_ms = time.time_ns() // 1_000_000 if now_ms is None else now_ms
     if (point.time_ms or 0) <= now_ms + CLOCK_SKEW_MS:
         return point
-    now = _readable(to_datetime(now_ms).astimezone().replace(microsecond=0))
+    now = _readable(to_datetime(int(now_ms)).astimezone().replace(microsecond=0))
     reading = f"read as {point.note}, " if point.note else ""
     raise ValueError(
         f"{reading}this is in the future; it is now {now}; "

@@ -24,6 +24,8 @@ from anchor.client.core.responses import (
 )
 from anchor.client.entries import Entry, bytes_of, entry_in, entry_of, next_key_in, path_of
 from anchor.client.errors import Compacted, Refused
+from anchor.client.history.points import Point
+from anchor.client.history.reader import resolve
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -44,13 +46,11 @@ class ItemReader:
         self,
         call: Callable[[Request], Awaitable[Response]],
         prefix: bytes,
-        revision: int | None,
-        consistency: str | None,
+        revision: int | Point | None,
     ) -> None:
         self._call = call
         self._prefix = prefix
         self._revision = revision
-        self._headers = {} if consistency is None else {"X-Consistency": consistency}
         self._has_started = False
         self._lists_values = True
         self._after: bytes | None = b""  # None after the last page
@@ -59,7 +59,7 @@ class ItemReader:
     @property
     def revision(self) -> int:
         """The revision of the snapshot. Raises RuntimeError if it is not known yet."""
-        if self._revision is None:
+        if self._revision is None or isinstance(self._revision, Point):
             raise RuntimeError("the revision is not known yet; use `await client.items(...)`")
         return self._revision
 
@@ -82,6 +82,8 @@ class ItemReader:
         return entry
 
     async def _read_page(self, after: bytes) -> None:
+        if isinstance(self._revision, Point):
+            self._revision = await resolve(self._call, self._revision)
         response = await self._list(after)
         fields = json_object(response)
         page: deque[Entry | bytes] = deque()
@@ -114,7 +116,7 @@ class ItemReader:
         return await self._get(path)
 
     async def _get(self, path: str) -> Response:
-        headers = {"Accept": "application/json", **self._headers}
+        headers = {"Accept": "application/json"}
         try:
             return await self._call(Request("GET", path, None, headers))
         except Compacted as error:

@@ -1,0 +1,1 @@
+"""What the subcommands that show history share: their data source and their output formats."""

@@ -1,0 +1,149 @@
+"""Reads ``/history`` and ``/diff`` a page at a time, and resolves points with ``/revision``.
+
+The cursor of a page holds the resolved revisions and works on any node, so each page can fail over,
+and a reader that is abandoned needs no cleanup.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
+from urllib.parse import urlencode
+
+from anchor.client.connections import Request
+from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
+from anchor.client.history.changes import Difference, HistoryChange, difference_in, logged_change_in
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping
+
+    from anchor.client.connections import Response
+    from anchor.client.history.points import Point
+
+T = TypeVar("T")
+Call: TypeAlias = "Callable[[Request], Awaitable[Response]]"
+
+_MAX_PAGE_ITEMS = 1000
+
+
+class Extent(NamedTuple):
+    """The revisions that a query covers, and whether permissions may hide some of its keys."""
+
+    from_revision: int
+    to_revision: int
+    restricted: bool
+
+
+async def resolve(call: Call, point: Point) -> int:
+    """Return the revision that was current at a point. Raises ClientError."""
+    response = await call(Request("GET", f"/revision?{urlencode({'at': point})}"))
+    revision = json_object(response).get("revision")
+    if not isinstance(revision, int):
+        raise not_anchor(response)
+    return revision
+
+
+class PageReader(Generic[T]):
+    """Yields the items of a query in order. The caller must serialize calls.
+
+    A call that fails or is canceled loses nothing, and can be repeated.
+    """
+
+    _PATH: ClassVar[str]
+    _FIELDS: ClassVar[tuple[str, str, str]]  # those of the two revisions, and of the items
+
+    def __init__(
+        self, call: Call, query: Mapping[str, object], parse: Callable[[dict[str, Any]], T]
+    ) -> None:
+        self._call = call
+        self._query = {name: value for name, value in query.items() if value is not None}
+        self._parse = parse
+        self._extent: Extent | None = None
+        self._cursor: str | None = ""  # None after the last page
+        self._page: deque[T] = deque()
+
+    @property
+    def extent(self) -> Extent:
+        """What the first page reported. Raises RuntimeError before the start."""
+        if self._extent is None:
+            raise RuntimeError("the revisions are not known yet; await the iterator first")
+        return self._extent
+
+    async def start(self) -> None:
+        """Read the first page, unless that was done. Raises ClientError."""
+        if self._extent is None:
+            await self._read_page()
+
+    async def next(self) -> T | None:
+        """Return the next item, or None after the last. Raises ClientError."""
+        await self.start()
+        while not self._page:
+            if self._cursor is None:
+                return None
+            await self._read_page()
+        return self._page.popleft()
+
+    async def _read_page(self) -> None:
+        query = {**self._query, "after": self._cursor} if self._cursor else self._query
+        response = await self._call(Request("GET", f"{self._PATH}?{urlencode(query)}"))
+        fields = json_object(response)
+        first, last, items = self._FIELDS
+        try:
+            extent = Extent(int(fields[first]), int(fields[last]), bool(fields["restricted"]))
+            page, cursor = deque(map(self._parse, fields[items])), fields["next"]
+        except PARSE_ERRORS:
+            raise not_anchor(response) from None
+        if not isinstance(cursor, str | None) or cursor in {"", self._cursor}:
+            raise not_anchor(response)
+        self._extent, self._page, self._cursor = self._extent or extent, page, cursor
+
+
+class DiffReader(PageReader[Difference]):
+    """Reads ``/diff``."""
+
+    _PATH, _FIELDS = "/diff", ("from", "to", "differences")
+
+    def __init__(self, call: Call, query: Mapping[str, object]) -> None:
+        super().__init__(call, query, difference_in)
+
+
+class LogReader(PageReader[HistoryChange]):
+    """Reads ``/history``: all changes, or the newest ``limit``.
+
+    To yield the newest changes oldest first without holding them all, it first counts backward to
+    find the oldest of them.
+    """
+
+    _PATH, _FIELDS = "/history", ("since", "until", "changes")
+
+    def __init__(self, call: Call, query: Mapping[str, object], limit: int | None = None) -> None:
+        super().__init__(call, query, logged_change_in)
+        self._limit = limit
+        self._first = (0, b"")  # the revision and key of the first change to yield
+
+    async def start(self) -> None:
+        """Read the first page, unless that was done. Raises ClientError."""
+        if self._limit is not None:
+            await self._narrow(self._limit)
+            self._limit = None
+        await super().start()
+
+    async def next(self) -> HistoryChange | None:
+        """Return the next change, or None after the last. Raises ClientError."""
+        while (change := await super().next()) and (change.revision, change.key) < self._first:
+            pass
+        return change
+
+    async def _narrow(self, limit: int) -> None:
+        overrides = {"order": "desc", "limit": min(limit, _MAX_PAGE_ITEMS), "values": None}
+        backward = LogReader(self._call, self._query | overrides)
+        oldest = None
+        for _ in range(limit):
+            if (oldest := await backward.next()) is None:
+                break
+        self._query["until"] = backward.extent.to_revision
+        if oldest is not None:
+            self._first = oldest.revision, oldest.key
+            self._query["since"] = oldest.revision - 1
+        elif "since" in self._query:
+            self._query["since"] = backward.extent.from_revision
