@@ -33,6 +33,7 @@ from anchor.api.admin.users import TokenResource, UserResource, UsersResource, U
 from anchor.api.auth.audit import AuditLog
 from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
+from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource
 from anchor.api.http.fast_parser import GATEWAY_ROUTE
 from anchor.api.http.key_path import HOST, KEY_PREFIX, KEY_ROUTE, origin_form
 from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
@@ -121,6 +122,9 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/kv", KeysResource(store, limits))
     app.add_route("/locks", LocksResource(store, limits))
     app.add_route("/watch", WatchResource(store, limits, watch_limit))
+    app.add_route("/history", HistoryResource(store, limits))
+    app.add_route("/diff", DiffResource(store, limits))
+    app.add_route("/revision", RevisionResource(store, limits))
     app.add_route("/txn", TransactionResource(store, limits))
     app.add_route("/compact", CompactResource(store, limits))
     app.add_route("/status", StatusResource(store))

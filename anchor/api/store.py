@@ -10,11 +10,14 @@ from anchor.etcd.store import Store as EtcdStore
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
+    from anchor.client.history.points import Point
     from anchor.fsm import KeyValue, ListQuery
+    from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.consistency import Consistency
     from anchor.node.events import Events
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
+    from anchor.node.reads.history import HistoryPage, HistoryRequest, ResolvedPoint
     from anchor.node.reads.listing import KeyPage, LockPage, ReadPosition
     from anchor.security.access_policy import AccessRecords
     from anchor.storage.backup.file_format import BackupHeader
@@ -123,6 +126,21 @@ class Store(EtcdStore, Protocol):
         revision: int = 0,
     ) -> KeyPage:
         """List keys from one snapshot, or at a revision. The page may be shorter than the limit."""
+
+    def resolve_point(
+        self, point: Point | None, consistency: Consistency, timeout_seconds: float
+    ) -> ResolvedPoint:
+        """Return the revision of a point in history, or the current one."""
+
+    def history_changes(
+        self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
+    ) -> HistoryPage[LoggedChange]:
+        """Read a page of changes. It may be short or empty although more follow."""
+
+    def history_differences(
+        self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
+    ) -> HistoryPage[Difference]:
+        """Read a page of differences. It may be short or empty although more follow."""
 
     def locks(
         self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float

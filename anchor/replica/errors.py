@@ -127,6 +127,20 @@ class FutureRevision(NodeError):  # noqa: N818 - named after the condition
     status = 400
 
 
+class BeforeHistory(NodeError):  # noqa: N818 - named after the condition
+    """The requested point is before the oldest one that the history has."""
+
+    code = Compacted.code
+    status = Compacted.status
+
+
+class ReversedRange(NodeError):  # noqa: N818 - named after the condition
+    """A range of the history starts after its end."""
+
+    code = "bad_request"
+    status = 400
+
+
 class PartialBatchError(NodeError):
     """The command at ``index`` of a batch failed with code ``reason``; others were applied."""
 
@@ -177,6 +191,14 @@ class UpgradeInProgress(NodeError):  # noqa: N818 - named after the condition
 
     def __init__(self) -> None:
         super().__init__("a member runs a version without this feature; nothing was done")
+
+
+class NoTimes(NodeError):  # noqa: N818 - named after the condition
+    """A request has a time or an age, but the cluster does not record times yet."""
+
+    code = UpgradeInProgress.code
+    status = UpgradeInProgress.status
+    retryable = True
 
 
 class MembershipError(NodeError):

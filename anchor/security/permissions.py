@@ -52,6 +52,15 @@ def merge_ranges(key_ranges: Iterable[KeyRange]) -> tuple[KeyRange, ...]:
     return tuple(merged)
 
 
+def intersect_ranges(left: Iterable[KeyRange], right: tuple[KeyRange, ...]) -> tuple[KeyRange, ...]:
+    """Return the merged ranges of the keys that are in both sets of ranges."""
+    return merge_ranges(
+        (max(start, first), last if end is None else end if last is None else min(end, last))
+        for start, end in left
+        for first, last in right
+    )
+
+
 def contains_range(key_ranges: tuple[KeyRange, ...], requested: KeyRange) -> bool:
     """Return whether one of these merged ranges contains ``requested``; False if that is empty."""
     start, end = requested

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
@@ -29,6 +30,8 @@ from anchor.node.monitoring.health import Check
 from anchor.node.monitoring.histograms import Histogram
 from anchor.node.monitoring.metrics import Family, family
 from anchor.node.reads.caches import ReadCaches
+from anchor.fsm.queries import HistorySource
+from anchor.node.reads.history import HistoryView
 from anchor.node.reads.listing import ReadPosition, page_of, page_of_locks
 from anchor.node.reads.snapshot import read_at_once
 from anchor.node.requests.request import Read, ReadGroup, Txn, Write, WriteAll
@@ -241,6 +244,19 @@ class FakeStore:
         self._enter("read", key, consistency, timeout_seconds)
         self._check(revision)
         return self.machine.get_as_of(key, revision)
+
+    def _history(self, consistency, timeout_seconds):
+        self._enter("read", b"", consistency, timeout_seconds)
+        return HistoryView(HistorySource(self.records), time.time() * 1000)
+
+    def resolve_point(self, point, *options):
+        return self._history(*options).resolve(point)
+
+    def history_changes(self, request, *options):
+        return self._history(*options).changes(request)
+
+    def history_differences(self, request, *options):
+        return self._history(*options).differences(request)
 
     def last_deletion(self, key: bytes, revision: int) -> int | None:
         return self.machine.last_deletion(key, revision)

@@ -19,6 +19,7 @@ This is anchor {version}, a key-value store. {leader}
   /kv/KEY                     GET, PUT and DELETE a key; the body is its value
   /kv?prefix=P                list the keys with prefix P
   /watch?prefix=P             stream the changes to those keys
+  /history?prefix=P           who changed them, and when
   /locks                      lock holders and waiters
   /status  /members  /events  node status, cluster members and the event log
   /readyz  /metrics           for load balancers and for Prometheus

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 from gevent import get_hub, spawn_raw
 
+from anchor.api.auth.authorized_history import read_history
 from anchor.api.auth.authorized_watches import AuthorizedWatches, delegate
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.ownership import SessionOwnership, failed_on_missing_session, uses_sessions
@@ -67,11 +68,13 @@ if TYPE_CHECKING:
         ListQuery,
         SessionInfo,
     )
+    from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.consistency import Consistency
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.caches import ReadCaches
     from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.history import HistoryPage, HistoryRequest
     from anchor.node.reads.listing import KeyPage, LockPage
     from anchor.node.reads.pinned_state import PinnedState
     from anchor.node.requests.request import OnDone, Request
@@ -344,6 +347,22 @@ class AuthorizedStore(BlockingCalls):
             lambda: self._store.keys(query, limit, consistency, timeout_seconds, revision),
         )
 
+    def history_changes(
+        self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
+    ) -> HistoryPage[LoggedChange]:
+        read = self._store.history_changes
+        return read_history(
+            self._authorizer, request, lambda each: read(each, consistency, timeout_seconds)
+        )
+
+    def history_differences(
+        self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
+    ) -> HistoryPage[Difference]:
+        read = self._store.history_differences
+        return read_history(
+            self._authorizer, request, lambda each: read(each, consistency, timeout_seconds)
+        )
+
     def locks(
         self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
@@ -508,6 +527,7 @@ class AuthorizedStore(BlockingCalls):
     supports_sessions = delegate("_store")
     supports_compaction_permission = delegate("_store")
     election_timeout_seconds = delegate("_store")
+    resolve_point = delegate("_store")
     can_read = delegate("_store")
     would_compact = delegate("_store")
     seconds_left = delegate("_store")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.api.history.points import READ_AS, Points
 from anchor.api.http.query import parse_query
 from anchor.api.http.request_headers import CONDITION_HEADER_NAMES
 from anchor.api.http.responses import Problem, bad_request, send
@@ -53,11 +54,14 @@ class KeysResource:
         self._set_raft_headers(resp)
 
     def _export(self, req: falcon.Request, resp: falcon.Response, consistency: Consistency) -> None:
-        parameters = parse_query(raw_query(req), ("prefix", "revision"))
-        revision = self._list.requested_revision(parameters)
+        parameters = parse_query(raw_query(req), ("prefix", "revision", "at"))
+        points = Points(parameters)
+        revision = points.revision(self._store, consistency, self._timeout)
         prefix = parameters.get("prefix", b"")
         entries = self._store.entries(prefix, consistency, self._timeout, revision)
         resp.content_type = NDJSON
+        if points.readings:
+            resp.set_header(READ_AS, points.readings)
         resp.set_header("X-Applied-Index", str(entries.position.applied_index))
         if entries.position.revision:
             resp.set_header("X-Revision", str(revision or entries.position.revision))

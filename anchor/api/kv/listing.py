@@ -8,8 +8,9 @@ from functools import partial
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING
 
+from anchor.api.history.points import Points
 from anchor.api.http.key_json import bytes_to_text
-from anchor.api.http.query import parse_query, parse_revision
+from anchor.api.http.query import parse_query
 from anchor.api.http.responses import Response, bad_request
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.kv.ttl import describe_current_expiry, describe_expiry
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.listing import KeyPage, LockPage
 
 MAX_PAGE_SIZE = 1000
-_PARAMETERS = ("prefix", "after", "limit", "delimiter", "revision", "values")
+_PARAMETERS = ("prefix", "after", "limit", "delimiter", "revision", "at", "values")
 _LIMIT = re.compile(rb"[1-9][0-9]{0,3}")
 
 
@@ -45,7 +46,8 @@ class Listing:
         with_values = parameters.get("values") == b"true"
         keys = ListQuery(prefix, after, parameters.get("delimiter", b""), with_values)
         limit = parse_limit(parameters)
-        revision = self.requested_revision(parameters)
+        points = Points(parameters)
+        revision = points.revision(self._store, consistency, self._timeout)
         if with_values:  # The client needs this page's revision to read the next one.
             require_revisions(self._store, self._timeout)
         page = self._store.keys(keys, limit, consistency, self._timeout, revision)
@@ -55,14 +57,8 @@ class Listing:
             else partial(describe_current_expiry, store=self._store)
         )
         entries = [_encode_entry(listed, describe_expiry_of) for listed in page.keys]
-        return page_response("entries", f"[{', '.join(entries)}]", page)
-
-    def requested_revision(self, parameters: dict[str, bytes]) -> int:
-        """Return the requested revision, or 0 if there is none; raises Problem or NodeError."""
-        if "revision" not in parameters:
-            return 0
-        require_revisions(self._store, self._timeout)
-        return parse_revision(parameters["revision"], "revision")
+        response = page_response("entries", f"[{', '.join(entries)}]", page)
+        return response._replace(headers=response.headers + points.header)
 
 
 def _encode_entry(

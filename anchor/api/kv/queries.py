@@ -1,4 +1,4 @@
-"""``GET /kv/{key}?…``: reads a key at a past ``revision``, or ``wait``s for it to change."""
+"""``GET /kv/{key}?…``: reads a key ``at`` a point or ``revision``, or ``wait``s for it to change."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from gevent.event import Event
 
+from anchor.api.history.points import Points
 from anchor.api.http.etags import parse_read_conditions
 from anchor.api.http.key_path import parse_key
 from anchor.api.http.query import parse_duration, parse_query, parse_revision
@@ -55,20 +56,22 @@ class KeyQueries:
         consistency = parse_consistency(headers.consistency)
         path, _, query = target.partition(b"?")
         key = parse_key(path, self._limits.max_key_bytes)
-        parameters = parse_query(query, ("revision", "wait", "since"))
-        if ("revision" in parameters) is ("wait" in parameters):
-            raise bad_request("give either revision or wait; a ? in a key is written %3F")
+        parameters = parse_query(query, ("revision", "at", "wait", "since"))
+        if ("revision" in parameters or "at" in parameters) is ("wait" in parameters):
+            raise bad_request("give one of revision, at and wait; a ? in a key is written %3F")
         if "since" in parameters and "wait" not in parameters:
             raise bad_request("since requires wait")
         conditions = (
             None if headers.conditions is None else parse_read_conditions(headers.conditions)
         )
         require_revisions(self._store, self._limits.request_timeout)
-        if "revision" in parameters:
-            revision = parse_revision(parameters["revision"], "revision")
+        points = Points(parameters)
+        if revision := points.revision(self._store, consistency, self._limits.request_timeout):
             entry = self._store.read_as_of(key, revision, consistency, self._limits.request_timeout)
             if entry is None:
-                raise self._not_found_at(key, revision)
+                missing = self._not_found_at(key, revision)
+                missing.headers = points.header
+                raise missing
         else:
             seconds = min(parse_duration(parameters["wait"], "wait"), MAX_WAIT_SECONDS)
             if RERUN in environ:  # The first run has waited already.
@@ -81,10 +84,11 @@ class KeyQueries:
                 entry, revision = long_poll.wait(consistency, self._limits.request_timeout, seconds)
         options = conditions, headers.as_json, consistency
         try:
-            return self._key_values.read_response(key, entry, options, revision)
+            response = self._key_values.read_response(key, entry, options, revision)
         except Problem as problem:
             problem.revision = revision
             raise
+        return response._replace(headers=response.headers + points.header)
 
     def _not_found_at(self, key: bytes, revision: int) -> Problem:
         """Return a 404 with the revision of the deletion, so that a client can look before it."""

@@ -182,15 +182,11 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[StoredC
 
     Without ``with_previous`` the replaced records, which may be megabytes, are returned empty.
     """
-    _, _, first, count = _read_header(record)
-    keys_at = _HEADER.size + 4 * _NUMBERS_PER_CHANGE * count
-    if len(record) < keys_at:
-        raise MalformedStateError(f"a record of {count} changes is truncated")
-    numbers = struct.unpack_from(f">{_NUMBERS_PER_CHANGE * count}I", record, _HEADER.size)
-    previous_at = keys_at + sum(numbers[:count])
+    first, keys_at, key_sizes, previous_sizes, revisions = decode_layout(record)
+    previous_at = keys_at + sum(key_sizes)
     changes: list[StoredChange] = []
     for key_bytes, previous_bytes, revision in zip(
-        numbers[:count], numbers[count : 2 * count], numbers[2 * count :], strict=True
+        key_sizes, previous_sizes, revisions, strict=True
     ):
         previous: bytes | None = None
         if previous_bytes:
@@ -201,8 +197,23 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[StoredC
         changes.append(StoredChange(first + revision // 2, key, revision % 2 == 1, previous))
     end = previous_at + (SESSION_ID_BYTES if record[0] in _REVOCATIONS else 0)
     if end + (trailer_bytes(record) if record[0] >= _STAMPED else 0) != len(record):
-        raise MalformedStateError(f"a record of {count} changes has {len(record)} bytes")
+        raise MalformedStateError(f"a record of {len(changes)} changes has {len(record)} bytes")
     return changes
+
+
+def decode_layout(
+    record: bytes,
+) -> tuple[int, int, Sequence[int], Sequence[int], Sequence[int]]:
+    """Return a record's first revision, the offset of its keys, and its three arrays.
+
+    ``encode_changes`` describes the arrays. Raises MalformedStateError.
+    """
+    _, _, first, count = _read_header(record)
+    keys_at = _HEADER.size + 4 * _NUMBERS_PER_CHANGE * count
+    if len(record) < keys_at:
+        raise MalformedStateError(f"a record of {count} changes is truncated")
+    numbers = struct.unpack_from(f">{_NUMBERS_PER_CHANGE * count}I", record, _HEADER.size)
+    return first, keys_at, numbers[:count], numbers[count : 2 * count], numbers[2 * count :]
 
 
 def _read_header(record: bytes) -> tuple[int, int, int, int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.fsm.queries import WindowCache
 from anchor.node.reads.creation_order import CreationOrder
 from anchor.node.reads.range_cache import RangeCache
 
@@ -22,12 +23,14 @@ class ReadCaches:
         self.with_values = RangeCache(machine, budget)
         self.keys_only = RangeCache(machine, budget)
         self.creation_order = CreationOrder(machine)
+        self.history_windows = WindowCache()
 
     def discard_unused(self) -> None:
         """Free what was not used since the last call."""
         self.with_values.discard_unused()
         self.keys_only.discard_unused()
         self.creation_order.discard_unused()
+        self.history_windows.discard_unused()
 
     def close(self) -> None:
         """Return all memory to the budget."""

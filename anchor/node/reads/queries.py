@@ -7,7 +7,7 @@ It blocks its greenlet, and raises a NodeError if it cannot complete.
 from __future__ import annotations
 
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakSet
@@ -17,10 +17,12 @@ from gevent.lock import BoundedSemaphore
 
 from anchor.fsm import KEY_PREFIX, FsmError, PurgeNeededError
 from anchor.fsm.batches import Scan
+from anchor.fsm.queries import HistorySource
 from anchor.node.consistency import Consistency
 from anchor.node.reads.caches import KEEP_SECONDS, ReadCaches
 from anchor.node.reads.context import MAX_WAIT_SECONDS, SPARE_BYTES, check_cancelled
 from anchor.node.reads.counting import RangeCounter
+from anchor.node.reads.history import PAGE_SECONDS, HistoryView
 from anchor.node.reads.listing import (
     EntryStream,
     KeyPage,
@@ -41,15 +43,19 @@ from anchor.storage.backup.writer import StateView
 from anchor.storage.state.key_scan import scan_keys
 from anchor.system import aligned_timers
 from anchor.system.request_context import current_requester
+from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from anchor.client.history.points import Point
     from anchor.fsm import Compact, KeyRange, KeyValue, ListQuery, Transaction
     from anchor.fsm.batches import Batch
+    from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.counting import Steps
+    from anchor.node.reads.history import HistoryPage, HistoryRequest, ResolvedPoint
     from anchor.node.reads.pinned_state import PinnedState
     from anchor.node.work_loop import WorkLoop
 
@@ -94,14 +100,18 @@ class Queries(BlockingCalls):
         else:
             self.read(b"", consistency, timeout_seconds)
 
+    def _catch_up(self, revision: int, consistency: Consistency, timeout_seconds: float) -> None:
+        """Wait for the consistency, and for a revision that only the leader may have so far."""
+        self.read(b"", consistency, timeout_seconds)
+        if revision > self._machine.revision and consistency is not Consistency.LINEARIZABLE:
+            self.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
+
     def _await_revision(
         self, revision: int, consistency: Consistency, timeout_seconds: float
     ) -> None:
         """Wait until a revision is applied here. Raises FutureRevision or Compacted."""
-        self.read(b"", consistency, timeout_seconds)
+        self._catch_up(revision, consistency, timeout_seconds)
         machine = self._machine
-        if revision > machine.revision and consistency is not Consistency.LINEARIZABLE:
-            self.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
         if revision > machine.revision:
             raise FutureRevision(f"the newest revision is {machine.revision}")
         if revision < machine.compacted:
@@ -133,6 +143,47 @@ class Queries(BlockingCalls):
         """Raise a NodeError if the node stops or the client of a listing has given up."""
         self.loop.check_serving()
         check_cancelled(current_requester.get(), others_wait=self._listings.locked())
+
+    def resolve_point(
+        self, point: Point | None, consistency: Consistency, timeout_seconds: float
+    ) -> ResolvedPoint:
+        """Return the revision of a point in history, or the current one."""
+        with self._history(point and point.revision, consistency, timeout_seconds) as history:
+            return history.resolve(point)
+
+    def history_changes(
+        self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
+    ) -> HistoryPage[LoggedChange]:
+        """Read a page of changes from one snapshot."""
+        with self._history(request.highest_revision, consistency, timeout_seconds) as history:
+            return history.changes(request)
+
+    def history_differences(
+        self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
+    ) -> HistoryPage[Difference]:
+        """Read a page of differences from one snapshot."""
+        with self._history(request.highest_revision, consistency, timeout_seconds) as history:
+            return history.differences(request)
+
+    @contextmanager
+    def _history(
+        self, revision: int | None, consistency: Consistency, timeout_seconds: float
+    ) -> Iterator[HistoryView]:
+        """Open a snapshot that has ``revision`` if the cluster does. It counts as a listing."""
+        self._catch_up(revision or 0, consistency, timeout_seconds)
+        with self._listings, self._reading_storage():
+            self._check_listing()
+            yielder, deadline = Yielder(is_read=True), time.monotonic() + PAGE_SECONDS
+
+            def pause(_skipped: bytes = b"") -> bool:
+                if yielder.maybe_yield():
+                    self._check_listing()
+                return time.monotonic() >= deadline
+
+            with closing(StateView(self._directory.state, pause, fill_cache=True)) as view:
+                source = HistorySource(view, pause, self._caches.history_windows)
+                leader_now_ms = self.loop.replica.wall_clock.leader_time_ms()
+                yield HistoryView(source, time.time() * 1000, leader_now_ms)
 
     def between(
         self,

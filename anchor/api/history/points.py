@@ -1,0 +1,67 @@
+"""Reads the points in history that a request names."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from anchor.api.http.query import parse_revision
+from anchor.api.http.responses import bad_request
+from anchor.api.http.revision_header import require_revisions
+from anchor.client.history.points import Point, parse_point
+from anchor.node.reads.history import time_text
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from anchor.api.store import Store
+    from anchor.node.consistency import Consistency
+
+READ_AS = "X-Read-As"
+
+_END_OF_TIME_MS = 1 << 62  # The store refuses a future time, and says which ones it has.
+
+
+class Points:
+    """The points among a request's parameters. All ages count from the same moment."""
+
+    def __init__(self, parameters: Mapping[str, bytes]) -> None:
+        self._parameters = parameters
+        self._now_ms = time.time_ns() // 1_000_000
+        self._readings: list[str] = []
+
+    @property
+    def readings(self) -> str:
+        """How the ages and times were read so far."""
+        return ", ".join(self._readings)
+
+    @property
+    def header(self) -> bytes:
+        """The header line with the readings, or b"" if there are none."""
+        return f"{READ_AS}: {self.readings}\r\n".encode() if self._readings else b""
+
+    def get(self, name: str) -> Point | None:
+        """Return the point in a parameter, or None if that is absent; raises Problem."""
+        if name not in self._parameters:
+            return None
+        text = self._parameters[name].decode(errors="replace")
+        try:
+            point = parse_point(text, _END_OF_TIME_MS)
+        except ValueError as error:
+            raise bad_request(f"{name}={text[:64]!r}: {error}") from None
+        time_ms = point.time_at(self._now_ms)
+        if time_ms is not None:
+            self._readings.append(f"{name}={time_text(time_ms)}")
+        return Point(time_ms=time_ms) if point.age_ms else point
+
+    def revision(self, store: Store, consistency: Consistency, timeout_seconds: float) -> int:
+        """Return the revision in ``revision`` or ``at``, or 0; raises Problem or NodeError."""
+        point, text = self.get("at"), self._parameters.get("revision")
+        if point is None and text is None:
+            return 0
+        if point is not None and text is not None:
+            raise bad_request("give either revision or at, not both")
+        require_revisions(store, timeout_seconds)
+        if text is not None:
+            return parse_revision(text, "revision")
+        return store.resolve_point(point, consistency, timeout_seconds).revision

@@ -1,0 +1,192 @@
+"""Resolves points in history, and reads pages of changes and differences between them.
+
+The errors are the same for every caller and name no key, so they need no authorization.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+
+from anchor.client.history.points import CLOCK_SKEW_MS, format_time
+from anchor.client.ticks.zones import to_datetime
+from anchor.fsm import Timeline
+from anchor.fsm.queries import ChangesQuery, DifferencesQuery, read_changes, read_differences
+from anchor.replica.errors import BeforeHistory, FutureRevision, NoTimes, ReversedRange
+
+if TYPE_CHECKING:
+    from anchor.client.history.points import Point
+    from anchor.fsm import KeyRange
+    from anchor.fsm.queries import Difference, HistorySource, LoggedChange, Position
+    from anchor.replica.errors import NodeError
+
+_T = TypeVar("_T")
+
+PAGE_SECONDS = 0.5
+"""After this long, a search ends its page with what it has found."""
+
+
+class Cursor(NamedTuple):
+    """The revisions of a query's first page, and the position of its next one."""
+
+    start: int
+    end: int
+    position: Position
+
+
+class HistoryRequest(NamedTuple):
+    """Asks for what happened to some keys after ``start``, up to and including ``end``.
+
+    The default points are the two ends of the history. A ``cursor`` takes the place of both.
+    ``readable_only`` narrows ``key_ranges`` to what the caller may read.
+    """
+
+    key_ranges: tuple[KeyRange, ...]
+    start: Point | None = None
+    end: Point | None = None
+    limit: int = 1000
+    cursor: Cursor | None = None
+    with_values: bool = False
+    descending: bool = False
+    readable_only: bool = False
+
+    @property
+    def highest_revision(self) -> int:
+        """The highest revision that the request names, or 0."""
+        named = [point.revision or 0 for point in (self.start, self.end) if point is not None]
+        return max(named, default=0) if self.cursor is None else self.cursor.end
+
+
+class HistoryPage(NamedTuple, Generic[_T]):
+    """A page between two revisions. It is ``restricted`` if the key ranges were narrowed."""
+
+    items: list[_T]
+    start: int
+    end: int
+    cursor: Cursor | None
+    restricted: bool = False
+
+
+class ResolvedPoint(NamedTuple):
+    """A revision, the time at which it was made, and the range of the history as JSON fields."""
+
+    revision: int
+    time_ms: int | None
+    available: dict[str, object]
+
+
+def time_text(time_ms: float | None) -> str | None:
+    """Format a Unix time for a response."""
+    return None if time_ms is None else format_time(to_datetime(int(time_ms)))
+
+
+class HistoryView:
+    """The history of a state that does not change. The methods raise NodeError."""
+
+    def __init__(
+        self, source: HistorySource, now_ms: float, leader_now_ms: float | None = None
+    ) -> None:
+        self._source = source
+        self._now_ms, self._leader_now_ms = now_ms, leader_now_ms
+
+    def resolve(self, point: Point | None) -> ResolvedPoint:
+        """Return the revision of a point, or the current one."""
+        revision = self._revision_at(point, self._source.compacted)
+        return ResolvedPoint(revision, self._source.time_of(revision), self._available())
+
+    def changes(self, request: HistoryRequest) -> HistoryPage[LoggedChange]:
+        """Return a page of changes."""
+        source, cursor = self._source, request.cursor
+        oldest = source.oldest_since
+        if cursor is None:
+            since, until = self._range(request, oldest, may_clamp=source.is_complete)
+        else:
+            since, until = cursor.start, cursor.end
+            if request.descending and request.start is None:  # all that is still retained
+                since = max(since, oldest)
+            unread = since if request.descending else max(since, cursor.position[0] - 1)
+            self._check(unread, oldest)
+            self._check(until, 0)
+        options = request.limit, request.with_values, request.descending, cursor and cursor.position
+        items, resume = read_changes(source, ChangesQuery(request.key_ranges, since, until, *options))
+        return HistoryPage(items, since, until, resume and Cursor(since, until, resume))
+
+    def differences(self, request: HistoryRequest) -> HistoryPage[Difference]:
+        """Return a page of differences."""
+        source, cursor = self._source, request.cursor
+        if cursor is None:
+            # Changes without a time may have been made before the point.
+            first = min(source.compacted + 1, source.revision)
+            has_times = first == source.compacted or source.time_of(first) is not None
+            old, new = self._range(
+                request, source.compacted, may_clamp=source.is_complete and has_times
+            )
+        else:
+            old, new = (self._check(each, source.compacted) for each in cursor[:2])
+        position = cursor and cursor.position
+        query = DifferencesQuery(request.key_ranges, old, new, request.limit, position)
+        items, resume = read_differences(source, query)
+        return HistoryPage(items, old, new, resume and Cursor(old, new, resume))
+
+    def _range(self, request: HistoryRequest, oldest: int, *, may_clamp: bool) -> tuple[int, int]:
+        """Resolve both points. With ``may_clamp``, a start before all times means ``oldest``."""
+        start = oldest
+        if request.start is not None:
+            start = self._revision_at(request.start, oldest, oldest if may_clamp else None)
+        is_ahead = request.end is not None and self._is_ahead(request.end)
+        end = self._revision_at(None if is_ahead else request.end, oldest)
+        if start > end:
+            raise ReversedRange(
+                f"the range starts at revision {start}, after its end at revision {end}; "
+                "give the earlier point first"
+            )
+        return start, end
+
+    @cached_property
+    def _timeline(self) -> Timeline:
+        return Timeline(self._source, self._now_ms, leader_now_ms=self._leader_now_ms)
+
+    def _is_ahead(self, point: Point) -> bool:
+        return point.time_ms is not None and point.time_ms > self._timeline.newest_ms + CLOCK_SKEW_MS
+
+    def _revision_at(self, point: Point | None, oldest: int, if_earlier: int | None = None) -> int:
+        if point is None or point.age_ms == 0:  # whether or not this host's clock is behind
+            return self._source.revision
+        time_ms = point.time_at(int(self._now_ms))
+        if time_ms is None:
+            return self._check(point.revision or 0, oldest)
+        if self._timeline.oldest_ms is None:
+            raise self._with_range(
+                NoTimes, "changes have times only once all members are upgraded; use a revision"
+            )
+        if self._is_ahead(point):
+            raise self._with_range(FutureRevision, f"{time_text(time_ms)} is in the future")
+        revision = self._timeline.revision_at(time_ms) or if_earlier
+        if revision is None:
+            raise self._with_range(BeforeHistory, f"{time_text(time_ms)} is too early")
+        return revision
+
+    def _check(self, revision: int, oldest: int) -> int:
+        if revision > self._source.revision:
+            raise self._with_range(FutureRevision, f"revision {revision} does not exist yet")
+        if revision < oldest:
+            raise self._with_range(BeforeHistory, f"revision {revision} is compacted")
+        return revision
+
+    def _available(self) -> dict[str, object]:
+        oldest_ms = self._timeline.oldest_ms
+        return {
+            "oldest_revision": self._source.compacted,
+            "oldest_time": time_text(oldest_ms),
+            "newest_revision": self._source.revision,
+            "newest_time": None if oldest_ms is None else time_text(self._timeline.newest_ms),
+        }
+
+    def _with_range(self, kind: type[NodeError], problem: str) -> NodeError:
+        available = self._available()
+        text = "{}; the history has the revisions from {oldest_revision} to {newest_revision}"
+        if available["oldest_time"]:
+            text += " and the times from {oldest_time} to {newest_time}"
+        error = kind(text.format(problem, **available))
+        error.details = available
+        return error

@@ -1,0 +1,187 @@
+"""Queries of random histories agree with the changes that a watch saw as they were made."""
+
+import random
+from itertools import pairwise
+
+import pytest
+
+from anchor.fsm import (
+    CloseSession,
+    Compact,
+    DeleteRange,
+    HistoryReader,
+    Lifetime,
+    LiveKeys,
+    OpenSession,
+    Put,
+    RevokedChanges,
+    Transaction,
+    Write,
+    decode_value,
+    has_expired,
+    load_revocations,
+    no_history_suffix,
+    session_id,
+)
+from anchor.fsm.queries import (
+    ChangesQuery,
+    DifferencesQuery,
+    HistorySource,
+    read_changes,
+    read_differences,
+    record,
+    source,
+    window,
+)
+from anchor.security.permissions import contains_key, prefix_range, single_key_range
+from tests.fsm.purging import purging_all_sessions
+from tests.fsm.queries.histories import ALL, History, read_all
+from tests.scale import scaled
+
+KEYS = [b"a", b"a\0", b"a/1", b"a/10", b"a/2", b"a\xff", b"a\xff\xff", b"b", b"b/1", b"k", b"\xff"]
+
+
+def random_command(rng, revision):
+    key, number = rng.choice(KEYS), rng.randint(1, 2)
+    value = rng.choice((b"", b"1", b"ka/1"))
+    lifetime = rng.choice((None, None, Lifetime(1000), Lifetime(session=session_id(number))))
+    puts = tuple(Put(each, value, lifetime) for each in rng.sample(KEYS, 5))
+    commands = {
+        OpenSession(rng.choice((1000, 9000)), 1 + rng.getrandbits(60), 10, number): 4,
+        Transaction(success=puts): 4,
+        Write(key, value, lifetime=lifetime): 8,
+        Write(key, None): 2,
+        CloseSession(number): 1,
+        Transaction(success=(DeleteRange(key, b"b/2"),)): 1,
+        Compact(max(0, revision - rng.randint(0, 40))): 0.3,
+    }
+    return rng.choices(list(commands), list(commands.values()))[0]
+
+
+def random_ranges(rng):
+    key = rng.choice(KEYS)
+    bounds = sorted(rng.sample([*KEYS, b"a/", b"a/1\0\0", b"c"], 4))
+    several = tuple(pairwise(bounds))[::2]
+    all_singly = tuple(single_key_range(each) for each in KEYS if each != b"a")
+    return rng.choice(
+        (ALL, (), (single_key_range(key),), (prefix_range(key),), several, all_singly)
+    )
+
+
+def entry_of(stored):
+    """Decode a record, without what changes when its key expires or its TTL is requeued."""
+    if stored is None:
+        return None
+    entry = decode_value(stored)
+    return entry._replace(expiry=entry.expiry and (entry.expiry.ttl_ms, entry.expiry.session))
+
+
+class Model:
+    """Every change with its stamp, read when it is the newest."""
+
+    def __init__(self):
+        self.changes, self._revision = [], 1
+
+    def observe(self, history):
+        machine = history.machine
+        reader = HistoryReader(LiveKeys(history.store, load_revocations(history.store)))
+        for _, group in machine.changes_after(self._revision, lambda _: True):
+            changes = group
+            if isinstance(group, RevokedChanges):
+                changes = [(group.revision, key, None, group.previous(key)) for key in group.keys(b"k", b"")]
+            for revision, key, after, before in changes:
+                kind = "put" if after else "expire" if has_expired(before) else "delete"
+                stamp = reader.entry_after(revision - 1).stamp_of(revision)
+                self.changes.append((revision, key[1:], kind, stamp, entry_of(after), entry_of(before)))
+        self._revision = machine.revision
+
+    def forget(self, history):
+        """Take the current state as that of an entry whose changes were not recorded."""
+        revision = self._revision = history.machine.revision
+        records = zip(KEYS, history.machine.get_records(KEYS), strict=True)
+        self.changes = [(revision, key, "", None, entry_of(each), None) for key, each in records]
+
+    def log(self, query):
+        found = [
+            each if query.with_values else (*each[:4], None, None)
+            for each in self.changes
+            if query.since < each[0] <= query.until and contains_key(query.key_ranges, each[1])
+        ]
+        return sorted(found, key=lambda each: each[:2], reverse=query.descending)
+
+    def diff(self, query):
+        old, new = (
+            {each[1]: each[4] for each in self.changes if each[0] <= revision}
+            for revision in (query.old, query.new)
+        )
+        sides = [(key, old.get(key), new.get(key)) for key in sorted(KEYS)]
+        return [
+            (key, before, after)
+            for key, before, after in sides
+            if contains_key(query.key_ranges, key)
+            and (before and (before.value, before.expiry)) != (after and (after.value, after.expiry))
+        ]
+
+
+def check_queries(rng, history, model):
+    store = history.view()
+    oldest, newest = HistorySource(store).oldest_since, history.machine.revision
+    assert oldest in {history.machine.compacted, history.machine.compacted - 1}
+
+    def pause():
+        return rng.random() < 0.05
+
+    since, until = sorted(rng.choice((oldest, newest, rng.randint(oldest, newest))) for _ in "ab")
+    options = rng.choice((1, 3, 1000)), rng.random() < 0.7, rng.random() < 0.5
+    query = ChangesQuery(random_ranges(rng), since, until, *options)
+    found = read_all(read_changes, store, query, pause)
+    assert [(*each[:4], *map(entry_of, each[4:])) for each in found] == model.log(query), query
+    old, new = (max(each, history.machine.compacted) for each in (since, until))
+    query = DifferencesQuery(query.key_ranges, old, new, query.limit)
+    found = read_all(read_differences, store, query, pause)
+    assert [(each.key, *map(entry_of, each[1:])) for each in found] == model.diff(query), query
+
+
+def run_one(position):
+    def race(_source, *searches):
+        try:
+            while True:
+                next(searches[position])
+        except StopIteration as stop:
+            return stop.value
+
+    return race
+
+
+@pytest.mark.parametrize("search", ["scan", "chains", "both"])
+@pytest.mark.parametrize("seed", range(scaled(6)))
+def test_queries_agree_with_the_model(seed, search, monkeypatch):
+    rng = random.Random(seed)
+    if search != "both":
+        monkeypatch.setattr(HistorySource, "race", run_one(search == "chains"))
+    monkeypatch.setattr(source, "TURN_COST", rng.choice((1, 30)))
+    monkeypatch.setattr(source, "MAX_CACHED_RECORDS", 2)
+    monkeypatch.setattr(record, "STEP_CHANGES", 3)
+    monkeypatch.setattr(window, "WINDOW_BYTES", rng.choice((500, 5000)))
+    monkeypatch.setattr(window, "PAGE_BYTES", rng.choice((200, 1 << 20)))
+    history, model = History(), Model()
+    history.has_times = False
+    history.apply(Compact())
+    for step in range(70):
+        history.has_times = step > 10
+        history.clock_ms += rng.choice((0, 0, 700))
+        commands = [random_command(rng, history.machine.revision) for _ in range(rng.randint(1, 4))]
+        authors = [rng.choice(("ann", "bob")) for _ in commands]
+        with purging_all_sessions() if seed % 2 else pytest.MonkeyPatch.context():
+            before = history.machine.revision
+            if step == 60 and seed % 3 == 0:  # The disk is full.
+                if history.apply(Write(b"a", b"full"), suffix=no_history_suffix()) > before:
+                    model.forget(history)
+            else:
+                history.apply(*commands, authors=authors)
+                model.observe(history)
+            if rng.random() < 0.3:
+                history.machine.purge()
+                history.machine.flush()
+        if step % 2:
+            check_queries(rng, history, model)
