@@ -25,12 +25,12 @@ from anchor.fsm import (
     list_locks,
     revisions_suffix,
 )
+from anchor.fsm.queries import HistorySource
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
 from anchor.node.monitoring.histograms import Histogram
 from anchor.node.monitoring.metrics import Family, family
 from anchor.node.reads.caches import ReadCaches
-from anchor.fsm.queries import HistorySource
 from anchor.node.reads.history import HistoryView
 from anchor.node.reads.listing import ReadPosition, page_of, page_of_locks
 from anchor.node.reads.snapshot import read_at_once

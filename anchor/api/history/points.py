@@ -9,7 +9,6 @@ from anchor.api.http.query import parse_revision
 from anchor.api.http.responses import bad_request
 from anchor.api.http.revision_header import require_revisions
 from anchor.client.history.points import Point, parse_point
-from anchor.node.reads.history import time_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -27,7 +26,7 @@ class Points:
 
     def __init__(self, parameters: Mapping[str, bytes]) -> None:
         self._parameters = parameters
-        self._now_ms = time.time_ns() // 1_000_000
+        self._now_us = time.time_ns() // 1000
         self._readings: list[str] = []
 
     @property
@@ -49,10 +48,13 @@ class Points:
             point = parse_point(text, _END_OF_TIME_MS)
         except ValueError as error:
             raise bad_request(f"{name}={text[:64]!r}: {error}") from None
-        time_ms = point.time_at(self._now_ms)
-        if time_ms is not None:
-            self._readings.append(f"{name}={time_text(time_ms)}")
-        return Point(time_ms=time_ms) if point.age_ms else point
+        if point.revision is not None:
+            return point
+        absolute = (
+            point if point.age_ms is None else Point(time_us=self._now_us - 1000 * point.age_ms)
+        )
+        self._readings.append(f"{name}={absolute}")
+        return absolute if point.age_ms else point  # "now" holds even if this clock is behind
 
     def revision(self, store: Store, consistency: Consistency, timeout_seconds: float) -> int:
         """Return the revision in ``revision`` or ``at``, or 0; raises Problem or NodeError."""

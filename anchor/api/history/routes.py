@@ -101,7 +101,12 @@ class HistoryResource(_Query):
         )
         page = self._store.history_changes(request, consistency, self._timeout)
         cursor = page.cursor and encode_cursor(kind, page.cursor)
-        head = {"since": page.start, "until": page.end, "restricted": page.restricted, "next": cursor}
+        head = {
+            "since": page.start,
+            "until": page.end,
+            "restricted": page.restricted,
+            "next": cursor,
+        }
         return page.end, _encode_page(head, "changes", map(change_fields, page.items))
 
 

@@ -43,7 +43,9 @@ class ChangesQuery(NamedTuple):
         low, high = (self.since + 1, b""), (self.until + 1, b"")
         if self.position is None:
             return low, high
-        return (low, min(high, self.position)) if self.descending else (max(low, self.position), high)
+        return (
+            (low, min(high, self.position)) if self.descending else (max(low, self.position), high)
+        )
 
 
 class LoggedChange(NamedTuple):
@@ -112,7 +114,9 @@ def _find_positions(
             Window(low, high, query.limit + 1, max_bytes, descending=query.descending)
             for _ in range(2)
         )
-        window = source.race(_scan(source, selection, scanned), _follow(source, selection, followed))
+        window = source.race(
+            _scan(source, selection, scanned), _follow(source, selection, followed)
+        )
         page = window.take(low, high, query.limit)
         if len(window.positions) > query.limit + 1:
             source.windows.add(identity, window)

@@ -82,7 +82,9 @@ class HistoryRecord:
             return None
         step = index // STEP_CHANGES
         for each in range(len(starts), step + 1):
-            starts.append(starts[-1] + self._bytes_of((each - 1) * STEP_CHANGES, each * STEP_CHANGES))
+            starts.append(
+                starts[-1] + self._bytes_of((each - 1) * STEP_CHANGES, each * STEP_CHANGES)
+            )
         start = starts[step] + self._bytes_of(step * STEP_CHANGES, index)
         return self._record[start : start + size - 1]
 

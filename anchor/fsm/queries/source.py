@@ -71,7 +71,9 @@ class HistorySource:
         revocations = load_revocations(store)
         self._store = LiveKeys(store, revocations, lambda _: self.charge(RECORD_COST))
         self.unpurged_sessions = [
-            (session, each.revision) for session, each in revocations.items() if not each.is_compacted
+            (session, each.revision)
+            for session, each in revocations.items()
+            if not each.is_compacted
         ]
         applied = decode_applied(store.get(APPLIED_KEY) or b"")
         self.revision, self.compacted = applied.revision, applied.compacted

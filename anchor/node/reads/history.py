@@ -108,7 +108,9 @@ class HistoryView:
             self._check(unread, oldest)
             self._check(until, 0)
         options = request.limit, request.with_values, request.descending, cursor and cursor.position
-        items, resume = read_changes(source, ChangesQuery(request.key_ranges, since, until, *options))
+        items, resume = read_changes(
+            source, ChangesQuery(request.key_ranges, since, until, *options)
+        )
         return HistoryPage(items, since, until, resume and Cursor(since, until, resume))
 
     def differences(self, request: HistoryRequest) -> HistoryPage[Difference]:
@@ -147,12 +149,14 @@ class HistoryView:
         return Timeline(self._source, self._now_ms, leader_now_ms=self._leader_now_ms)
 
     def _is_ahead(self, point: Point) -> bool:
-        return point.time_ms is not None and point.time_ms > self._timeline.newest_ms + CLOCK_SKEW_MS
+        return (
+            point.time_ms is not None and point.time_ms > self._timeline.newest_ms + CLOCK_SKEW_MS
+        )
 
     def _revision_at(self, point: Point | None, oldest: int, if_earlier: int | None = None) -> int:
         if point is None or point.age_ms == 0:  # whether or not this host's clock is behind
             return self._source.revision
-        time_ms = point.time_at(int(self._now_ms))
+        time_ms = point.time_at(self._now_ms)
         if time_ms is None:
             return self._check(point.revision or 0, oldest)
         if self._timeline.oldest_ms is None:

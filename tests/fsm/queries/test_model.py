@@ -88,11 +88,16 @@ class Model:
         for _, group in machine.changes_after(self._revision, lambda _: True):
             changes = group
             if isinstance(group, RevokedChanges):
-                changes = [(group.revision, key, None, group.previous(key)) for key in group.keys(b"k", b"")]
+                changes = [
+                    (group.revision, key, None, group.previous(key))
+                    for key in group.keys(b"k", b"")
+                ]
             for revision, key, after, before in changes:
                 kind = "put" if after else "expire" if has_expired(before) else "delete"
                 stamp = reader.entry_after(revision - 1).stamp_of(revision)
-                self.changes.append((revision, key[1:], kind, stamp, entry_of(after), entry_of(before)))
+                self.changes.append(
+                    (revision, key[1:], kind, stamp, entry_of(after), entry_of(before))
+                )
         self._revision = machine.revision
 
     def forget(self, history):
@@ -119,7 +124,8 @@ class Model:
             (key, before, after)
             for key, before, after in sides
             if contains_key(query.key_ranges, key)
-            and (before and (before.value, before.expiry)) != (after and (after.value, after.expiry))
+            and (before and (before.value, before.expiry))
+            != (after and (after.value, after.expiry))
         ]
 
 
