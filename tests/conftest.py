@@ -25,6 +25,7 @@ pytest_plugins = [
     "tests.early_failures",
     "tests.memory_files",
     "tests.cluster.forking",
+    "tests.seaweedfs",
 ]
 
 # A busy machine must not fail a test. A failure prints the data that reproduces it.

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import seaweedfs
 from tests.benchmarks.comparison import client
 from tests.etcd import servers
 from tests.etcd.control_plane import kubeadm
@@ -21,6 +22,7 @@ from tests.golang import build_program
 from tests.packaging.image import python_slim
 from tests.packaging.test_interpreters import BUILT, find_python
 from tests.soak.heavy.client import SOURCE
+from tests.storage.locations.keys import age_program
 
 STEPS = {
     "etcd 3.5": partial(servers.program, "etcd"),
@@ -28,6 +30,8 @@ STEPS = {
     "Kubernetes": partial(kubeadm.program, "kubeadm"),
     **{f"Python {each}": partial(find_python, each) for each in BUILT},
     "Patroni": Programs,
+    "SeaweedFS": seaweedfs.program,
+    "age": age_program,
     "the base image": python_slim,
     "the load generator": client.program,
     "the heavy client": partial(build_program, SOURCE),

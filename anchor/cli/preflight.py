@@ -18,7 +18,7 @@ from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, join_address
 from anchor.system import listening
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
     from pathlib import Path
 
     from anchor.cli.parse.actions import RunCluster
@@ -167,6 +167,17 @@ def load_credentials(settings: Settings) -> Credentials | None:
         raise StartError(str(error)) from None
 
 
+def check_backup_location(settings: Settings, environ: Mapping[str, str]) -> None:
+    """Check the variables that configure S3. The storage itself may be down, and is not asked."""
+    if isinstance(settings.backup_to, str):
+        from anchor.storage.locations.s3_config import S3Config  # noqa: PLC0415 - loads RocksDB
+
+        try:
+            S3Config.from_environment(environ)
+        except ValueError as error:
+            raise StartError(f"--backup-to {settings.backup_to}: {printable(str(error))}") from None
+
+
 def check_workers(count: int | None, platform: str = sys.platform) -> None:
     """Check that the platform can pass connections between processes, if workers are requested."""
     if count and platform != "linux":
@@ -199,6 +210,7 @@ def check_cluster(plan: RunCluster) -> None:
             flag = "--port" if port == node.port else "--http-port"
             _collect_errors(errors, check_port_free, node.host, port, flag, retry_seconds)
     _collect_errors(errors, check_directory, plan.directory)
+    _collect_errors(errors, check_backup_location, plan.nodes[0], os.environ)
     size = len(plan.nodes)
     extra = [n for n in range(size + 1, 10) if (plan.directory / f"node{n}").is_dir()]
     if extra:

@@ -49,6 +49,7 @@ def run(plan: RunNode) -> int:
     manager = ServiceManager(os.environ)
     logs.configure(settings.node_id, settings.log_level, settings.log_format)
     credentials = preflight.load_credentials(settings)
+    preflight.check_backup_location(settings, os.environ)
     preflight.check_clock()
     preflight.check_workers(settings.workers)
     preflight.check_directory(settings.directory)

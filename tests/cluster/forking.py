@@ -30,7 +30,7 @@ SERVER_COUNT = 3
 
 _MODULES = ("anchor", detours.__name__, "tests.api.serving")
 _PROGRAMS = [[sys.executable, "-m", module] for module in _MODULES]
-_READ_AFTER_IMPORTS = ("ANCHOR_", "PATH", "PYTEST_", "TEST_", "XDG_")
+_READ_AFTER_IMPORTS = ("ANCHOR_", "AWS_", "PATH", "PYTEST_", "TEST_", "XDG_")
 _PR_SET_CHILD_SUBREAPER = 36
 
 _lock = threading.Lock()

@@ -51,7 +51,7 @@ class ProgressTracker:
 class BackupAssignment:
     """Tracks this node's rank among the voters that are alive."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the last two have defaults
         self,
         raft: Raft,
         transport: Transport,

@@ -130,7 +130,7 @@ def _name_with_position(task: Task, header: BackupHeader) -> str:
 
 
 def run_command(task: Task, progress: ProgressReporter) -> None:
-    """Run the command with the backup's address as its last argument. Raises TaskError or OSError."""
+    """Run the command, ending with the backup's address. Raises TaskError or OSError."""
     name = task.command[0]
     try:
         process = subprocess.Popen(  # noqa: S603 - the command that the operator configured

@@ -25,9 +25,10 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator
 
 PART_BYTES = 8 << 20  # S3 allows 10,000 parts, so an object can have 78 GiB
+SMALL_BYTES = 1 << 20
 CONNECT_SECONDS = 5.0
 IDLE_SECONDS = 30.0  # how long a request may take to get a response, or more of it
-PART_SECONDS = 120.0  # the same for a part of a multipart upload
+PART_SECONDS = 120.0  # the same for an upload of ``SMALL_BYTES`` or more
 RETRIES = 2  # for a lost connection or a busy server; longer outages are the caller's concern
 
 _NOT_IMPLEMENTED = 501
@@ -55,10 +56,11 @@ class S3Location:
             start += chunk
             if len(start) > PART_BYTES:
                 return self._create_in_parts(name, chain([bytes(start)], rest))
+        store = self._store if len(start) < SMALL_BYTES else self._connect(PART_SECONDS)
         with self._translated(name):
             if self._has_conditional_writes:
                 try:
-                    self._store.put(name, start, mode="create")
+                    store.put(name, start, mode="create")
                 except AlreadyExistsError:
                     return False
                 except BaseError as error:
@@ -69,7 +71,7 @@ class S3Location:
                     return True
             if self._exists(name):
                 return False
-            self._store.put(name, start, use_multipart=False)
+            store.put(name, start, use_multipart=False)
             return True
 
     def read(self, name: str) -> Generator[bytes]:
@@ -78,13 +80,15 @@ class S3Location:
                 yield bytes(chunk)
 
     def list(self, prefix: str = "", start_after: str = "") -> Generator[StoredObject]:
-        # obstore's prefixes are whole directories, so the listing starts at ours and stops early.
-        directory, offset = prefix.rpartition("/")[0], max(prefix, start_after)
+        # obstore's prefixes are whole directories, so the listing starts just before ours and stops
+        # early. It must not start at a directory's name, because SeaweedFS then skips all of it.
+        directory, _, rest = prefix.rpartition("/")
+        offset = start_after if start_after > prefix else prefix[:-1] if rest[:-1] else ""
         with self._translated():
             for page in self._store.list(directory or None, offset=offset or None, chunk_size=500):
                 for each in page:
                     name = each["path"]
-                    if name <= offset:  # obstore drops the slash at the end of an offset
+                    if name <= max(prefix, start_after):
                         continue
                     if not name.startswith(prefix):
                         return
@@ -141,6 +145,9 @@ class S3Location:
         }
         if config.endpoint:
             settings["endpoint"] = config.endpoint
+        if options["allow_http"] and config.credentials:
+            # No request uses TLS, so the machine need not have CA certificates.
+            options["allow_invalid_certificates"] = True
         if config.ca_bundle:
             options["root_certificate"] = config.ca_bundle
         retries: Any = {"max_retries": RETRIES, "retry_timeout": timedelta(seconds=idle_seconds)}

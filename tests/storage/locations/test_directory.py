@@ -1,0 +1,56 @@
+"""What is particular to a location in a directory."""
+
+from __future__ import annotations
+
+import errno
+import os
+
+import pytest
+
+from anchor.storage.locations import LocationError, Problem, open_location
+
+
+def failing(number):
+    def fail(*_arguments):
+        raise OSError(number, os.strerror(number))
+
+    return fail
+
+
+def test_missing_directory_is_not_created(tmp_path):
+    location = open_location(tmp_path / "mount")
+    for call in (lambda: location.create("a/b", []), lambda: list(location.list("a/"))):
+        with pytest.raises(LocationError, match=r"mount: No such file.*; create or mount it"):
+            call()
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("number", "problem"),
+    [(errno.ENOSPC, Problem.FULL), (errno.EROFS, Problem.DENIED), (errno.EIO, Problem.DOWN)],
+)
+def test_failed_sync_is_classified_and_leaves_no_file(tmp_path, monkeypatch, number, problem):
+    monkeypatch.setattr("anchor.storage.locations.directory.sync", failing(number))
+    with pytest.raises(LocationError) as caught:
+        open_location(tmp_path).create("a", [b"x"])
+    assert caught.value.problem is problem
+    assert not list(tmp_path.iterdir())
+
+
+def test_private_files_are_created_without_hard_links(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "link", failing(errno.EPERM))
+    location = open_location(tmp_path)
+    assert [location.create("a", [content]) for content in (b"1", b"2")] == [True, False]
+    assert (tmp_path / "a").read_bytes() == b"1"
+    assert (tmp_path / "a").stat().st_mode & 0o777 == 0o600
+
+
+def test_emptied_directories_and_their_abandoned_files_are_removed(tmp_path):
+    location = open_location(tmp_path)
+    for parent in ("a/old", "b/busy"):
+        location.create(f"{parent}/x", [])
+        (tmp_path / parent / ".y.1.part").touch()
+    os.utime(tmp_path / "a/old/.y.1.part", (0, 0))
+    location.delete("a/old/x", "b/busy/x")
+    assert [path.name for path in tmp_path.iterdir()] == ["b"]
+    assert not list(location.list())

@@ -1,0 +1,168 @@
+"""S3's settings, TLS and failures. Every location has explicit keys and a loopback endpoint."""
+
+from __future__ import annotations
+
+import socket
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from anchor.storage.locations import LocationError, Problem, open_location
+from anchor.storage.locations.s3_config import S3Config
+from tests.seaweedfs import READER, WRITER, use_environment
+
+
+def failure(address, operation="create"):
+    """Return the error of an operation, which must be one line without any key."""
+    operations = {
+        "create": lambda location: location.create("a", [b"x"]),
+        "read": lambda location: list(location.read("a")),
+        "list": lambda location: list(location.list()),
+        "delete": lambda location: location.delete("a"),
+    }
+    with pytest.raises(LocationError) as caught:
+        operations[operation](open_location(address))
+    assert not any(word in str(caught.value) for word in ("\n", "-key-id", "-secret"))
+    return caught.value.problem, caught.value.reason
+
+
+def use_port(monkeypatch, port):
+    use_environment(monkeypatch, {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}", **WRITER})
+
+
+@pytest.fixture
+def responses(monkeypatch):
+    """A list of the statuses and error codes with which a server responds. The last one repeats."""
+    planned = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def respond(self):
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            status, code = planned.pop(0) if len(planned) > 1 else planned[0]
+            body = f"<Error><Code>{code}</Code>\n{self.headers['Authorization']}</Error>".encode()
+            self.send_response(status)
+            self.send_header("ETag", '"1"')
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(b"" if self.command == "HEAD" else body)
+
+        do_GET = do_PUT = do_HEAD = respond  # noqa: N815 - the base class's names
+
+        def log_message(self, *_arguments):
+            pass
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        use_port(monkeypatch, server.server_port)
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield planned
+        server.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "problem", "reason"),
+    [
+        (507, "XMinioStorageFull", Problem.FULL, "the storage is full"),
+        (403, "QuotaExceeded", Problem.FULL, "the storage is full"),
+        (400, "ExpiredToken", Problem.DENIED, "have expired"),
+        (301, "PermanentRedirect", Problem.DENIED, "set AWS_REGION"),
+        (503, "SlowDown", Problem.DOWN, "the error 503 SlowDown"),
+    ],
+)
+def test_error_responses_are_classified(responses, status, code, problem, reason):
+    responses.append((status, code))
+    actual = failure("s3://bucket")
+    assert (actual[0], reason in actual[1]) == (problem, True), actual
+
+
+def test_server_without_conditional_writes_is_checked_first(responses):
+    responses += [(501, "NotImplemented")] * 3 + [(404, ""), (200, ""), (200, "")]
+    location = open_location("s3://bucket")
+    assert [location.create("a", [b"x"]) for _ in range(2)] == [True, False]
+
+
+def test_web_server_is_recognized(responses):
+    responses.append((200, "<html>"))
+    assert "not from an S3 server" in failure("s3://bucket", "list")[1]
+
+
+@pytest.mark.parametrize("operation", ["create", "read", "list", "delete"])
+def test_server_that_is_down_or_silent(monkeypatch, operation):
+    monkeypatch.setattr("anchor.storage.locations.s3.RETRIES", 0)
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        port = server.getsockname()[1]
+        use_port(monkeypatch, port)
+        reason = f"the server refuses connections (http://127.0.0.1:{port})"
+        assert failure("s3://bucket/a", operation) == (Problem.DOWN, reason)
+        server.listen()
+        monkeypatch.setattr("anchor.storage.locations.s3.IDLE_SECONDS", 0.05)
+        assert "does not respond" in failure("s3://bucket/a", operation)[1]
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("variables", "operation", "reason"),
+    [
+        (READER, "create", "access is denied"),
+        (READER, "delete", "access is denied"),
+        ({"AWS_ACCESS_KEY_ID": "other-key-id"}, "list", "the access key is unknown"),
+        ({"AWS_SECRET_ACCESS_KEY": "other-secret"}, "read", "the secret key is wrong"),
+    ],
+)
+def test_denied_access(s3, monkeypatch, variables, operation, reason):
+    use_environment(monkeypatch, s3.server.environment | variables)
+    actual = failure(s3.address, operation)
+    assert (actual[0], reason in actual[1]) == (Problem.DENIED, True), actual
+
+
+@pytest.mark.system
+@pytest.mark.usefixtures("s3")
+def test_missing_bucket():
+    assert failure("s3://nothing/a", "list") == (
+        Problem.MISSING,
+        "the bucket does not exist; create it",
+    )
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("variable", ["AWS_CA_BUNDLE", "SSL_CERT_FILE"])
+def test_https_trusts_a_given_ca_or_those_of_the_system(s3, monkeypatch, variable):
+    """``SSL_CERT_FILE`` moves the system's certificates, as it does for OpenSSL."""
+    monkeypatch.setenv("AWS_ENDPOINT_URL", s3.server.tls_endpoint)
+    assert "not trusted; set AWS_CA_BUNDLE" in failure(s3.address)[1]
+    monkeypatch.setenv(variable, str(s3.server.ca_file))
+    assert open_location(s3.address).create("a", [b"x"])
+
+
+@pytest.mark.system
+def test_machine_without_ca_certificates(s3, monkeypatch, tmp_path):
+    (tmp_path / "empty").touch()
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "empty"))
+    monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
+    assert open_location(s3.address).create("a", [b"x"])
+    monkeypatch.setenv("AWS_ENDPOINT_URL", s3.server.tls_endpoint)
+    assert "not trusted; set AWS_CA_BUNDLE" in failure(s3.address)[1]
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(s3.server.ca_file))
+    assert open_location(s3.address).create("b", [b"x"])
+
+
+@pytest.mark.parametrize(
+    ("variables", "message"),
+    [
+        ({}, "no credentials for S3"),
+        ({"AWS_ROLE_ARN": "role"}, "no credentials for S3"),
+        ({"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": ""}, "only one of"),
+        (WRITER | {"AWS_SESSION_TOKEN": "a-secret\nb"}, "AWS_SESSION_TOKEN contains a space"),
+        (WRITER | {"AWS_ENDPOINT_URL": "localhost:9000"}, "AWS_ENDPOINT_URL must be a URL"),
+        (WRITER | {"AWS_ENDPOINT": "http://a:a-secret@localhost"}, "AWS_ENDPOINT must be a URL"),
+        (WRITER | {"AWS_REGION": "eu west"}, "is not a region"),
+        (WRITER | {"AWS_CA_BUNDLE": "/gone"}, "cannot read AWS_CA_BUNDLE=/gone"),
+        (WRITER | {"AWS_CA_BUNDLE": "/dev/null"}, "holds no certificate"),
+    ],
+)
+def test_invalid_settings_are_named_without_secrets(variables, message):
+    """Parsing opens no location."""
+    with pytest.raises(ValueError, match=message) as caught:
+        S3Config.from_environment(variables)
+    assert "-secret" not in str(caught.value)
