@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from anchor.client import Change, Compacted, Entry, KeyPage, ListedKey, PreconditionFailed
+from anchor.client import (
+    Change,
+    Compacted,
+    Entry,
+    HistoryChange,
+    KeyPage,
+    ListedKey,
+    PreconditionFailed,
+    Refused,
+)
 from anchor.tui.model.client import KeyState
 from anchor.tui.model.key_history import KeyVersion, version_of
 from anchor.tui.model.locks import LockEntry, LockPage
+from tests.tui.clusters import CLOCK
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,6 +39,8 @@ class FakeClient:
         self.index = 100
         self.revision = self.oldest_revision = 1
         self.changes: list[Change] = []
+        self.stamps: dict[int, tuple[float, str, str]] = {}  # age in seconds, author and message
+        self.has_log = True
         self.expiries: dict[bytes, KeyExpiry] = {}
         self.lock_entries: list[LockEntry] | None = []
         self.read_count = 0
@@ -95,6 +108,17 @@ class FakeClient:
         deletions = (each.revision for each in self.changes if each.key == key and not each.entry)
         last = max((each for each in deletions if each <= revision), default=0)
         return version_of(entry) if entry else KeyVersion(last)
+
+    def log(self, *, key, until, limit):
+        if not self.has_log:
+            raise Refused("upgrade_in_progress", "", 503)
+        revisions = range(self.oldest_revision + 1, until + 1)
+        changes = [each for each in self.changes if each.key == key and each.revision in revisions]
+        for each in changes[-limit:]:
+            age, author, message = self.stamps.get(each.revision, (None, None, ""))
+            time = None if age is None else CLOCK - timedelta(seconds=age)
+            kind = "put" if each.entry else "delete"
+            yield HistoryChange(each.revision, kind, key, time, author, message)
 
     def _expect_known(self, revision: int) -> None:
         if revision < self.oldest_revision:

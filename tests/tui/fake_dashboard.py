@@ -55,7 +55,7 @@ class FakeDashboard(Dashboard):
         """Report that these keys (or, without any, unknown keys) changed, and advance time."""
         if self.watched_prefix is not None:
             changed = tuple(key.encode() for key in keys) or None
-            self.on_keys_changed(KeysChanged(self.watched_prefix, changed, self.store.revision))
+            self.on_keys_changed(KeysChanged(self.watched_prefix, changed))
         self.update(replace(self.model, now=self.model.now + seconds))
         self.draw(100, 30)
         return self

@@ -45,6 +45,7 @@ def history() -> FakeDashboard:
     store = dashboard.store
     for burst in (30, 40):
         store.put(b"config/limits", f'{{"requests": 100, "burst": {burst}}}')
+        store.stamps[store.revision] = 50 - burst, "ann", f"Allow bursts of {burst}"
         dashboard.keys_changed("config/limits", seconds=2.0)
     store.put(b"config/flags", "dark=off")
     store.put(b"config/hosts", "a b c")

@@ -1,7 +1,8 @@
 """Reads a key's earlier versions, going back one change at a time.
 
 Each step reads the key as of the revision before its last change. That is cheap for the node,
-however many other keys have been written since.
+however many other keys have been written since. Times and authors come from one query of the
+log for each page, which an older node rejects.
 """
 
 from __future__ import annotations
@@ -10,10 +11,12 @@ import enum
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.client import Compacted
+from anchor.client import Compacted, Refused
 
 if TYPE_CHECKING:
-    from anchor.client import Entry, KeyPage
+    from collections.abc import Iterable
+
+    from anchor.client import Entry, HistoryChange, KeyPage
 
 PAGE_VERSIONS, PAGE_BYTES = 10, 1 << 20
 """The limits of one page, because values may be large and there may be thousands of versions."""
@@ -27,12 +30,14 @@ class KeyVersion:
     """The state of a key from ``revision`` until its next change.
 
     ``entry`` holds the start of the value. It is None if the key was deleted at that revision, or,
-    with revision 0, if the key is not known to have existed.
+    with revision 0, if the key is not known to have existed. ``change`` has the time, the author
+    and the message, if the history still has them.
     """
 
     revision: int
     entry: Entry | None = None
     size_bytes: int = 0
+    change: HistoryChange | None = None
 
     @property
     def is_complete(self) -> bool:
@@ -70,11 +75,15 @@ class VersionReader(Protocol):
 
     def keys(self, prefix: bytes, *, limit: int) -> KeyPage: ...
 
+    def log(self, *, key: bytes, until: int, limit: int) -> Iterable[HistoryChange]: ...
 
-def read_versions_before(
-    client: VersionReader, key: bytes, changed_at: int, known: int = 0
-) -> HistoryPage:
-    """Read the versions before ``changed_at`` and after ``known``; raises ClientError."""
+
+def read_versions_before(client: VersionReader, key: bytes, changed_at: int) -> HistoryPage:
+    """Read the versions before ``changed_at``; raises ClientError."""
+    return _with_changes(client, key, _versions_before(client, key, changed_at, 0))
+
+
+def _versions_before(client: VersionReader, key: bytes, changed_at: int, known: int) -> HistoryPage:
     versions: list[KeyVersion] = []
     read_bytes = 0
     while len(versions) < PAGE_VERSIONS and read_bytes < PAGE_BYTES:
@@ -94,18 +103,35 @@ def read_versions_before(
 
 def read_latest_versions(
     client: VersionReader, key: bytes, now: KeyVersion | None, known: KeyVersion | None
-) -> HistoryPage:
+) -> HistoryPage | None:
     """Read the current version and earlier ones, back to ``known``; raises ClientError.
 
     If ``now`` is None the key does not exist, and the revision of its deletion is read first.
+    Returns None if the cluster is too old to have revisions.
     """
-    present = now or client.read_version(key, client.keys(key, limit=1).revision)
+    revision = now.revision if now else client.keys(key, limit=1).revision
+    if not revision:
+        return None
+    present = now or client.read_version(key, revision)
     if known is not None and known.revision == present.revision:
-        return HistoryPage((present,), PageEnd.KNOWN)
+        return HistoryPage((known,), PageEnd.KNOWN)
     if present.revision == 0:
         return HistoryPage((present,), PageEnd.ABSENT)
     known_revision = known.revision if known else 0
     if known_revision > present.revision:  # another cluster has replaced the old one
         known_revision = 0
-    page = read_versions_before(client, key, present.revision, known_revision)
-    return HistoryPage((present, *page.versions), page.end)
+    page = _versions_before(client, key, present.revision, known_revision)
+    return _with_changes(client, key, HistoryPage((present, *page.versions), page.end))
+
+
+def _with_changes(client: VersionReader, key: bytes, page: HistoryPage) -> HistoryPage:
+    """Add to each version the change that created it."""
+    if not page.versions:
+        return page
+    try:
+        log = client.log(key=key, until=page.versions[0].revision, limit=len(page.versions))
+        changes = {change.revision: change for change in log}
+    except Refused:  # the changes were compacted, or the nodes have no such query
+        return page
+    versions = (replace(each, change=changes.get(each.revision)) for each in page.versions)
+    return HistoryPage(tuple(versions), page.end)

@@ -7,10 +7,8 @@ then brings the view up to date.
 
 from __future__ import annotations
 
-import contextlib
 import http.client
 import json
-import socket
 import threading
 import time
 from contextlib import closing
@@ -18,12 +16,15 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
+from anchor.client import Client, ClientError
+from anchor.client.connections import NotSent, Request
 from anchor.client.core.responses import PARSE_ERRORS
 from anchor.client.entries import bytes_of
-from anchor.settings import split_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+
+    from anchor.client.sockets import TimedSocket
 
     ChangeCallback = Callable[..., None]  # ``UiQueue.put``
 
@@ -45,14 +46,10 @@ NO_WATCH_SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True)
 class KeysChanged:
-    """Keys under a prefix have changed. ``keys`` is None if any of them may have.
-
-    ``revision`` is the revision that the node reported, or 0.
-    """
+    """Keys under a prefix have changed. ``keys`` is None if any of them may have."""
 
     prefix: bytes
     keys: tuple[bytes, ...] | None
-    revision: int = 0
 
 
 class WatchThread:
@@ -70,15 +67,14 @@ class WatchThread:
         self._callback = callback
         self._woke_at = 0.0
         self._stopped = threading.Event()
-        self._socket: socket.socket | None = None
+        self._socket: TimedSocket | None = None
         threading.Thread(target=self._run, daemon=True, name=f"{endpoint} watch").start()
 
     def stop(self) -> None:
         """Stop the watch without waiting for its thread."""
         self._stopped.set()
         if self._socket is not None:
-            with contextlib.suppress(OSError):  # already closed
-                self._socket.shutdown(socket.SHUT_RDWR)
+            self._socket.abort()
 
     def _run(self) -> None:
         while not self._stopped.is_set():
@@ -87,25 +83,23 @@ class WatchThread:
                 pause_seconds = self._read_stream()
             except TimeoutError:
                 self.since = None  # the revision may be from a cluster that was replaced
-            except (OSError, http.client.HTTPException, *PARSE_ERRORS):
+            except (OSError, NotSent, ClientError, http.client.HTTPException, *PARSE_ERRORS):
                 pass  # a broken connection, or not an anchor node; resume later
             self._stopped.wait(pause_seconds)
 
     def _read_stream(self) -> float:
         """Read one watch stream, and return the seconds to wait before the next."""
-        host, port = split_address(self.endpoint)
-        with closing(
-            http.client.HTTPConnection(host, port, timeout=READ_TIMEOUT_SECONDS)
-        ) as connection:
-            connection.connect()
-            self._socket = connection.sock
+        with Client([self.endpoint], sessions=False) as client:  # finds the CA and the credentials
+            connection = client.connect(client.endpoints[0], READ_TIMEOUT_SECONDS)
+        with closing(connection):
+            self._socket = connection.timed
             if self._stopped.is_set():
                 return 0.0
             parameters = {"prefix": self.prefix, "since": self.since}
             query = urlencode(
                 {name: value for name, value in parameters.items() if value is not None}
             )
-            connection.request("GET", f"/watch?{query}")
+            connection.send_request(Request("GET", f"/watch?{query}"), _read_deadline())
             response = connection.getresponse()
             if response.status == http.client.NOT_FOUND:
                 return NO_WATCH_SECONDS
@@ -114,8 +108,9 @@ class WatchThread:
             if self.since is None:
                 self.since = int(response.headers["X-Revision"])
                 # Earlier changes were not observed.
-                self._notify(KeysChanged(self.prefix, None, self.since))
+                self._notify(KeysChanged(self.prefix, None))
             for line in _limited_lines(response):
+                connection.timed.deadline = _read_deadline()
                 event = json.loads(line)
                 if "error" in event:
                     return self._retry_delay(event["error"])
@@ -125,14 +120,11 @@ class WatchThread:
         return PAUSE_SECONDS
 
     def _on_event(self, event: dict[str, Any]) -> None:
-        revision = int(event["revision"])
         if "more" not in event:  # otherwise the revision is incomplete
-            self.since = revision
-        if "key" not in event:
-            self._callback(KeysChanged(self.prefix, (), revision), wakes=False)
-            return
-        keys = (bytes_of(event["key"], event.get("key_encoding", "utf-8")),)
-        self._notify(KeysChanged(self.prefix, keys, revision))
+            self.since = int(event["revision"])
+        if "key" in event:
+            keys = (bytes_of(event["key"], event.get("key_encoding", "utf-8")),)
+            self._notify(KeysChanged(self.prefix, keys))
 
     def _notify(self, change: KeysChanged) -> None:
         now = time.monotonic()
@@ -146,6 +138,10 @@ class WatchThread:
             self.since = None
             return 0.0
         return NO_WATCH_SECONDS if code == "upgrade_in_progress" else RETRY_SECONDS
+
+
+def _read_deadline() -> float:
+    return time.monotonic() + READ_TIMEOUT_SECONDS
 
 
 def _limited_lines(response: http.client.HTTPResponse) -> Iterator[bytes]:

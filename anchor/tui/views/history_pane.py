@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from anchor.tui.model.key_history import (
     HistoryPage,
@@ -13,18 +13,20 @@ from anchor.tui.model.key_history import (
     version_of,
 )
 from anchor.tui.widgets.canvas import Style
-from anchor.tui.widgets.table import Column, draw_table
-from anchor.tui.widgets.text import clip, format_count, format_duration
+from anchor.tui.widgets.table import Column, draw_table, fit_columns
+from anchor.tui.widgets.text import UNKNOWN, clip, format_count
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
+    from datetime import datetime
 
     from anchor.client import Client, Entry
     from anchor.tui.model.client import DashboardClient
-    from anchor.tui.model.revision_times import RevisionTimes
     from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets.canvas import Canvas
     from anchor.tui.widgets.table import Text
+
+P = TypeVar("P")
 
 RELOAD = -1
 """A read number that never occurs, which forces the next ``update`` to reload."""
@@ -34,14 +36,15 @@ MAX_VERSIONS = 1000
 """The versions kept in memory. Older ones are read again on demand."""
 
 PREVIEW_BYTES = 200
+MIN_PREVIEW_WIDTH = 8
+MAX_AUTHOR_WIDTH = 15
 
 
 class HistoryPane:
     """Loads a key's history one page at a time, as far back as the user goes."""
 
-    def __init__(self, context: ViewContext, revision_times: RevisionTimes) -> None:
+    def __init__(self, context: ViewContext) -> None:
         self._context = context
-        self._revision_times = revision_times
         self._request_count = 0  # only the latest request's result is used
         self.open(None)
 
@@ -49,6 +52,7 @@ class HistoryPane:
         """Reset the pane for another key."""
         self._key = key or b""
         self._read_number = 0  # the value pane's read that this history reflects
+        self._has_revisions = False
         self._current: KeyVersion | None = None  # the version that this read found
         self._versions: list[KeyVersion] = []  # consecutive earlier versions, newest first
         self._end = PageEnd.MORE
@@ -59,7 +63,12 @@ class HistoryPane:
     @property
     def is_available(self) -> bool:
         """Whether there is a history to show. An older cluster has no revisions."""
-        return self._read_number != 0
+        return self._has_revisions
+
+    @property
+    def current(self) -> KeyVersion | None:
+        """The current version, once it has been read."""
+        return self._current
 
     @property
     def deleted_at(self) -> int:
@@ -88,19 +97,19 @@ class HistoryPane:
 
         Nothing changes while an earlier version is selected, so that the list does not move.
         """
-        if (
-            self._index >= 0
-            or not self._revision_times.has_revisions
-            or read_number == self._read_number
-        ):
+        if self._index >= 0 or read_number == self._read_number:
             return
         self._read_number = read_number
         key, before = self._key, self._current
         now = None if entry is None else version_of(entry)
+        self._has_revisions |= now is not None and now.revision > 0
         if now is not None and before is not None and now.revision == before.revision:
             return
 
-        def on_done(page: HistoryPage) -> None:
+        def on_done(page: HistoryPage | None) -> None:
+            self._has_revisions = page is not None
+            if page is None:
+                return
             if self._index >= 0:
                 self._read_number = RELOAD
                 return
@@ -125,14 +134,12 @@ class HistoryPane:
 
         self._read(lambda client: read_versions_before(client, key, oldest.revision), on_done)
 
-    def _read(
-        self, job: Callable[[DashboardClient], HistoryPage], on_page: Callable[[HistoryPage], None]
-    ) -> None:
+    def _read(self, job: Callable[[DashboardClient], P], on_page: Callable[[P], None]) -> None:
         self._request_count += 1
         self._is_reading = True
         request_id = self._key, self._request_count
 
-        def on_done(page: HistoryPage | Exception) -> None:
+        def on_done(page: P | Exception) -> None:
             if request_id != (self._key, self._request_count):
                 return
             self._is_reading = False
@@ -216,21 +223,34 @@ class HistoryPane:
             canvas.mark(0, 1 + self._index - top, canvas.width)
 
     def _draw_versions(self, canvas: Canvas, versions: Sequence[KeyVersion]) -> None:
-        now = self._context.model.now
-        revision_times = [self._revision_times.age(version.revision, now) for version in versions]
-        columns = [
-            Column(
-                "BEFORE", [(format_count(version.revision), Style.PLAIN) for version in versions], 3
-            )
-        ]
-        if any(age is not None for age in revision_times):
-            columns.append(
-                Column("AGE", [(format_duration(age), Style.FAINT) for age in revision_times], 2)
-            )
+        revisions = [(format_count(version.revision), Style.PLAIN) for version in versions]
+        columns = [Column("BEFORE", revisions, 4)]
+        changes = [version.change for version in versions]
+        if any(change and change.time for change in changes):
+            now = self._context.model.clock
+            times = [
+                (_short_time(each.time if each else None, now), Style.FAINT) for each in changes
+            ]
+            authors = [
+                ((each.author if each else None) or UNKNOWN, Style.FAINT) for each in changes
+            ]
+            columns += [
+                Column("TIME", times, 3),
+                Column("AUTHOR", authors, 2, align_right=False, max_width=MAX_AUTHOR_WIDTH),
+            ]
+        columns = fit_columns(columns, canvas.width - MIN_PREVIEW_WIDTH - columns[-1].gap)
         value_width = canvas.width - sum(column.width + column.gap for column in columns)
         values = [_preview(version) for version in versions]
         columns.append(Column("VALUE", values, 1, align_right=False, max_width=value_width))
         draw_table(canvas, columns)
+
+
+def _short_time(time: datetime | None, now: datetime) -> str:
+    """Format a time in the zone of ``now``, with the date unless it is today."""
+    if time is None:
+        return UNKNOWN
+    local = time.astimezone(now.tzinfo)
+    return f"{local:%H:%M:%S}" if local.date() == now.date() else f"{local:%b %d %H:%M}"
 
 
 def _preview(version: KeyVersion) -> Text:

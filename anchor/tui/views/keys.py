@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.model.revision_times import RevisionTimes
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
 from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, halves
 from anchor.tui.views.value_pane import ValuePane
@@ -31,8 +30,7 @@ class KeysView:
     def __init__(self, context: ViewContext) -> None:
         self._context = context
         self._key_list = KeyList(context)
-        self._revision_times = RevisionTimes()
-        self._value = ValuePane(context, self._revision_times)
+        self._value = ValuePane(context)
         self._filter: LineInput | None = None
         self._base = b""  # the prefix at which the filter was started
         self._value_has_focus = False  # whether key presses scroll the value
@@ -66,8 +64,7 @@ class KeysView:
 
     def on_keys_changed(self, changed: KeysChanged) -> None:
         """Record that keys have changed; they are reloaded before the next frame."""
-        self._revision_times.record(changed.revision, self._context.model.now)
-        if changed.prefix != self.prefix or changed.keys == ():
+        if changed.prefix != self.prefix:
             return
         self._key_list.mark_changed(changed.keys or ())
         if changed.keys is None or self._shown_key in changed.keys:

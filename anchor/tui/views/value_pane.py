@@ -13,13 +13,13 @@ from anchor.tui.model.ttl import recheck_delay
 from anchor.tui.views.history_pane import HistoryPane
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.editor import Editor
-from anchor.tui.widgets.text import clip, format_count, format_duration, format_size
+from anchor.tui.widgets.text import clip, format_count, format_size
 from anchor.tui.widgets.value_format import FORMATS, detect_format, format_value
 
 if TYPE_CHECKING:
     from anchor.client import Client, Entry
     from anchor.tui.model.client import DashboardClient, KeyState
-    from anchor.tui.model.revision_times import RevisionTimes
+    from anchor.tui.model.key_history import KeyVersion
     from anchor.tui.model.ttl import KeyExpiry
     from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets.canvas import Canvas
@@ -32,10 +32,9 @@ REREAD_SECONDS = 0.5
 class ValuePane:
     """Loads, displays and edits the value of the selected key, if there is one."""
 
-    def __init__(self, context: ViewContext, revision_times: RevisionTimes) -> None:
+    def __init__(self, context: ViewContext) -> None:
         self._context = context
-        self._revision_times = revision_times
-        self._history = HistoryPane(context, revision_times)
+        self._history = HistoryPane(context)
         self._key: bytes | None = None
         self._entry: Entry | None = None
         self._expiry: KeyExpiry | None = None
@@ -253,25 +252,30 @@ class ValuePane:
             expiry = self._expiry.after(self._context.model.now - self._read_at)
             metadata.append((str(expiry), Style.FAINT))
         if version is not None:
-            metadata.append((f"as of {self._format_revision(version.revision)}", Style.WARN))
+            metadata.append((f"as of revision {format_count(version.revision)}", Style.WARN))
         elif entry is not None and self.has_history:
-            changed = self._format_revision(entry.mod_revision)
+            changed = f"revision {format_count(entry.mod_revision)}"
             created = f"created at {format_count(entry.create_revision)}"
             one_line = f"{changed}  {created}"  # revisions can be long after a restore
             lines = [one_line] if len(one_line) <= width else [changed, created]
             metadata += [(line, Style.FAINT) for line in lines]
         elif self._history.deleted_at:
-            metadata.append(
-                (f"deleted at {self._format_revision(self._history.deleted_at)}", Style.FAINT)
-            )
-        return metadata
+            deleted_at = format_count(self._history.deleted_at)
+            metadata.append((f"deleted at revision {deleted_at}", Style.FAINT))
+        return metadata + self._attribution(version or self._history.current, entry)
 
-    def _format_revision(self, revision: int) -> str:
-        """Format a revision, with its age if that is known."""
-        age = self._revision_times.age(revision, self._context.model.now)
-        return f"revision {format_count(revision)}" + (
-            "" if age is None else f"  {format_duration(age)} ago"
-        )
+    def _attribution(self, version: KeyVersion | None, entry: Entry | None) -> list[Text]:
+        """Return the lines with the time, author and message of the displayed version."""
+        change = version.change if version else None
+        if change is None or change.time is None:
+            return []
+        is_shown = change.revision == entry.mod_revision if entry else change.type != "put"
+        if not is_shown:
+            return []  # the history of a new value is still being read
+        time = change.time.astimezone(self._context.model.clock.tzinfo)
+        author = f" by {change.author}" if change.author else ""
+        lines = [f"{time:%Y-%m-%d %H:%M:%S}{author}", change.message]
+        return [(line, Style.FAINT) for line in lines if line]
 
     def _format_for(self, entry: Entry) -> str:
         if entry is not self._format_entry and not self._format_is_manual:

@@ -28,11 +28,10 @@ class ChangeLog:
     def __call__(self, change: KeysChanged, /, *, wakes: bool = True) -> None:  # noqa: ARG002 - the test always waits
         self._changes.put(change)
 
-    def next(self) -> tuple[list[str] | None, int]:
-        """Wait for the next change and return its keys and revision."""
+    def next(self) -> list[str] | None:
+        """Wait for the next change and return its keys."""
         change = self._changes.get(timeout=TIMEOUT_SECONDS)
-        keys = None if change.keys is None else [key.decode() for key in change.keys]
-        return keys, change.revision
+        return None if change.keys is None else [key.decode() for key in change.keys]
 
 
 def stream(*lines: Mapping[str, object], revision: int = 5) -> Reply:
@@ -70,9 +69,7 @@ def test_a_watch_resumes_from_the_last_complete_revision() -> None:
     """It first reports that any key may have changed before it started."""
     lines = put(6, "a/1"), {"revision": 8}, put(9, "YS8y", key_encoding="base64", more=True)
     with watching(stream(*lines), stream(put(9, "a/2"))) as (node, log):
-        assert [log.next() for _ in range(5)] == [
-            (None, 5), (["a/1"], 6), ([], 8), (["a/2"], 9), (["a/2"], 9),
-        ]  # fmt: skip
+        assert [log.next() for _ in range(4)] == [None, ["a/1"], ["a/2"], ["a/2"]]
     assert [seen.target for seen in node.all_seen[:2]] == [
         "/watch?prefix=a%2F", "/watch?prefix=a%2F&since=8",
     ]  # fmt: skip
@@ -82,7 +79,7 @@ def test_a_watch_restarts_if_the_node_has_not_reached_its_revision() -> None:
     """The node signals that with whitespace."""
     waiting = Reply(200, b" ", {"X-Revision": "6"})
     with watching(stream(put(6, "a/1")), waiting, stream(revision=3)) as (node, log):
-        assert [log.next() for _ in range(3)] == [(None, 5), (["a/1"], 6), (None, 3)]
+        assert [log.next() for _ in range(3)] == [None, ["a/1"], None]
     assert "since" not in node.all_seen[2].target
 
 
@@ -90,7 +87,7 @@ def test_a_watch_restarts_if_the_node_has_not_reached_its_revision() -> None:
 def test_a_watch_restarts_after_compaction(*, is_at_once: bool) -> None:
     compacted = problem(410, "compacted") if is_at_once else stream({"error": "compacted"})
     with watching(stream(put(6, "a/1")), compacted, stream(revision=70)) as (node, log):
-        assert [log.next() for _ in range(3)] == [(None, 5), (["a/1"], 6), (None, 70)]
+        assert [log.next() for _ in range(3)] == [None, ["a/1"], None]
     assert "since" not in node.all_seen[2].target
 
 
@@ -103,7 +100,7 @@ def test_a_node_without_watches_is_retried_after_the_long_delay(
     monkeypatch.setattr(watcher, "RETRY_SECONDS", 1000.0)
     monkeypatch.setattr(watcher, "NO_WATCH_SECONDS", 0.001)
     with watching(rejection, rejection, stream(revision=7)) as (_, log):
-        assert log.next() == (None, 7)
+        assert log.next() is None
 
 
 @pytest.mark.parametrize("is_long", [True, False])
@@ -112,10 +109,10 @@ def test_too_many_changes_pause_the_watch_and_invalidate_all_keys(*, is_long: bo
     with watching(stream(*lines), stream(revision=9000)) as (node, log):
         log.next()
         count = 0
-        while log.next()[0] is not None:
+        while log.next() is not None:
             count += 1
         assert count == (0 if is_long else MAX_LINES)
-        assert log.next() == (None, 9000)
+        assert log.next() is None
     assert "since" not in node.all_seen[1].target
 
 
@@ -123,16 +120,16 @@ def test_the_revision_carries_over_to_another_node_but_not_to_another_prefix() -
     log = ChangeLog()
     key_watch = KeyWatch(log)
     with (
-        FakeNode(lambda _: stream({"revision": 8})) as one,
-        FakeNode(lambda _: stream({"revision": 9})) as other,
+        FakeNode(lambda _: stream(put(8, "a/1"))) as one,
+        FakeNode(lambda _: stream(put(9, "a/2"))) as other,
     ):
         key_watch.watch(one.endpoint, b"a/")
-        assert [log.next(), log.next()] == [(None, 5), ([], 8)]
+        assert [log.next(), log.next()] == [None, ["a/1"]]
         key_watch.watch(other.endpoint, b"a/")
-        while log.next() != ([], 9):
+        while log.next() != ["a/2"]:
             pass
         key_watch.watch(other.endpoint, b"b/")
-        while log.next() != (None, 5):
+        while log.next() is not None:
             pass
         key_watch.stop()
     targets = [seen.target for seen in other.all_seen]

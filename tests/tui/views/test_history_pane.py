@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from anchor.tui.model.key_history import KEPT_BYTES, PAGE_VERSIONS
-from anchor.tui.model.revision_times import RevisionTimes
 from anchor.tui.widgets.text import UNKNOWN
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
@@ -101,17 +100,14 @@ def test_a_deleted_key_shows_its_history() -> None:
     assert history_rows(dashboard.keys_changed("a"))[:2] == ["5 deleted", "4 lost"]
     store.delete(b"a")
     store.put(b"a", "and again")
-    assert history_rows(dashboard.keys_changed())[:3] == [
-        "7 1 s deleted",
-        "6 2 s again",
-        f"5 {UNKNOWN} deleted",
-    ]
+    assert history_rows(dashboard.keys_changed())[:3] == ["7 deleted", "6 again", "5 deleted"]
     assert "BEFORE there was no such key" in " ".join(open_key(FakeClient()).text().split())
 
 
 def test_a_cluster_without_revisions_shows_no_history_and_no_error() -> None:
     store = FakeClient()
     store.put(b"a", "one")
+    store.revision = -1  # so that the next write has the revision 0
     store.put(b"a", "two")
     dashboard = FakeDashboard(store=store).type(":get a", "enter")
     reads = store.read_count
@@ -120,11 +116,24 @@ def test_a_cluster_without_revisions_shows_no_history_and_no_error() -> None:
     assert "revision" not in screen
     assert dashboard.type("b").text() == screen
     assert store.read_count == reads
+    store.entries.clear()
+    assert "BEFORE" not in dashboard.keys_changed("a").text()
 
 
-def test_a_revision_has_an_age_only_if_its_creation_was_observed() -> None:
-    revision_times = RevisionTimes()
-    for revision, now in ((10, 100.0), (10, 105.0), (12, 107.0), (13, 107.5), (50, 300.0)):
-        revision_times.record(revision, now)
-    ages = [revision_times.age(revision, 310.0) for revision in (9, 10, 11, 12, 13, 20, 50, 51)]
-    assert ages == [None, None, 203.0, 203.0, 203.0, None, None, None]
+def test_versions_have_their_time_author_and_message():
+    store = FakeClient()
+    store.stamps = {3: (86_400, "ann", ""), 4: (7, "b\x1bob", "why\nnot"), 5: (0, "eve", "")}
+    dashboard = open_key(store, "old", "two", None, "now")
+    assert "2026-12-17 12:04:07 by eve" in dashboard.text()
+    assert history_rows(dashboard)[:3] == [
+        "4 12:04:00 b\\x1b… deleted", "3 Dec 16 12:04 ann two", f"2 {UNKNOWN} {UNKNOWN} old",
+    ]  # fmt: skip
+    screen = dashboard.type("b").text()
+    assert "2026-12-17 12:04:00 by b\\x1bob" in screen
+    assert "why\\nnot" in screen
+
+
+def test_a_node_without_the_log_query_still_shows_the_versions():
+    store = FakeClient()
+    store.has_log = False
+    assert history_rows(open_key(store, "one", "two")) == ["2 one", "there was no such key"]
