@@ -139,7 +139,7 @@ class Settings:
     snapshot_bytes: int = 64 << 20
     snapshot_rate: int = 0  # bytes per second; 0: no limit
     quota_bytes: int = 0
-    history_ms: int = 600_000
+    history_ms: int = 24 * 3_600_000
     history_bytes: int = 1 << 30
     watch_progress_ms: int = WATCH_PROGRESS_MS
     remove_dead_after_ms: int = 0  # 0: never

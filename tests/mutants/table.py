@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.mutants.catalog.attribution import ATTRIBUTION
 from tests.mutants.catalog.authorization import AUTHORIZATION
 from tests.mutants.catalog.elections import ELECTIONS
 from tests.mutants.catalog.etcd import ETCD
@@ -28,6 +29,7 @@ ALL = (
     *WRITES,
     *STATE,
     *HISTORY,
+    *ATTRIBUTION,
     *LOCKS,
     *TICKS,
     *ETCD,

@@ -79,6 +79,7 @@ class Plan:
     distance_ms: float = 0.0  # one-way latency between any two nodes
     sync_ms: float = 2.0
     drift: float = 0.0
+    wall_clock_jumps: int = 0  # how often the wall clock of some node is set
     election_ticks: int = 20  # of 50 ms each; the timeout is 1 to 2 times this
     snapshot_entries: int = 1000
     fault_phase_ms: float = FAULT_PHASE_MS
@@ -144,6 +145,7 @@ def generate_plan(seed: int) -> Plan:
         etcd_clients=rng.choice((0, 0, 1, 2)),
         distance_ms=rng.choice((0.0, 0.0, 0.0, 20.0, 100.0)),
         purges_sessions=rng.random() < 0.5,
+        wall_clock_jumps=random.Random(f"{seed} wall clocks").choice((0, 3, 20)),
         tick_clients=random.Random(f"{seed} ticks").choice((0, 0, 0, 0, 0, 0, 2, 3)),
     )
     return replace(

@@ -16,6 +16,7 @@ from anchor.fsm.encoding.batches import decode_batch
 from tests.fsm.model import Model
 from tests.linearizability.revisions import State
 from tests.raft.invariants import require
+from tests.simulation.stamps import StampModel
 from tests.simulation.workloads.ttl import ExpiryModel, without_queue_position
 
 if TYPE_CHECKING:
@@ -37,6 +38,7 @@ class Reference:
     def __init__(self, rng: random.Random) -> None:
         self.model = Model()
         self.expiry = ExpiryModel(self.model)
+        self.stamps = StampModel(self.model)
         self._rng = rng
         self._revisions = [0]  # the revision after each entry
         self._compacted: list[tuple[int, int]] = []  # (index, compacted revision), sorted by index
@@ -58,32 +60,38 @@ class Reference:
         if batch.revisions_by_clock:
             self.model.enable_revisions(batch.revisions_by_clock)
         self.expiry.limits_grace |= batch.limits_grace
+        self.stamps.begin(batch)
         self.expiry.advance_clock(batch.clock_ms)
+        self.stamps.record_expiries()
         self.model.has_writes |= bool(batch.origin)
         if outcome.replayed:
             return
         commands = [*map(write_from_fields, batch.writes), *batch.others]
-        for command, result in zip(commands, outcome.results, strict=True):
-            self.expiry.observe(command, result)
-            if isinstance(command, Write) and result.status is Status.ABORTED:
-                continue  # the session that the key was to be attached to does not exist
-            if not isinstance(result, Result) or result.replayed:
-                continue
-            if not self.model.revision:
-                require(isinstance(command, Write), "command needs revisions", command)
-                if result.status is Status.DONE:
-                    self.model.write_without_revisions([command])
-            elif isinstance(command, Write | Transaction) and result.status in _TOOK_EFFECT:
-                expected = self.model.execute(command)
-                require(
-                    result == expected,
-                    "result differs from the model",
-                    entry.index,
-                    result,
-                    expected,
-                )
-            elif isinstance(command, Compact):
-                self.model.execute(command)
+        for position, (command, result) in enumerate(zip(commands, outcome.results, strict=True)):
+            self._apply_command(entry, command, result)
+            self.stamps.record_command(position, command)
+
+    def _apply_command(self, entry, command, result):
+        self.expiry.observe(command, result)
+        if isinstance(command, Write) and result.status is Status.ABORTED:
+            return  # the session that the key was to be attached to does not exist
+        if not isinstance(result, Result) or result.replayed:
+            return
+        if not self.model.revision:
+            require(isinstance(command, Write), "command needs revisions", command)
+            if result.status is Status.DONE:
+                self.model.write_without_revisions([command])
+        elif isinstance(command, Write | Transaction) and result.status in _TOOK_EFFECT:
+            expected = self.model.execute(command)
+            require(
+                result == expected,
+                "result differs from the model",
+                entry.index,
+                result,
+                expected,
+            )
+        elif isinstance(command, Compact):
+            self.model.execute(command)
 
     def initial_state(self) -> State:
         """Return the state at the first revision."""
@@ -111,6 +119,7 @@ class Reference:
             require(is_ordered, "compacted revision differs or regresses", node_id, *neighbors)
         if revision and self._rng.random() < HISTORICAL_READ_PROBABILITY:
             self._check_historical_read(node_id, machine)
+            self.stamps.check(node_id, machine)
 
     def _check_historical_read(self, node_id: str, machine: StateMachine) -> None:
         """Check a read of a random key at a random uncompacted revision."""

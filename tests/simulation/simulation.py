@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
 CONVERGENCE_MS = 20_000.0  # ten maximum election timeouts
 POLL_MS = 50.0
+WALL_OFFSETS_SECONDS = (0, 0, 0.5, 3, 3600, 1e9)
 EXPIRY_SLACK_MS = 5000.0  # allowed expiry delay: one second of clock granularity plus an election
 
 
@@ -74,6 +75,11 @@ class Simulation:
             node.snapshot_entries, node.sync_ms.default = plan.snapshot_entries, plan.sync_ms
             node.rate.default = 1 + clocks.uniform(-plan.drift, plan.drift)
             node.history = node.replica.auto_compactor.limits = plan.history
+        for _ in range(plan.wall_clock_jumps):
+            node = clocks.choice(list(self.cluster.nodes.values()))
+            offset = clocks.choice(WALL_OFFSETS_SECONDS) * clocks.uniform(-1, 1)
+            at_ms = clocks.uniform(0, plan.fault_phase_ms)
+            self.cluster.agenda.after(at_ms, setattr, node, "wall_offset_seconds", offset)
         self.clients = [
             Client(
                 f"c{number}",

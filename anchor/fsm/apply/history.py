@@ -66,6 +66,11 @@ LARGE_DELETION_KEYS, LARGE_WORK_BYTES = 2000, 8 << 20
 # ``kept_revisions`` comes from a member that lacks disk space, and does not wait.
 MIN_REVOCATION_KEPT_MS = 60_000
 
+# Since protocol 5, the size of the history includes its keys and tombstones, which would otherwise
+# count against the quota. RocksDB adds a sequence number to each key.
+_KEY_BYTES = 8
+_RECORD_KEY_BYTES = len(history_key(0)) + _KEY_BYTES
+
 _HISTORY_PREFIXES = HISTORY_PREFIX, TOMBSTONE_PREFIX, PURGED_PREFIX, REVOCATION_PREFIX
 
 
@@ -167,15 +172,16 @@ class StagedHistory:
             self.compacted = kv.revision
             return
         record = encode_changes(context.clock_ms, self.written_bytes, events, trailer)
-        self.written_bytes += len(record)
+        self.written_bytes += len(record) + (_RECORD_KEY_BYTES if trailer else 0)
         self.work_bytes += len(record)
         self.recent.append((events, payload_bytes + len(record)))
         kv.changes[history_key(kv.revision)] = record
         if kv.has_deleted:
             kv.has_deleted = False
-            for revision, stored_key, after, _ in events:
-                if after is None:
-                    kv.changes[tombstone_key(stored_key, revision)] = b""
+            tombstones = [tombstone_key(key, at) for at, key, after, _ in events if after is None]
+            kv.changes.update(dict.fromkeys(tombstones, b""))
+            if trailer:
+                self.written_bytes += sum(map(len, tombstones)) + _KEY_BYTES * len(tombstones)
 
     def add_revocation(self, session: bytes, size_bytes: int, context: EntryContext) -> None:
         """Delete a large session's keys, whose records have ``size_bytes``, at one revision."""

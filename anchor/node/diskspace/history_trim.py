@@ -10,7 +10,7 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.fsm import Compact, encode_command
-from anchor.replica.errors import Overloaded
+from anchor.replica.errors import NodeError, Overloaded
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 POLL_SECONDS = 1.0
 PROPOSAL_TIMEOUT_SECONDS = 5.0  # timeout of a proposed compaction, which is then retried
 FREE_SPACE_DIVISOR = 2  # the history may use 1/N of the free space above the reserve
+URGENT_EXCESS_BYTES = 4 << 20  # with more to remove, compactions follow each other without a pause
 
 
 class HistoryTrimmer:
@@ -47,9 +48,7 @@ class HistoryTrimmer:
         if not self._machine.revision or self._clock() < self._next_poll_at or self._is_proposing:
             return
         self._next_poll_at = self._clock() + POLL_SECONDS
-        space = self._space
-        max_bytes = max(1, (space.free_bytes - space.reserve_bytes) // FREE_SPACE_DIVISOR)
-        limits = Compact(kept_bytes=max_bytes)
+        limits = Compact(kept_bytes=self._max_bytes())
         if self._machine.would_compact(limits):
             self.deadline = self._clock() + PROPOSAL_TIMEOUT_SECONDS
             self._is_proposing = True
@@ -58,7 +57,17 @@ class HistoryTrimmer:
             except Overloaded:
                 self._is_proposing = False
 
-    def resolve(self, _outcome: object) -> None:
-        """Handle the proposal's result: check again at once, in case more must be compacted."""
+    def _max_bytes(self) -> int:
+        return max(1, (self._space.free_bytes - self._space.reserve_bytes) // FREE_SPACE_DIVISOR)
+
+    def resolve(self, outcome: object) -> None:
+        """Handle the proposal's result: check again soon, in case more must be compacted.
+
+        A compaction removes at most 1,000 records, and the history may have millions.
+        """
         self._is_proposing = False
         self._next_poll_at = float("-inf")
+        if isinstance(outcome, NodeError):
+            return
+        if self._machine.history_bytes() > self._max_bytes() + URGENT_EXCESS_BYTES:
+            self.poll()

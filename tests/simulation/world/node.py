@@ -38,6 +38,7 @@ from anchor.settings import HISTORY_PROTOCOL
 from anchor.transport import ProbeResult
 from tests.raft.invariants import require
 from tests.replica.replicas import Load
+from tests.simulation.stamps import author_of
 from tests.simulation.world.disk import Disk
 from tests.simulation.world.identity import CLUSTER_ID, Identity
 from tests.simulation.world.machine import Machine
@@ -135,6 +136,7 @@ class Node(Machine):
         self.sync_ms = Overridable(2.0)
         self.snapshot_entries = 1000
         self.history = KEEP_ALL_HISTORY
+        self.wall_offset_seconds = 0.0
         self._cluster = cluster
         self._rng = rng
         self.random_bytes = lease_rng.randbytes
@@ -142,6 +144,10 @@ class Node(Machine):
         self._received: dict[int, dict[bytes, bytes]] = {}  # received snapshot contents, by index
         self._pending: dict[Pending, None] = {}
         self._clock_reads = 0
+
+    def wall_clock(self) -> float:
+        """Return this host's Unix time."""
+        return STARTED_AT_SECONDS + self._agenda.now_ms / 1000 + self.wall_offset_seconds
 
     # ----------------------------------------------------------------- lifecycle
 
@@ -189,7 +195,7 @@ class Node(Machine):
             self,
             origin=origin,
             tick_ms=TICK_MS,
-            wall_clock=lambda: STARTED_AT_SECONDS + self._agenda.now_ms / 1000,
+            wall_clock=self.wall_clock,
             policies=(writes, reads, lease_reads),
             history=self.history,
             load=Load(),
@@ -443,7 +449,8 @@ class Node(Machine):
 
     def write(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
         """Submit a write like the product's node does, without blocking."""
-        self._submit(waiter, lambda: self.replica.write(command, key, waiter))
+        author = author_of(self.id, key)
+        self._submit(waiter, lambda: self.replica.write(command, key, waiter, author))
 
     def transact(self, command: bytes, keys: frozenset[bytes] | None, waiter: Pending) -> None:
         """Submit a transaction like the product's node does, if the cluster supports them."""
@@ -451,7 +458,7 @@ class Node(Machine):
         def add() -> None:
             if not self.raft.cluster_supports(HISTORY_PROTOCOL):
                 raise NodeError("a member's version does not support transactions")
-            self.replica.writes.add_transaction(command, keys, waiter)
+            self.replica.writes.add_transaction(command, keys, waiter, author_of(self.id, None))
 
         self._submit(waiter, add)
 

@@ -1,0 +1,35 @@
+"""Faults in the time and author of revisions."""
+
+from tests.mutants.mutant import Mutant, Tested
+
+_STAMPS = "tests/fsm/mvcc/test_stamps.py::"
+
+ATTRIBUTION = (
+    Mutant(
+        "failed-write-takes-the-blame",
+        "a change is attributed to an earlier command that changed nothing",
+        "fsm/mvcc/stamps.py",
+        "made + bisect_right(self._made_before, made)",
+        "made",
+        Tested(_STAMPS + "test_commands_that_change_nothing_do_not_shift_the_authors"),
+    ),
+    Mutant(
+        "future-clock-pins-time",
+        "after one clock in the future, all later changes have its time",
+        "fsm/mvcc/clock_runs.py",
+        "    return wall_us, True",
+        "    return last_us, False",
+        Tested(_STAMPS + "test_one_jump_does_not_distort_other_times"),
+    ),
+    Mutant(
+        "authors-before-protocol-5",
+        "batches have authors while a member cannot decode them",
+        "replica/writes.py",
+        'encode_authors(batch.authors) if self.sends_authors else b""',
+        "encode_authors(batch.authors)",
+        Tested(
+            "tests/replica/test_attribution.py"
+            "::test_the_log_has_no_time_or_author_until_protocol_5_is_enabled"
+        ),
+    ),
+)

@@ -1,0 +1,94 @@
+"""Authors travel with their commands, and leaders date their entries."""
+
+from dataclasses import replace
+
+import pytest
+
+from anchor.fsm import (
+    HistoryReader,
+    Stamp,
+    Timeline,
+    decode_author,
+    decode_batch,
+    encode_author,
+    encode_put,
+)
+from anchor.fsm.attribution import decode_authors
+from anchor.replica.errors import Overloaded
+from anchor.replica.writes import WriteQueue
+from tests.replica.replicas import TICK_MS, WALL_CLOCK_SECONDS, Client, World
+
+NOW_MS = int(WALL_CLOCK_SECONDS * 1000)
+
+
+def write(world, member_id, author):
+    replica = world.replicas[member_id]
+    replica.write(encode_put(b"k", b"v"), b"k", Client(1e9), encode_author(author))
+    world.tick(10)
+    return replica.machine.revision
+
+
+def stamps(world, revision):
+    entries = [HistoryReader(each).entry_after(revision - 1) for each in world.stores.values()]
+    return {entry.stamp_of(revision) for entry in entries}
+
+
+def test_authors_stay_with_commands_that_are_requeued_or_left_by_others():
+    queue = WriteQueue(1)
+    queue.sends_authors = True
+    for name, deadline in ("late", 1), ("ann", 9), ("rejected", 9), ("bob", 9):
+        key = name.encode()
+        queue.add(encode_put(key, b"v"), key, Client(deadline), encode_author(name))
+    queue.rejected(queue.take_due("leader"))
+    queue.expire(2, lambda: True)
+    queue.reject_queued(lambda command: Overloaded("") if b"rejected" in command else None)
+    queue.add_transaction(encode_put(b"cy", b"v"), frozenset(), Client(9), encode_author("cy"))
+    (sent,) = queue.take_due("leader")
+    batch = decode_batch(sent.payload)
+    tags, positions = decode_authors(batch.authors)
+    assert [decode_author(tags[each])[0] for each in positions] == ["ann", "bob", "cy"]
+    assert [each[0] for each in batch.writes] == [b"ann", b"bob", b"cy"]
+
+
+def test_messages_count_against_the_queue_limit():
+    queue = WriteQueue(1, max_waiting_bytes=1000)
+    command, author = encode_put(b"k", b"v"), encode_author("ann", "x" * 1000)
+    with pytest.raises(Overloaded):
+        queue.add(command, b"k", Client(9), author)
+    with pytest.raises(Overloaded):
+        queue.add_batch([command], Client(9), [author])
+    with pytest.raises(ValueError, match="3 commands cannot have 2 authors"):
+        queue.add_batch([command] * 3, Client(9), [b"", b""])
+
+
+def test_the_log_has_no_time_or_author_until_protocol_5_is_enabled():
+    world = World(protocol_version=4)
+    leader = world.elect("n1")
+    write(world, "n1", "ann")
+    old = write(world, "n2", "bob")
+    leader.sweep(0)
+    assert stamps(world, old) == {Stamp()}
+    entries = world.logs["n1"].entries(1, leader.raft.last_log_index + 1, 1 << 20)
+    batches = [decode_batch(each.payload) for each in entries if each.kind == 1]
+    assert {(each.authors, each.wall_us) for each in batches} == {(b"", 0)}
+
+    leader.raft.propose_configuration(replace(leader.raft.configuration, protocol_version=5))
+    world.tick(10)
+    leader.sweep(0)
+    world.tick(10)
+    assert Timeline(world.stores["n2"], NOW_MS).revision_at(NOW_MS) == old
+    assert not leader.wall_clock.is_due()
+    new = write(world, "n2", "bob")
+    world.tick(10)
+    assert stamps(world, new) == {Stamp(NOW_MS, "bob")}
+
+
+def test_a_follower_estimates_the_leaders_time():
+    world = World()
+    leader = world.elect("n1")
+    write(world, "n2", "ann")
+    world.replicas["n2"].wall_clock._now = lambda: 0.0
+    world.tick(100)
+    assert leader.wall_clock.leader_time_ms() == NOW_MS
+    elapsed_ms = world.replicas["n2"].wall_clock.leader_time_ms() - NOW_MS
+    assert elapsed_ms == pytest.approx(105 * TICK_MS, abs=6 * TICK_MS)
