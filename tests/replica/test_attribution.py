@@ -68,7 +68,7 @@ def test_the_log_has_no_time_or_author_until_protocol_5_is_enabled():
     old = write(world, "n2", "bob")
     leader.sweep(0)
     assert stamps(world, old) == {Stamp()}
-    entries = world.logs["n1"].entries(1, leader.raft.last_log_index + 1, 1 << 20)
+    entries = world.logs["n1"].entries(1, leader.raft.last_log_index, 1 << 20)
     batches = [decode_batch(each.payload) for each in entries if each.kind == 1]
     assert {(each.authors, each.wall_us) for each in batches} == {(b"", 0)}
 

@@ -89,4 +89,6 @@ class AppliedView:
 
     def get(self, key):
         is_applied = key == APPLIED_KEY
-        return encode_applied(self._machine._applied) if is_applied else self._machine._live.get(key)
+        return (
+            encode_applied(self._machine._applied) if is_applied else self._machine._live.get(key)
+        )

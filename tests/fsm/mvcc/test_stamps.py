@@ -59,7 +59,9 @@ class Member:
         self.apply(suffix=revisions_suffix(2000))
 
     def apply(self, *commands, authors=(), suffix=b""):
-        tags = encode_authors([encode_author(*each.split(":")) if each else b"" for each in authors])
+        tags = encode_authors(
+            [encode_author(*each.split(":")) if each else b"" for each in authors]
+        )
         payload = encode_batch(0, 0, [*map(encode_command, commands)], tags)
         if authors:
             assert check_batch(payload) == len(commands)
@@ -100,7 +102,9 @@ def test_each_revision_has_the_author_and_message_of_its_command():
     member = Member()
     member.now = 5
     member.apply(Write(b"a", b"1"), Write(b"b", b"1"), authors=["ann:Größe"])
-    member.apply(Write(b"a", b"2"), Write(b"b", None), Write(b"c", b""), authors=["bob", "", "cy:x"])
+    member.apply(
+        Write(b"a", b"2"), Write(b"b", None), Write(b"c", b""), authors=["bob", "", "cy:x"]
+    )
     member.apply(Write(b"a", b"3"))
     time_ms = (START + 5) * 1000
     assert member.stamps(1) == [
@@ -325,3 +329,9 @@ def test_a_damaged_trailer_is_an_error():
         Stamps(record[-10:], 2)
     with pytest.raises(MalformedStateError):
         Stamps(record.replace(b"\0\3\0\0ann", b"\0\4\0\0ann"), 2)
+
+
+def test_a_state_without_revisions_has_no_time():
+    machine = StateMachine(DictStore())
+    machine.apply([entry(1, EntryKind.COMMAND, wall_suffix(START))])
+    assert machine.time_us == 0
