@@ -1,0 +1,170 @@
+"""The writes that return keys to an earlier state, kept in a temporary file.
+
+A copy is needed because the plan's own writes can cause the history that it came from to be
+compacted. In memory, a plan has nine bytes for each key, and at most ``MEMORY_BYTES`` of the file.
+"""
+
+from __future__ import annotations
+
+import struct
+import tempfile
+from array import array
+from bisect import bisect_left
+from contextlib import suppress
+from enum import IntEnum
+from os.path import commonprefix
+from typing import TYPE_CHECKING, NamedTuple, Self
+
+from anchor.cli.undo.excerpts import describe_values
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from anchor.client import Entry
+    from anchor.client.history.changes import Difference
+
+MEMORY_BYTES = 8 << 20
+
+_HEADER = struct.Struct(">IIiQ")  # the sizes of key, description and value (-1: none); mod_index
+
+
+class PlanFileError(Exception):
+    """The temporary file cannot be written."""
+
+
+class State(IntEnum):
+    """What is known about a key of the plan."""
+
+    PENDING = 0
+    DONE = 1  # a later change gave it the earlier state
+    CONFLICT = 2
+    WRITTEN = 3  # by this run or an interrupted one
+    SUPERSEDED = 4  # written, and changed again since
+
+
+class Step(NamedTuple):
+    """Sets a key to ``value``, or deletes it, if it has this ``mod_index`` (0: does not exist)."""
+
+    number: int
+    key: bytes
+    value: bytes | None
+    mod_index: int
+    description: str
+
+    @property
+    def action(self) -> str:
+        """``create``, ``update`` or ``delete``."""
+        if self.value is None:
+            return "delete"
+        return "update" if self.mod_index else "create"
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the key and the value."""
+        return len(self.key) + len(self.value or b"")
+
+    def results_in(self, entry: Entry | None) -> bool:
+        """Return whether a key in this state is what the step would make it."""
+        if entry is None:
+            return self.value is None
+        return entry.value == self.value and not entry.expires
+
+
+def is_skipped(difference: Difference) -> bool:
+    """Return whether a key is left alone because of a TTL or lease.
+
+    Nothing would renew a revived key. A key that was created with a TTL or lease may be a lock that
+    is held. Only a permanent key that was overwritten with an expiring value is restored.
+    """
+    old, new = difference.before, difference.after
+    if old is not None and old.expires:
+        return True
+    if new is None or not new.expires:
+        return False
+    return old is None or old.create_revision != new.create_revision
+
+
+class Plan:
+    """Steps in key order, with a ``State`` for each. ``skipped`` counts the keys left alone."""
+
+    def __init__(self) -> None:
+        self.states = bytearray()
+        self.skipped = 0
+        self._file = tempfile.SpooledTemporaryFile(MEMORY_BYTES)  # noqa: SIM115 - see __exit__
+        self._offsets = array("Q")
+        self._last_found = -1
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with suppress(OSError):  # a failed write was already reported
+            self._file.close()
+
+    def __len__(self) -> int:
+        return len(self._offsets)
+
+    def fill(self, differences: Iterable[Difference]) -> None:
+        """Add the steps from ``after`` back to ``before``, in key order. Raises PlanFileError."""
+        for difference in differences:
+            if is_skipped(difference):
+                self.skipped += 1
+            else:
+                self._append(_encode(difference))
+
+    def _append(self, record: bytes) -> None:
+        try:
+            self._offsets.append(self._file.tell())
+            self._file.write(record)
+            self._file.flush()
+        except OSError as error:
+            raise PlanFileError(
+                f"cannot keep the old values in a temporary file: {error.strerror or error}; "
+                "set TMPDIR to a directory with enough free space"
+            ) from None
+        self.states.append(State.PENDING)
+
+    def count(self, *states: State) -> int:
+        """Return how many keys are in one of these states."""
+        return sum(map(self.states.count, states))
+
+    def steps(self, *states: State, start: int = 0) -> Iterator[Step]:
+        """Yield the steps from number ``start`` on that are in one of these states."""
+        return (self[number] for number in range(start, len(self)) if self.states[number] in states)
+
+    def __getitem__(self, number: int) -> Step:
+        self._file.seek(self._offsets[number])
+        key_size, text_size, value_size, mod_index = _HEADER.unpack(self._file.read(_HEADER.size))
+        key, description = self._file.read(key_size), self._file.read(text_size).decode()
+        value = None if value_size < 0 else self._file.read(value_size)
+        return Step(number, key, value, mod_index, description)
+
+    def key(self, number: int) -> bytes:
+        """Return the key of a step, without reading its value."""
+        self._file.seek(self._offsets[number])
+        return self._file.read(_HEADER.unpack(self._file.read(_HEADER.size))[0])
+
+    def find(self, key: bytes) -> Step | None:
+        """Return the step for a key, if there is one."""
+        number = self._last_found + 1  # bulk changes come in key order
+        if number == len(self) or self.key(number) != key:
+            number = bisect_left(range(len(self)), key, key=self.key)
+            if number == len(self) or self.key(number) != key:
+                return None
+        self._last_found = number
+        return self[number]
+
+    def common_prefix(self) -> bytes:
+        """Return the longest prefix of all keys. The plan must not be empty."""
+        return commonprefix((self.key(0), self.key(len(self) - 1)))
+
+
+def _encode(difference: Difference) -> bytes:
+    key, old, new = difference.key, difference.before, difference.after
+    value = None if old is None else old.value
+    text = describe_values(None if new is None else new.value, value)
+    if new is not None and new.expires:
+        text += " (removes its TTL or lease)"
+    description, mod_index = text.encode(), 0 if new is None else new.mod_index
+    header = _HEADER.pack(len(key), len(description), -1 if value is None else len(value), mod_index)
+    return b"".join((header, key, description, value or b""))

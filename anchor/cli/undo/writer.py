@@ -1,0 +1,128 @@
+"""Writes the pending steps of a plan, and stops at the first conflict."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from anchor.cli.errors import print_error
+from anchor.cli.undo import batches
+from anchor.cli.undo.plan import State
+from anchor.client import Compacted, PreconditionFailed, Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from anchor.cli.undo.conflicts import Checker
+    from anchor.cli.undo.plan import Plan, Step
+    from anchor.client import Client
+
+_GUARDED_ATTEMPTS = 3
+"""Keys that expire are no conflict, but a write to one fails the condition on the whole prefix."""
+
+
+class Writer:
+    """Writes a plan. ``written`` counts the keys, and ``revisions`` has the first and the last."""
+
+    def __init__(self, client: Client, plan: Plan, checker: Checker, message: str) -> None:
+        self.written = 0
+        self.revisions = (0, 0)
+        self._client = client
+        self._plan = plan
+        self._checker = checker
+        self._message = message
+        self._guarded_attempts = 0
+
+    def write(self, on_progress: Callable[[int], None]) -> bool:
+        """Return False after a conflict. ``on_progress`` gets sizes in bytes. Raises ClientError."""
+        if len(list(islice(self._batches(), 2))) > 1:
+            self._check_permissions()
+            self._check_largest_value()
+        elif self._checker.guarded_prefix:
+            self._guarded_attempts = _GUARDED_ATTEMPTS
+        self._checker.advance()
+        start = 0
+        while not self._checker.has_conflicts():
+            batch = next(self._batches(start), None)
+            if batch is None:
+                return True
+            if self._write_batch(batch):
+                start = batch[-1].number + 1
+                on_progress(sum(step.size_bytes for step in batch))
+            elif not self._may_retry(batch):
+                break
+        return False
+
+    def _batches(self, start: int = 0) -> Iterator[list[Step]]:
+        return batches.batches(self._plan.steps(State.PENDING, start=start))
+
+    def _check_permissions(self) -> None:
+        """Raise Refused now if a later batch would be denied. Usually one request is enough."""
+        if prefix := self._plan.common_prefix():
+            try:
+                self._client.txn_json(batches.probe([batches.deletion(prefix, is_prefix=True)]))
+            except Refused as error:
+                if error.code != "forbidden":
+                    raise
+            else:
+                return
+        for batch in self._batches():
+            self._client.txn_json(batches.probe(batches.deletion(step.key) for step in batch))
+
+    def _check_largest_value(self) -> None:
+        """Raise Refused now if ``--max-value-bytes`` was lowered below one of the old values."""
+        largest = max(self._plan.steps(State.PENDING), key=lambda step: len(step.value or b""))
+        if largest.value and batches.fits([largest]):
+            self._client.txn_json(batches.probe([batches.operation(largest)]))
+
+    def _write_batch(self, batch: Sequence[Step]) -> bool:
+        """Return whether the batch's conditions held."""
+        revision = self._send(batch)
+        if revision is None:
+            return False
+        self.written += len(batch)
+        self.revisions = (self.revisions[0] or revision, revision)
+        try:
+            self._checker.advance(revision - 1)  # no request unless another client wrote
+        except Compacted:
+            # The old values are gone from the history too, so a second run could not finish.
+            print_error("warning: the history was compacted; checking only the keys to be written")
+        self._checker.revision = revision
+        for step in batch:
+            if self._plan.states[step.number] != State.CONFLICT:
+                self._plan.states[step.number] = State.WRITTEN
+        return True
+
+    def _send(self, batch: Sequence[Step]) -> int | None:
+        """Return the revision of the write, or None if a condition failed."""
+        if not batches.fits(batch):
+            return self._put_large_value(batch[0])
+        prefix = self._checker.guarded_prefix
+        if self._guarded_attempts and batches.fits(batch, prefix):
+            guard = batches.unmodified_since(prefix, self._checker.revision)
+            try:
+                return self._transact(batches.transaction(batch, guard))
+            except Refused as error:
+                if error.code != "transaction_too_large":  # the prefix is too large to compare
+                    raise
+        self._guarded_attempts = 0
+        return self._transact(batches.transaction(batch))
+
+    def _transact(self, transaction: bytes) -> int | None:
+        outcome = self._client.txn_json(transaction, message=self._message)
+        return int(outcome["revision"]) if outcome["succeeded"] else None
+
+    def _put_large_value(self, step: Step) -> int | None:
+        key, value = step.key, step.value or b""
+        try:
+            return self._client.put_if(key, value, step.mod_index, message=self._message).revision
+        except PreconditionFailed:
+            return None
+
+    def _may_retry(self, batch: Sequence[Step]) -> bool:
+        """Find out why a condition failed, and return whether the next attempt would differ."""
+        self._checker.advance()
+        if self._guarded_attempts:
+            self._guarded_attempts -= 1
+            return True
+        return any(self._plan.states[step.number] != State.PENDING for step in batch)
