@@ -35,7 +35,8 @@ _SWITCH_HELP = {
     "--prefix": "treat KEY as a prefix",
     "--exact": "treat PREFIX as one whole key",
     "--values": "also show how each value changed",
-    "--dry-run": "list the keys that would be deleted, and delete nothing",
+    "--dry-run": "list the keys that would change, and change nothing",
+    "--all": "all keys, instead of those with PREFIX",
     "--allow-empty-values": "accept an etcd export in which all values are empty",
     "--state": "permission to read status, events and metrics",
     "--compact": "permission to compact the history",
@@ -52,8 +53,8 @@ WIDTH = 80
 _LEFT_COLUMN_WIDTH = 28
 
 _EXIT_CODES = """\
-Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 txn conditions not
-met or edit conflict, 5 no leader, 6 lock held by another client, 7 unreachable."""
+Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 conflict or txn
+conditions not met, 5 no leader, 6 lock held by another client, 7 unreachable."""
 
 POINT_HELP = """\
 POINT is a revision (4711), an age (10m, 1h30m, 2d) or a date and time

@@ -23,7 +23,7 @@ HANDLERS = {
     "get": "keys.get", "put": "keys.put", "del": "keys.delete", "ls": "keys.list_keys",
     "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.run", "elect": "lock.run",
     "import": "import_export.transfer", "export": "import_export.transfer",
-    "log": "history.log", "diff": "history.diff",
+    "log": "history.log", "diff": "history.diff", "undo": "undo.undo", "revert": "undo.revert",
     "cron": "cron.run", "edit": "edit.edit",
     "status": "status.status", "ready": "status.ready",
     "members": "members.members", "member add": "members.add", "member remove": "members.remove",
@@ -35,7 +35,7 @@ HANDLERS = {
     "user grant": "users.change_permissions", "user revoke": "users.change_permissions",
 }  # fmt: skip
 _WRITTEN_BY = {"put": "the key", "del": "the key", "txn": "the keys", "import": "those keys"}
-_WRITTEN_BY["edit"] = "the key"
+_WRITTEN_BY |= {"edit": "the key", "undo": "with --dry-run", "revert": "with --dry-run"}
 
 
 def load_handler(subcommand: str) -> Callable[[Client, RunSubcommand], int]:

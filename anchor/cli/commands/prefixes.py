@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import sys
 from base64 import b64encode
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import print_note
+from anchor.cli.help import program_name
 from anchor.cli.output import OK, write, write_keys
+from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Entry
+    from anchor.client.core.log_index import DeletedCount
 
 
 def get(client: Client, plan: RunSubcommand) -> int:
@@ -55,7 +60,20 @@ def delete(client: Client, plan: RunSubcommand) -> int:
     elif count.revision:
         result += f" at revision {count.revision}"
     write(f"{result}\n".encode())
+    if count and count.revision:
+        print_note(f"to restore {'it' if count == 1 else 'them'}, run: {_undo_command(plan, count)}")
     return OK
+
+
+def _undo_command(plan: RunSubcommand, count: DeletedCount) -> str:
+    words = ["undo", str(count.first_revision)]
+    if count.first_revision != count.revision:  # other clients may have written in between
+        words[-1] += f"-{count.revision}"
+        prefix = "".join(takewhile(str.isprintable, plan.operands[0]))
+        words.append(f"--prefix={prefix}")
+    if plan.endpoints != DEFAULT_ENDPOINTS:  # the same revision exists in other clusters too
+        words.append(f"--endpoints={','.join(plan.endpoints)}")
+    return f"{program_name(sys.argv[0])} {shlex.join(words)}"
 
 
 def preview_deletion(client: Client, plan: RunSubcommand) -> int:

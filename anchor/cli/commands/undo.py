@@ -5,13 +5,15 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
+from anchor.cli.history.printer import show_key
 from anchor.cli.output import ERROR
 from anchor.cli.progress import Progress
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import Plan, PlanFileError
-from anchor.cli.undo.report import show_key, show_origin, show_revisions
+from anchor.cli.undo.report import show_origin, show_revisions
 from anchor.cli.undo.target import differences
 
 if TYPE_CHECKING:
@@ -22,21 +24,21 @@ if TYPE_CHECKING:
     from anchor.client import Client
     from anchor.client.history.changes import Difference
 
-_MAX_PREFIX_LENGTH = 100  # keeps a default message within its limit, even when escaped
+_MAX_PREFIX_LENGTH = 200  # keeps a default message within its limit
 
 
 def undo(client: Client, options: RunSubcommand) -> int:
     """Write the inverse of a revision or a range, unless one of its keys was changed since."""
     first, last = options.revisions
     before = max(first - 1, 1)  # revision 1 is the empty store
-    prefix, subject = os.fsencode(options.prefix or ""), f"undo {options.operands[0]}"
+    prefix, subject = os.fsencode(options.prefix or ""), " ".join(("undo", *options.operands))
     changed = client.diff(prefix, from_=before, to=last, readable=True)
     title = f"Undo {show_revisions(first, last)}"
-    title += f" in {show_key(prefix, _MAX_PREFIX_LENGTH)}" if prefix else ""
+    title += f" in {_show_prefix(prefix)}" if prefix else ""
     heading = title
     if first == last:
-        one_change = client.log(prefix, since=before, until=last, limit=1, readable=True)
-        heading += "".join(map(show_origin, one_change))
+        change = next(client.log(prefix, since=before, until=last, readable=True), None)
+        heading += "" if change is None else show_origin(change)
     if changed.restricted:
         heading += "\nOnly the keys that you may read are included; others may have changed too."
     wording = Wording(
@@ -73,7 +75,7 @@ def revert_to(client: Client, options: RunSubcommand, target: Target | None) -> 
     else:
         revision, items = target.revision, client.items(prefix)
         changed, current = differences(target.entries, items), items.revision
-    title = f"Revert {show_key(prefix, _MAX_PREFIX_LENGTH) or 'all keys'} to revision {revision}"
+    title = f"Revert {_show_prefix(prefix) or 'all keys'} to revision {revision}"
     title += "" if target is None else " of an archive"
     wording = Wording(
         subject,
@@ -88,6 +90,10 @@ def revert_to(client: Client, options: RunSubcommand, target: Target | None) -> 
             return fail(subject, problem, ERROR)
         checker = RevertChecker(client, plan, current, prefix)
         return carry_out(client, options, plan, checker, wording)
+
+
+def _show_prefix(prefix: bytes) -> str:
+    return printable(show_key(prefix), _MAX_PREFIX_LENGTH)
 
 
 def _fill(plan: Plan, changed: Iterable[Difference]) -> str | None:

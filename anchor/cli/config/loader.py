@@ -269,9 +269,10 @@ def _strip_quotes(option: Option, text: str) -> str:
     """Strip surrounding whitespace and quotes from a value.
 
     ``docker --env-file`` keeps shell quotes and Windows line endings. ``--dir`` is not stripped,
-    because data may already exist at the literal path, nor is the free text of ``--message``.
+    because data may already exist at the literal path, nor are the free text of ``--message`` and
+    the start of a key in ``--prefix``.
     """
-    if option.name in {"dir", "message"}:
+    if option.name in {"dir", "message", "prefix"}:
         return text
     text = text.strip()
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'" else text

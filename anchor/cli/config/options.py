@@ -286,6 +286,16 @@ DIFF_OPTIONS: tuple[Option, ...] = (
     point_option("to", "the new state (default: now)"),
 )
 
+# For ``undo`` and ``revert``.
+UNDO_OPTIONS: tuple[Option, ...] = (
+    Option("prefix", "PREFIX", str, _CLIENT, "undo only the changes to keys with this prefix"),
+    MESSAGE_OPTION,
+)
+REVERT_OPTIONS: tuple[Option, ...] = (
+    point_option("to", "the state to return to (required)"),
+    MESSAGE_OPTION,
+)
+
 # For ``watch``.
 SINCE_OPTION = Option(
     "since", "N", value_types.revision, _CLIENT,

@@ -15,9 +15,11 @@ from anchor.cli.config.options import (
     LOG_OPTIONS,
     MESSAGE_OPTION,
     PREFIX_OPTION,
+    REVERT_OPTIONS,
     REVISION_OPTION,
     SINCE_OPTION,
     TTL_OPTION,
+    UNDO_OPTIONS,
     VALUE_OPTION,
     WAIT_OPTION,
     Option,
@@ -61,8 +63,8 @@ SUBCOMMANDS = {
     "del": Subcommand(
         "del KEY", (1, 1), "delete a key, or all keys with a prefix",
         "Deleting a missing key is not an error. --prefix deletes without confirmation and prints "
-        "the number of deleted keys and the revision. The prefix app also matches apple/x, so "
-        "preview the keys with --dry-run.",
+        "the number of deleted keys and the revision, which undo accepts. The prefix app also "
+        "matches apple/x, so preview the keys with --dry-run.",
         ("--prefix", "--dry-run"), (MESSAGE_OPTION,),
     ),
     "ls": Subcommand(
@@ -83,6 +85,24 @@ SUBCOMMANDS = {
         "--json, each line is an object with type, key, old and new. The exit code is 0 "
         "whether or not keys differ.",
         ("--exact",), DIFF_OPTIONS,
+    ),
+    # The operands of undo may be the words that del printed.
+    "undo": Subcommand(
+        "undo REVISION|FIRST-LAST", (1, 10), "take back a change",
+        "Shows a preview, asks, and writes the earlier values as a new change. If one of the keys "
+        "was changed again since, undo names it, changes nothing and exits with 4. Keys with a TTL "
+        "or lease are skipped. Up to 128 keys and 3 MiB are written atomically; after an "
+        "interruption of a larger undo, run it again (see 'help undo').",
+        ("--dry-run", "--yes"), UNDO_OPTIONS,
+    ),
+    "revert": Subcommand(
+        "revert PREFIX --to POINT", (0, 1), "return a prefix to an earlier state",
+        "Shows a preview, asks, restores the keys that were changed or deleted since POINT, and "
+        "deletes those that were created. If the prefix changes after the preview, revert changes "
+        "nothing and exits with 4. Keys with a TTL or lease are skipped. Up to 128 keys and 3 MiB "
+        "are written atomically; after an interruption of a larger revert, run it again (see "
+        "'help undo').",
+        ("--all", "--dry-run", "--yes"), REVERT_OPTIONS,
     ),
     "watch": Subcommand(
         "watch KEY [-- COMMAND...]", (1, 1), "print changes, or run a command",

@@ -67,8 +67,10 @@ class RunSubcommand:
     as_json: bool = False
     as_learner: bool = False
     as_prefix: bool = False
-    prefix: str | None = None  # for ``export``, whose operand is a file
+    prefix: str | None = None  # for ``export`` and ``undo``, whose operand is no key
     is_dry_run: bool = False
+    is_confirmed: bool = False
+    revisions: tuple[int, int] = (0, 0)  # the first and the last for ``undo``
     allow_empty_values: bool = False
     revision: int | None = None
     since: int | None = None

@@ -15,6 +15,7 @@ from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.file_names import looks_like_prefix, prefix_hint
 from anchor.cli.parse.points import point_notes, points_in
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, credential_variables
+from anchor.cli.parse.undo import parse_revisions, undo_errors
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 _REQUIRE_COMMAND = frozenset({"lock", "elect", "cron"})
 _ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
 
-_WITH_PREFIX = frozenset({"ls", "log", "diff"})
+_WITH_PREFIX = frozenset({"ls", "log", "diff", "revert"})
 
 _FIELDS = {name: name for name in ("endpoints", "consistency", "revision", "since", "value")}
 _FIELDS |= {f"{name}_ms": name for name in ("timeout", "wait", "ttl")}
@@ -68,6 +69,7 @@ def parse(
     problems += _operand_errors(subcommand, operands[:high], as_prefix=as_prefix)
     problems += _export_errors(operands[:high], sources) if subcommand == "export" else []
     problems += _history_errors(subcommand, operands, flags)
+    problems += undo_errors(subcommand, operands[:high], flags)
     if problems:
         hint = _hint(subcommand, operands, flags, program)
         return UsageErrors(tuple(dict.fromkeys(problems)), hint)
@@ -86,6 +88,8 @@ def parse(
         as_learner="--learner" in flags.switches,
         as_prefix=as_prefix,
         is_dry_run="--dry-run" in flags.switches,
+        is_confirmed="--yes" in flags.switches,
+        revisions=parse_revisions(operands) if subcommand == "undo" else (0, 0),
         allow_empty_values="--allow-empty-values" in flags.switches,
         is_exact="--exact" in flags.switches,
         with_values="--values" in flags.switches,

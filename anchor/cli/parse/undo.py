@@ -9,7 +9,9 @@ from anchor.cli.config import value_types
 from anchor.cli.config.value_types import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Sequence
+    from collections.abc import Sequence
+
+    from anchor.cli.config.loader import Flags
 
 # Also matches what ``del --prefix`` prints: "3 keys are deleted from revision 7 to revision 9".
 _REVISIONS = re.compile(
@@ -37,8 +39,24 @@ def parse_revisions(operands: Sequence[str]) -> tuple[int, int]:
     return first, last
 
 
-def revert_errors(operands: Sequence[str], switches: Container[str]) -> list[str]:
-    """Require a prefix or ``--all``, so that an unset shell variable does not select all keys."""
-    if "--all" in switches:
-        return ["revert: give either a PREFIX or --all"] if operands else []
-    return [] if any(operands) else ["revert: give a PREFIX, or --all to revert all keys"]
+def undo_errors(subcommand: str, operands: Sequence[str], flags: Flags) -> list[str]:
+    """Return the usage errors that are particular to ``undo`` and ``revert``."""
+    if subcommand == "revert":
+        return _revert_errors(operands, flags)
+    if subcommand == "undo" and operands and not flags.unknown:
+        try:
+            parse_revisions(operands)
+        except ValueError as error:
+            return [str(error)]
+    return []
+
+
+def _revert_errors(operands: Sequence[str], flags: Flags) -> list[str]:
+    errors = []
+    if "--all" in flags.switches and operands:
+        errors.append("revert: give either a PREFIX or --all")
+    if "--all" not in flags.switches and not any(operands):  # as with an unset shell variable
+        errors.append("revert: give a PREFIX, or --all to revert all keys")
+    if "to" not in flags.options and not flags.unknown:
+        errors.append("revert: missing --to POINT, as in --to 10m")
+    return errors

@@ -4,19 +4,24 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.undo.plan import State
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.cli.undo.plan import Plan
     from anchor.client import Client
+    from anchor.client.history.blocking import History
     from anchor.client.history.changes import HistoryChange
+
+    Query = Callable[..., History[HistoryChange]]
 
 MAX_REMEMBERED_CHANGES = 1000
 _MAX_SINGLE_KEY_QUERIES = 16
+"""So few keys are looked up one by one, because their common prefix may have many changes."""
 
 
 class Conflict(NamedTuple):
@@ -40,10 +45,14 @@ class Checker(ABC):
 
     def advance(self, revision: int | None = None) -> None:
         """Check the history up to a revision, by default the current one. Raises ClientError."""
-        revision = self._client.revision_at("now") if revision is None else revision
-        if revision > self.revision:
-            self._check(revision)
-            self.revision = revision
+        if revision is not None and revision <= self.revision:
+            return
+        for query in self._queries():
+            changes = query(since=self.revision, until=revision, values=True)
+            revision = changes.to_revision
+            for change in changes:
+                self._check(change)
+        self.revision = revision or self.revision
 
     @abstractmethod
     def has_conflicts(self) -> bool:
@@ -54,7 +63,11 @@ class Checker(ABC):
         """Yield the conflicts in key order."""
 
     @abstractmethod
-    def _check(self, until: int) -> None: ...
+    def _queries(self) -> list[Query]:
+        """Return the calls of ``log`` that cover the keys to check, each key once."""
+
+    @abstractmethod
+    def _check(self, change: HistoryChange) -> None: ...
 
     def _remember(self, change: HistoryChange) -> None:
         if len(self._changes) < MAX_REMEMBERED_CHANGES or change.key in self._changes:
@@ -91,32 +104,27 @@ class UndoChecker(Checker):
         """If nothing is left to write, the undo was complete, and later changes are conflicts."""
         return (State.CONFLICT,) if self._has_work else (State.CONFLICT, State.SUPERSEDED)
 
-    def _check(self, until: int) -> None:
-        states = self._plan.states
-        for change in self._later_changes(until):
-            if (step := self._plan.find(change.key)) is None:
-                continue
-            state, is_restored = states[step.number], step.results_in(change.entry)
-            if state in {State.WRITTEN, State.SUPERSEDED}:
-                state = State.WRITTEN if is_restored else State.SUPERSEDED
-            elif is_restored:
-                state = State.WRITTEN if change.message == self._message else State.DONE
-            else:
-                state = State.CONFLICT
-            states[step.number] = state
-            if is_restored:
-                self._changes.pop(change.key, None)
-            else:
-                self._remember(change)
-
-    def _later_changes(self, until: int) -> Iterator[HistoryChange]:
-        """Yield each key's changes in order. A few keys are not looked for among all others."""
-        plan, since, log = self._plan, self.revision, self._client.log
+    def _queries(self) -> list[Query]:
+        plan, log = self._plan, self._client.log
         if len(plan) > _MAX_SINGLE_KEY_QUERIES:
-            yield from log(plan.common_prefix(), since=since, until=until, values=True, readable=True)
+            return [partial(log, plan.common_prefix(), readable=True)]
+        return [partial(log, key=plan.key(number)) for number in range(len(plan))]
+
+    def _check(self, change: HistoryChange) -> None:
+        if (step := self._plan.find(change.key)) is None:
             return
-        for number in range(len(plan)):
-            yield from log(key=plan.key(number), since=since, until=until, values=True)
+        state, is_restored = self._plan.states[step.number], step.results_in(change.entry)
+        if state in {State.WRITTEN, State.SUPERSEDED}:
+            state = State.WRITTEN if is_restored else State.SUPERSEDED
+        elif is_restored:
+            state = State.WRITTEN if change.message == self._message else State.DONE
+        else:
+            state = State.CONFLICT
+        self._plan.states[step.number] = state
+        if is_restored:
+            self._changes.pop(change.key, None)
+        else:
+            self._remember(change)
 
 
 class RevertChecker(Checker):
@@ -134,11 +142,12 @@ class RevertChecker(Checker):
         """Yield the first ``MAX_REMEMBERED_CHANGES`` conflicts in key order."""
         return (Conflict(key, self._changes[key]) for key in sorted(self._changes))
 
-    def _check(self, until: int) -> None:
-        prefix = self.guarded_prefix
-        for change in self._client.log(prefix, since=self.revision, until=until, values=True):
-            if _alters_permanent_key(change) or self._plan.find(change.key) is not None:
-                self._remember(change)
+    def _queries(self) -> list[Query]:
+        return [partial(self._client.log, self.guarded_prefix)]
+
+    def _check(self, change: HistoryChange) -> None:
+        if _alters_permanent_key(change) or self._plan.find(change.key) is not None:
+            self._remember(change)
 
 
 def _alters_permanent_key(change: HistoryChange) -> bool:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import print_note
+from anchor.cli.history.printer import show_key
 from anchor.cli.undo.batches import batches
 from anchor.cli.undo.plan import State
 from anchor.system.plurals import counted
@@ -30,11 +31,6 @@ class Totals(NamedTuple):
 
     keys: int
     size_bytes: int
-
-
-def show_key(key: bytes, limit: int | None = None) -> str:
-    """Return a key as one line of text."""
-    return printable(key.decode(errors="surrogateescape"), limit)
 
 
 def show_revisions(first: int, last: int) -> str:

@@ -123,6 +123,7 @@ def test_deletion_in_batches_names_its_first_and_last_revision():
     with FakeNode([json_reply(batch) for batch in batches]) as node:
         result = run("del", "--prefix", "old/", "--endpoints", node.endpoint)
     assert result.stdout == b"3 keys are deleted from revision 7 to revision 9\n"
+    assert result.stderr.decode().endswith(f" undo 7-9 --prefix=old/ --endpoints={node.endpoint}\n")
 
 
 def test_refused_import_from_a_pipe_writes_nothing_if_the_cause_comes_last(anchor, client):

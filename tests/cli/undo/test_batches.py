@@ -9,7 +9,7 @@ from anchor.api.kv.transactions import MAX_BYTES
 from anchor.cli.undo import batches, plan
 from anchor.client import Client, Key
 from anchor.fsm import MAX_OPERATIONS
-from tests.cli.undo.keys import at_batch, interrupt, load, state
+from tests.cli.undo.keys import at_batch, interrupt, load, newest, state
 from tests.cluster.processes import running_cluster
 from tests.scale import scaled
 
@@ -33,7 +33,7 @@ def test_what_fits_one_transaction_is_atomic(anchor, client, app, command, count
     words = [last] if command == "undo" else [app, "--to", point]
     result = anchor(command, *words, "--yes")
     assert ("in one transaction" in result.out) == (revisions == 1)
-    assert (len(state(client, app)), client.revision_at("now")) == (count, last + revisions)
+    assert (len(state(client, app)), newest(client)) == (count, last + revisions)
 
 
 def test_transaction_can_be_filled_with_long_keys_and_control_characters(anchor, client, app):

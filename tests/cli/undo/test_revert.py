@@ -7,7 +7,7 @@ import pytest
 
 from anchor.cli.undo.target import differences
 from anchor.client import Key
-from tests.cli.undo.keys import agreeing_after, at_batch, load, state
+from tests.cli.undo.keys import agreeing_after, at_batch, load, newest, state
 from tests.cluster.processes import eventually
 
 BEFORE = {b"changed": b"on", b"deleted": b"1", b"same": b"1"}
@@ -54,7 +54,7 @@ def test_write_after_the_preview_is_a_conflict(anchor, client, app, point, key, 
         result = anchor("revert", app, "--to", point, "--yes", before_write=at_batch(0, interfere))
     assert result.code == 4
     assert f"conflict: {app}{key}  written at revision" in result.err
-    assert client.revision_at("now") == client.entry(app + key).mod_revision
+    assert newest(client) == client.entry(app + key).mod_revision
 
 
 def test_deletion_after_the_preview_is_a_conflict(anchor, client, app, point):

@@ -12,7 +12,7 @@ from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.undo.excerpts import describe_values
 from anchor.client import Key
 from tests.cli.processes import COMMAND, environment, run
-from tests.cli.undo.keys import agreeing_after, at_batch, state
+from tests.cli.undo.keys import agreeing_after, at_batch, newest, state
 
 BEFORE = {b"changed": b"on", b"deleted": b"", b"\xff\n": b"\0\xfe"}
 
@@ -95,7 +95,7 @@ def test_nothing_is_written_without_confirmation(anchor, client, mistake):
         assert anchor("undo", mistake, answer=lambda typed=typed: typed).code == 1
     dry_run = anchor("undo", mistake, "--dry-run", "--yes")
     assert (dry_run.code, dry_run.out) == (0, refused.out)
-    assert client.revision_at("now") == mistake
+    assert newest(client) == mistake
 
 
 def test_terminal_shows_the_preview_before_the_question(endpoint, client, app, mistake):
@@ -138,7 +138,7 @@ def test_later_change_is_named_and_never_overwritten(anchor, client, app, mistak
 
     def interfere():
         change(client, app)
-        revisions.append(client.revision_at("now"))
+        revisions.append(newest(client))
 
     if moment == "preview":
         interfere()
@@ -156,7 +156,7 @@ def test_later_change_is_named_and_never_overwritten(anchor, client, app, mistak
         assert "changed 4 of 4 keys" in error
     else:
         assert "nothing was changed" in error
-        assert [client.revision_at("now")] == revisions
+        assert [newest(client)] == revisions
 
 
 def test_key_that_another_client_restores_meanwhile_is_left_out(anchor, client, app, mistake):
@@ -185,11 +185,11 @@ def test_range_undoes_its_net_effect_on_the_given_prefix(anchor, client, app):
 
 def test_locks_are_neither_released_nor_revived(anchor, client, app):
     with client.lock(app + "lock") as lock:
-        acquired = client.revision_at("now")
+        acquired = newest(client)
         held = anchor("undo", acquired, "--yes")
-        assert lock.held
+        assert not lock.lost
         assert len(state(client, app)) == 1
-    released = anchor("undo", client.revision_at("now"), "--yes")
+    released = anchor("undo", newest(client), "--yes")
     for result in (held, released):
         assert result.code == 0
         assert result.out.endswith("Skipped 1 key with a TTL or lease.\nNothing to undo.\n")

@@ -1,0 +1,73 @@
+"""``undo`` and ``revert`` for users with few permissions."""
+
+import pytest
+
+from anchor.client import Client, Key
+from tests.cli.undo.keys import load, newest, state
+from tests.cluster.harness.secure import running_secure_cluster
+from tests.security.pki import create_pki
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture(scope="module")
+def certificates(tmp_path_factory):
+    return create_pki(tmp_path_factory.mktemp("undo") / "secure", "node1")
+
+
+@pytest.fixture(scope="module")
+def endpoint(certificates):
+    with running_secure_cluster(certificates, 1) as cluster:
+        yield f"https://127.0.0.1:{cluster.nodes[0].http_port}"
+
+
+@pytest.fixture
+def client(endpoint, certificates):
+    files = {"ca": certificates / "ca.crt", "token_file": certificates / "admin.token"}
+    with Client(endpoint, timeout=60, **files) as connected:
+        yield connected
+
+
+@pytest.fixture(autouse=True)
+def _user(client, app, certificates, monkeypatch):
+    """The commands run as a user who may write ``a`` and ``b``, and also read ``c``."""
+    grants = [{"prefix": app + each} for each in "abc"]
+    permissions = {"read": grants, "write": grants[:2]}
+    created = client.administer("POST", f"/users/{app.rstrip('/')}/tokens", permissions)
+    monkeypatch.setenv("ANCHOR_CA", str(certificates / "ca.crt"))
+    monkeypatch.setenv("ANCHOR_TOKEN", created["token"])
+
+
+def test_undo_says_that_it_covers_only_readable_keys(anchor, client, app):
+    revision = client.txn(then=[Key(app + each).put("1") for each in ("a", "secret")]).revision
+    assert "Only the keys" not in anchor("undo", revision, "--prefix", app + "a", "--dry-run").out
+    result = anchor("undo", revision, "--yes")
+    assert "Only the keys that you may read are included" in result.out
+    assert "secret" not in result.out + result.err
+    assert (result.code, state(client, app)) == (0, {b"secret": b"1"})
+    hidden = anchor("undo", client.delete_prefix(app).revision, "--yes")
+    assert (hidden.code, hidden.out) == (1, "")
+    assert "no change to a key that you may read" in hidden.err
+
+
+def test_write_permission_is_checked_for_all_batches_before_the_first(anchor, client, app):
+    for each in "abc":
+        load(client, app + each, 130)
+    allowed = client.txn(then=[Key(app + each).delete_prefix() for each in "ab"]).revision
+    denied = client.delete_prefix(app).revision
+    assert anchor("undo", f"{allowed}-{denied}", "--dry-run").code == 0
+    result = anchor("undo", f"{allowed}-{denied}", "--yes")
+    assert (result.code, newest(client)) == (1, denied)
+    assert f"no permission to write the key {app}c000000" in result.err
+    assert anchor("undo", allowed, "--yes").code == 0
+    assert len(state(client, app)) == 260
+
+
+def test_revert_needs_to_read_the_whole_prefix(anchor, client, app):
+    point = client.put(app + "a", "1").revision
+    client.put(app + "a", "2")
+    denied = anchor("revert", app, "--to", point, "--yes")
+    assert (denied.code, "no permission to read" in denied.err) == (1, True)
+    assert anchor("revert", app + "a", "--to", point, "--yes").code == 0
+    (change,) = client.log(app, limit=1, values=True)
+    assert (change.value, change.author) == (b"1", app.rstrip("/"))
