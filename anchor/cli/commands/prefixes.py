@@ -61,7 +61,9 @@ def delete(client: Client, plan: RunSubcommand) -> int:
         result += f" at revision {count.revision}"
     write(f"{result}\n".encode())
     if count and count.revision:
-        print_note(f"to restore {'it' if count == 1 else 'them'}, run: {_undo_command(plan, count)}")
+        print_note(
+            f"to restore {'it' if count == 1 else 'them'}, run: {_undo_command(plan, count)}"
+        )
     return OK
 
 

@@ -66,7 +66,10 @@ def revert(client: Client, options: RunSubcommand) -> int:
 
 def revert_to(client: Client, options: RunSubcommand, target: Target | None) -> int:
     """Return a prefix to ``target``, or else to the point ``--to`` in the cluster's history."""
-    prefix, subject = os.fsencode("".join(options.operands)), " ".join(("revert", *options.operands))
+    prefix, subject = (
+        os.fsencode("".join(options.operands)),
+        " ".join(("revert", *options.operands)),
+    )
     changed: Iterable[Difference]
     if target is None:
         revision = client.revision_at(options.points["to"])

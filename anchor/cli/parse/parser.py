@@ -107,14 +107,14 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
     command, *words = words or ("",)
     if command != "help" or not words:
         return Show(overview(program))
-    subcommand = _find_subcommand(words)
-    if subcommand is not None:
-        return _parse_subcommand(subcommand, [*subcommand.split(), "--help"], environ, program)
     pages = manual.pages()
     name = " ".join(words).lower()
     name = manual.FORMER_NAMES.get(name, name)
-    if name in pages:
+    if name in pages:  # a subcommand of the same name still has --help
         return Show(manual.page(name), is_page=True)
+    subcommand = _find_subcommand(words)
+    if subcommand is not None:
+        return _parse_subcommand(subcommand, [*subcommand.split(), "--help"], environ, program)
     error = f"help: {printable(name, 60)}: unknown page or subcommand{_suggestion(name)}"
     return UsageErrors((f"{error}; the pages are {', '.join(pages)}",))
 

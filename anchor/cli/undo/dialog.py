@@ -65,7 +65,9 @@ def carry_out(
     if not is_complete:
         return _fail_with_conflicts(options, checker, wording, _partial_outcome(writer, totals))
     if writer.written:
-        print(f"Changed {counted(writer.written, 'key')} at {report.show_revisions(*writer.revisions)}.")
+        print(
+            f"Changed {counted(writer.written, 'key')} at {report.show_revisions(*writer.revisions)}."
+        )
     else:
         print("Another client has made the same changes.")
     return OK

@@ -19,7 +19,9 @@ def describe_values(current: bytes | None, planned: bytes | None) -> str:
     if len(texts) == 2 and texts[0] and texts[1] and max(map(len, values)) > _MAX_LENGTH:
         start = max(0, len(commonprefix((texts[0], texts[1]))) - _CONTEXT_LENGTH)
     return " -> ".join(
-        f"({format_size(len(value))}, binary)" if text is None else _excerpt(text, start, len(value))
+        f"({format_size(len(value))}, binary)"
+        if text is None
+        else _excerpt(text, start, len(value))
         for value, text in zip(values, texts, strict=True)
     )
 

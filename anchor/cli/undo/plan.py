@@ -156,7 +156,7 @@ class Plan:
 
     def common_prefix(self) -> bytes:
         """Return the longest prefix of all keys. The plan must not be empty."""
-        return commonprefix((self.key(0), self.key(len(self) - 1)))
+        return commonprefix((self.key(0), self.key(len(self) - 1))) or b""
 
 
 def _encode(difference: Difference) -> bytes:
@@ -166,5 +166,7 @@ def _encode(difference: Difference) -> bytes:
     if new is not None and new.expires:
         text += " (removes its TTL or lease)"
     description, mod_index = text.encode(), 0 if new is None else new.mod_index
-    header = _HEADER.pack(len(key), len(description), -1 if value is None else len(value), mod_index)
+    header = _HEADER.pack(
+        len(key), len(description), -1 if value is None else len(value), mod_index
+    )
     return b"".join((header, key, description, value or b""))

@@ -17,7 +17,9 @@ _numbers = count()
 
 @pytest.fixture(scope="package")
 def endpoint(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("cluster"), 1, "--max-value-bytes=3MiB") as cluster:
+    with running_cluster(
+        tmp_path_factory.mktemp("cluster"), 1, "--max-value-bytes=3MiB"
+    ) as cluster:
         yield f"127.0.0.1:{cluster.nodes[0].http_port}"
 
 

@@ -113,6 +113,7 @@ def test_run_outlasts_the_compaction_of_its_history(anchor, client, app):
     revisions = deleted(client, app, 300)
 
     def compact():
+        client.put("other", "0")
         client.administer("POST", "/compact", {"revision": client.put("other", "1").revision})
 
     result = anchor("undo", revisions, "--yes", before_write=at_batch(1, compact))
