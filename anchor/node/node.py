@@ -16,6 +16,7 @@ bootstrap        joins or bootstraps a cluster; later checks whether this node w
 addresses        announces this node's address if the configuration has an outdated one
 stale directory  asks the peers whether this data directory was rolled back
 backups          starts a scheduled backup when it is due and assigned to this node
+archive          copies committed entries to the backup location, with continuous backup
 ===============  ================================================================================
 """
 
@@ -29,6 +30,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import gevent
 
+from anchor.node.archive.archiver import Archiver
 from anchor.node.backups.scheduler import BackupScheduler
 from anchor.node.batching.idle_flush import IdleFlushPolicy
 from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
@@ -42,7 +44,7 @@ from anchor.node.log_sync import LogSyncer
 from anchor.node.membership.membership import Membership
 from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.monitoring.apply_stall import ApplyStall
-from anchor.node.monitoring.health import Check, is_up_to_date, members_out_of_space, run_checks
+from anchor.node.monitoring.health import Check, is_caught_up, is_up_to_date, members_out_of_space, run_checks
 from anchor.node.monitoring.metrics import Family, collect_metrics
 from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.status import build_status
@@ -79,6 +81,7 @@ _log = logging.getLogger("anchor.node")
 
 TICKS_PER_HEARTBEAT = 5
 SWEEP_SECONDS = 0.2  # the interval of the deadline checks
+FINAL_UPLOAD_SECONDS = 1.0  # how long a shutdown waits for the backup location
 SCRUB_SECONDS = 0.2  # the interval between two slices
 SCRUB_PAUSE_SECONDS = 10.0  # after a full pass, so that a small store is not read constantly
 
@@ -198,6 +201,10 @@ class Node(Queries):
         self.backup_scheduler = BackupScheduler(
             deps, self.snapshots, self.space, lambda: is_up_to_date(self.health())
         )
+        self._archiver = Archiver(
+            deps, self.backup_scheduler.require_backup, lambda: is_caught_up(self.health())
+        )
+        self.snapshots.archived_index = self._archiver.held_index
         self._view = NodeView(
             self.raft,
             self.replica,
@@ -211,6 +218,7 @@ class Node(Queries):
             self.snapshots,
             self.watches,
             self.backup_scheduler,
+            self._archiver,
             self.apply_stall,
             self.timeout_advisor,
         )
@@ -242,6 +250,7 @@ class Node(Queries):
             self._maintain_counts,
             self._trim_caches,
             self.backup_scheduler.run,
+            self._archiver.run,
             allocator.trim_periodically,
         ]
         self._greenlets = [gevent.spawn(self.loop.guard, task) for task in tasks]
@@ -265,6 +274,7 @@ class Node(Queries):
             self.membership.leader_transfer.transfer_to_best(grace_seconds / 2)
             while len(self.replica.writes) and time.monotonic() < deadline:
                 gevent.sleep(0.01)
+            self._archiver.finish(min(FINAL_UPLOAD_SECONDS, deadline - time.monotonic()))
         self.loop.is_stopping = True
         self.stats.stalls.stop()
         self._fail_all("the node is stopping; nothing was done")
@@ -342,6 +352,7 @@ class Node(Queries):
         self._disk_space.poll()
         self.replica.sweep(time.monotonic())
         self.watches.sweep()
+        self._archiver.poll()
         self.raft.set_eager(self.watches.has_subscribers)
         self.forwarding.renewals.sweep(time.monotonic())
         self.apply_stall.update(self.stats.leader_commit_index)

@@ -1,4 +1,4 @@
-"""Runs a Python script as a low-priority child process that reads one line and writes lines.
+"""Runs a Python script as a child process, by default at low priority, and reads its output lines.
 
 ``subprocess`` is not used because gevent's replacement forks, and a node may be large and has
 threads. ``posix_spawn`` copies nothing and takes about 1 ms.
@@ -6,6 +6,7 @@ threads. ``posix_spawn`` copies nothing and takes about 1 ms.
 
 from __future__ import annotations
 
+import fcntl
 import os
 import signal
 import sys
@@ -25,6 +26,7 @@ PRIORITY = 19
 
 _POLL_SECONDS = 0.2
 _READ_BYTES = 1 << 16
+_PIPE_BYTES = 1 << 20  # a busy event loop refills the pipe only once per iteration
 
 # The child closes our descriptors and inherits ``sys.path``, so it works with any kind of
 # installation. It runs the script by path, because an import would load the enclosing package. Its
@@ -46,15 +48,15 @@ runpy.run_path(path, run_name="__main__")
 
 
 class ChildProcess:
-    """One run of a script, with ``line`` as its only input.
+    """One run of a script, whose input starts with ``line``.
 
     The child's stdin stays open until ``terminate`` is called or this process exits. The
     constructor raises OSError if the child cannot start. Methods block the calling greenlet, not
     the event loop.
     """
 
-    def __init__(self, path: Path, line: bytes) -> None:
-        arguments = ["-I", "-S", "-c", _PRELUDE, str(PRIORITY), str(path), *sys.path]
+    def __init__(self, path: Path, line: bytes, priority: int = PRIORITY) -> None:
+        arguments = ["-I", "-S", "-c", _PRELUDE, str(priority), str(path), *sys.path]
         child_stdin, self._input = os.pipe()
         self._output, child_stdout = os.pipe()
         try:
@@ -77,11 +79,18 @@ class ChildProcess:
         self._reaper = gevent.spawn(self._reap)
         make_nonblocking(self._input)  # the child may be slow to start reading
         make_nonblocking(self._output)
-        with suppress(BrokenPipeError):  # the child's output explains why it exited
-            while line:
-                line = line[nb_write(self._input, line) :]
+        with suppress(AttributeError, OSError):  # only Linux has this, and may refuse
+            fcntl.fcntl(self._input, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
+        self.send(line)
 
-    def lines(self, idle_timeout_seconds: float) -> Iterator[bytes]:
+    def send(self, content: bytes) -> None:
+        """Write to the child's stdin, and wait while the pipe is full."""
+        rest = memoryview(content)
+        with suppress(BrokenPipeError):  # the child's output explains why it exited
+            while rest:
+                rest = rest[nb_write(self._input, rest) :]
+
+    def lines(self, idle_timeout_seconds: float | None) -> Iterator[bytes]:
         """Yield the child's output lines. Raises gevent.Timeout after that long without output."""
         rest = b""
         while True:
@@ -99,7 +108,7 @@ class ChildProcess:
             with suppress(ProcessLookupError):
                 os.kill(self._pid, signal_number)
 
-    def wait_for_exit(self, seconds: float) -> bool:
+    def wait_for_exit(self, seconds: float | None) -> bool:
         """Wait up to ``seconds`` for the exit.
 
         A child that is blocked in the kernel may not exit.

@@ -176,6 +176,16 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "step",
         ),
     ),
+    "Continuous backup (with --backup-continuous)": (
+        _gauge(
+            "archive_lag_seconds",
+            "Age of the oldest change that cannot be restored from the archive yet; 0 if none.",
+        ),
+        _gauge("archive_revision", "The last revision that this node knows to be archived."),
+        _gauge("archive_failing", "1 from a failed upload until the archive has caught up."),
+        _counter("archive_uploaded_bytes_total", "Size of the segments that this node uploaded."),
+        _counter("archive_gaps_total", "Gaps in the archive that this node recorded."),
+    ),
     "HTTP": (
         _counter(
             "http_requests_total", "Completed requests, by route and status.", "route", "status"

@@ -53,6 +53,11 @@ def is_up_to_date(checks: list[Check]) -> bool:
     return all(check.passed for check in checks if check.name != "disk")
 
 
+def is_caught_up(checks: list[Check]) -> bool:
+    """Like ``is_up_to_date``, but a learner passes too."""
+    return is_up_to_date([check for check in checks if check.etcd_name != "non_learner"])
+
+
 def _check_membership(node: NodeView) -> Check:
     role = role_of(node.raft, node.raft.id)
     if role == "removed":

@@ -41,7 +41,7 @@ def family(name: str, samples: Value | Mapping[Any, Value]) -> Family:
 
 def collect_metrics(node: NodeView) -> list[Family]:
     """Read the current value of every node metric, in a few tens of µs."""
-    sections = (_consensus, _requests, _members, _disk, _snapshots, _backups)
+    sections = (_consensus, _requests, _members, _disk, _snapshots, _backups, _archive)
     return [values for section in sections for values in section(node)]
 
 
@@ -158,3 +158,14 @@ def _backups(node: NodeView) -> Iterator[Family]:
     yield family("backup_interval_seconds", scheduler.options.interval_seconds)
     yield family("backup_failing", {step: step in failures.current for step in failures.failed_at})
     yield family("backup_failure_timestamp_seconds", failures.failed_at)
+
+
+def _archive(node: NodeView) -> Iterator[Family]:
+    """Yield the metrics of continuous backup, unless it is off."""
+    archiver = node.archiver
+    if archiver.is_enabled:
+        yield family("archive_lag_seconds", archiver.lag_seconds)
+        yield family("archive_revision", archiver.head.revision)
+        yield family("archive_failing", bool(archiver.failure))
+        yield family("archive_uploaded_bytes_total", archiver.uploaded_bytes)
+        yield family("archive_gaps_total", archiver.recorded_gaps)

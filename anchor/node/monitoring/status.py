@@ -42,6 +42,7 @@ def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[st
         "watchers": node.watches.count,
         "disk": node.space.status(),
         "backup": _backup(node),
+        "archive": node.archiver.status(),
         "requests": node.stats.requests.status(),
         "protocol_version": raft.committed_configuration.protocol_version,
         "version": version,

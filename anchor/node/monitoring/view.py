@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
+    from anchor.node.archive.archiver import Archiver
     from anchor.node.backups.scheduler import BackupScheduler
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.events import Events
@@ -36,5 +37,6 @@ class NodeView(NamedTuple):
     snapshots: SnapshotManager
     watches: WatchHub
     backups: BackupScheduler
+    archiver: Archiver
     apply_stall: ApplyStall
     timeouts: TimeoutAdvisor

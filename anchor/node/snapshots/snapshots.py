@@ -94,6 +94,7 @@ class SnapshotManager:
         self._paused_until = 0.0
         self._disk_was_full = False
         self.before_taking: Callable[[], None] = lambda: None  # must take at most a few ms
+        self.archived_index: Callable[[], int] = lambda: sys.maxsize  # later entries are retained
         self._demand_until = 0.0
         self._installed_by: int | None = None  # number of the Ready that installed a snapshot
         self.taken_at: float | None = self._read_time()
@@ -320,6 +321,7 @@ class SnapshotManager:
         end, tail_bytes = newest.last_included_index, min(thresholds.tail_bytes, max_tail_bytes)
         last_dropped = max(end - thresholds.tail_entries, log.sizes.first_after(tail_bytes, end))
         last_dropped = min(last_dropped, end, *self._retained_after.values())
+        last_dropped = min(last_dropped, self.archived_index())
         if last_dropped - log.first_index() + 1 >= at_least:
             log.drop_prefix(last_dropped)
             self._exclusively(log.reclaim)

@@ -19,10 +19,10 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-CLUSTER_PREFIX_LENGTH = 8
+from anchor.storage.locations.backups import CLUSTER_PREFIX_LENGTH
 
 _SEGMENT = re.compile(
-    r"segments/(\w+)/\d{6}/\d{3}/(\d{13})-(\d{1,13})-r(\d{1,20})-(\d{1,20})"
+    r"segments/(\w+)/\d{6}/\d{3}/(\d{13})-(\d{1,13})-r(\d{1,20})-(min)?(\d{1,20})"
     r"-t(\d{1,20})-(\d{1,20})\.segment(\.age)?",
     re.ASCII,
 )
@@ -34,8 +34,8 @@ class SegmentName:
     """The parts of a segment's name. ``str()`` returns the name, and the order is that of names.
 
     ``start_revision`` is the store's revision before the first entry, and ``end_revision`` the one
-    after the last. Where a backlog was cut at an entry whose state the node no longer knew, the
-    revision is a lower bound.
+    after the last. Where a backlog was cut at an entry whose state the node did not know, both are
+    lower bounds. ``is_exact`` is then False, and the name has ``min`` before ``end_revision``.
 
     The times are the lowest and highest Unix time in the entries, or 0 if no entry has a time.
     """
@@ -48,12 +48,13 @@ class SegmentName:
     earliest_ms: int
     latest_ms: int
     is_encrypted: bool = False
+    is_exact: bool = True
 
     def __str__(self) -> str:
         return (
             f"{_position(self.cluster, self.last_index)}-{self.first_index}"
-            f"-r{self.start_revision}-{self.end_revision}-t{self.earliest_ms}-{self.latest_ms}"
-            f".segment{'.age' if self.is_encrypted else ''}"
+            f"-r{self.start_revision}-{'' if self.is_exact else 'min'}{self.end_revision}"
+            f"-t{self.earliest_ms}-{self.latest_ms}.segment{'.age' if self.is_encrypted else ''}"
         )
 
 
@@ -62,8 +63,9 @@ def parse_segment_name(name: str) -> SegmentName | None:
     match = _SEGMENT.fullmatch(name)
     if match is None:
         return None
-    last, first, start, end, earliest, latest = map(int, match.groups()[1:-1])
-    parsed = SegmentName(match[1], last, first, start, end, earliest, latest, bool(match[8]))
+    last, first, start, end, earliest, latest = map(int, match.group(2, 3, 4, 6, 7, 8))
+    flags = bool(match[9]), not match[5]
+    parsed = SegmentName(match[1], last, first, start, end, earliest, latest, *flags)
     return parsed if 0 < first <= last and str(parsed) == name else None
 
 

@@ -161,6 +161,7 @@ class GapRecord:
     reason: str  # a clause, such as "continuous backup was started"
     node_id: str
     created: str  # an RFC 3339 time in UTC
+    revision: int = 0  # the store's revision at the end of the gap
 
     def encode(self) -> bytes:
         return json.dumps(asdict(self), sort_keys=True).encode() + b"\n"
@@ -170,6 +171,7 @@ class GapRecord:
         """Parse the output of ``encode``. Raises ValueError."""
         try:
             fields = json.loads(content)
-            return cls(str(fields["reason"]), str(fields["node_id"]), str(fields["created"]))
-        except (KeyError, RecursionError, TypeError) as error:
+            texts = str(fields["reason"]), str(fields["node_id"]), str(fields["created"])
+            return cls(*texts, int(fields["revision"]))
+        except (KeyError, OverflowError, RecursionError, TypeError) as error:
             raise ValueError(f"not a gap record: {error!r}") from None

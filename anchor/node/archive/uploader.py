@@ -1,0 +1,116 @@
+"""Sends requests to ``worker.py``, and replaces that process if it hangs or exits."""
+
+from __future__ import annotations
+
+import json
+import signal
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import gevent
+
+from anchor.node.backups.subprocess_io import ChildProcess
+from anchor.storage.archive.segments import SEGMENT_BYTES
+from anchor.storage.archive.survey import Head, Survey
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from anchor.node.archive.backlog import Cut
+    from anchor.node.backups.options import BackupOptions
+    from anchor.storage.archive.segments import GapRecord
+
+TIMEOUT_SECONDS = 20.0
+MIN_SEGMENT_BYTES = 64 << 10
+_PRIORITY = 0  # the node's own: at a lower one, a busy machine would delay uploads without bound
+
+
+class UploadError(Exception):
+    """The location cannot be used. The message is the reason."""
+
+
+class Uploader:
+    """Accesses the location. Methods block the calling greenlet, and raise UploadError."""
+
+    def __init__(self, options: BackupOptions, cluster_id: str) -> None:
+        self._settings = {
+            "address": str(options.location),
+            "cluster_id": cluster_id,
+            "recipients": options.recipients,
+        }
+        self._child: ChildProcess | None = None
+        self._lines: Iterator[bytes] | None = None  # None once the child was told to exit
+        self.segment_bytes = SEGMENT_BYTES  # lower while the link is too slow for the timeout
+
+    def survey(self, known_index: int, dropped_index: int) -> Survey | None:
+        """Return the result of :meth:`anchor.storage.archive.survey.Surveyor.survey`."""
+        result = self._call("survey", (known_index, dropped_index))
+        return None if result is None else Survey(Head(*result[0]), *result[1:])
+
+    def write_entries(self, after: Head, cut: Cut) -> int:
+        """Store the entries that follow ``after``; return the stored size."""
+        arguments = after.log_index + 1, after.revision, cut.head.revision, cut.digest.hex()
+        try:
+            size_bytes: int = self._call("write_entries", arguments, cut.chunks)
+        except UploadError:
+            self.segment_bytes = max(MIN_SEGMENT_BYTES, self.segment_bytes // 4)
+            raise
+        self.segment_bytes = min(SEGMENT_BYTES, self.segment_bytes + self.segment_bytes // 4)
+        return size_bytes
+
+    def write_gap(self, last_index: int, record: GapRecord) -> None:
+        """Record a gap that ends with this entry."""
+        self._call("write_gap", (last_index,), [record.encode()])
+
+    def probe(self) -> None:
+        """Check that the location accepts writes, by creating an object that it has already."""
+        self._call("probe", ())
+
+    def close(self) -> None:
+        """Kill the process, without waiting for it. The next request starts another one."""
+        if self._child is not None and self._lines is not None:
+            self._lines = None
+            self._child.terminate(signal.SIGKILL)
+
+    def _call(self, method: str, arguments: Sequence[object], content: Sequence[bytes] = ()) -> Any:  # noqa: ANN401 - JSON
+        size_bytes = sum(map(len, content))
+        request = {"method": method, "arguments": arguments, "content_bytes": size_bytes}
+        # One large entry cannot be split, so it needs more time on a slow link.
+        seconds = TIMEOUT_SECONDS * max(1, size_bytes // self.segment_bytes)
+        try:
+            with gevent.Timeout(seconds, UploadError("it does not respond")):
+                response = self._exchange([_line(request), *content])
+        except UploadError:
+            self.close()
+            raise
+        if "error" in response:
+            raise UploadError(response["error"])
+        return response["result"]
+
+    def _exchange(self, chunks: Sequence[bytes]) -> dict[str, Any]:
+        if self._child is None or self._lines is None:
+            self._child = self._start()
+            self._lines = self._child.lines(None)
+        for chunk in chunks:
+            self._child.send(chunk)
+        output = ""
+        for line in self._lines:
+            if line.startswith((b'{"result":', b'{"error":')):
+                response: dict[str, Any] = json.loads(line)
+                return response
+            output = line.decode(errors="replace").strip() or output  # such as a traceback
+        raise UploadError(f"the upload process exited{': ' if output else ''}{output}")
+
+    def _start(self) -> ChildProcess:
+        if self._child is not None:
+            # A process that is blocked in the kernel may not exit, and they must not accumulate.
+            self._child.wait_for_exit(None)
+        try:
+            script = Path(__file__).with_name("worker.py")
+            return ChildProcess(script, _line(self._settings), _PRIORITY)
+        except OSError as error:
+            raise UploadError(f"cannot start a process: {error.strerror or error}") from None
+
+
+def _line(document: object) -> bytes:
+    return json.dumps(document).encode() + b"\n"

@@ -1,0 +1,86 @@
+"""The process that accesses the backup location for continuous backup. ``uploader.py`` starts it.
+
+The first line on stdin has its settings. Each request is a line of JSON followed by
+``content_bytes`` bytes, and gets a line of JSON with a ``result`` or an ``error``. The process exits
+when its stdin closes, even during a request, so it never outlives the node.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import signal
+import sys
+import threading
+from pathlib import Path
+from typing import Any
+
+from anchor.storage.archive.segments import GapRecord, unpack_entries
+from anchor.storage.archive.survey import Survey, Surveyor
+from anchor.storage.archive.writer import ArchiveWriter
+from anchor.storage.locations import LocationError, open_location
+
+
+class Service:
+    """The requests that :class:`~anchor.node.archive.uploader.Uploader` documents."""
+
+    def __init__(self, address: str, cluster_id: str, recipients: list[str]) -> None:
+        location = open_location(address)
+        self._surveyor = Surveyor(location, cluster_id)
+        self._writer = ArchiveWriter(location, cluster_id, recipients)
+
+    def survey(self, _content: bytes, known_index: int, dropped_index: int) -> Survey | None:
+        return self._surveyor.survey(known_index, dropped_index)
+
+    def write_entries(
+        self, content: bytes, first_index: int, start_revision: int, end_revision: int, digest: str
+    ) -> int:
+        entries = list(unpack_entries(first_index, content))
+        return self._writer.write_entries(
+            entries, start_revision, end_revision, bytes.fromhex(digest)
+        )
+
+    def write_gap(self, content: bytes, last_index: int) -> None:
+        self._surveyor.forget()
+        self._writer.write_gap(last_index, GapRecord.decode(content))
+
+    def probe(self, _content: bytes) -> None:
+        if self._surveyor.gap is not None:
+            self._writer.write_gap(*self._surveyor.gap)
+
+
+def main() -> None:
+    """Serve requests until stdin closes."""
+    # A service manager may signal all processes at once, but the node has entries left to upload.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    threading.Thread(target=_exit_when_stdin_closes, daemon=True).start()
+    with contextlib.suppress(OSError):  # makes Linux's OOM killer prefer this process to the node
+        Path("/proc/self/oom_score_adj").write_text("1000")
+    stdin, service = sys.stdin.buffer, None
+    settings = json.loads(stdin.readline())
+    while line := stdin.readline():
+        request = json.loads(line)
+        content = stdin.read(request["content_bytes"])
+        if len(content) < request["content_bytes"]:
+            return
+        response: dict[str, Any]
+        try:
+            service = service or Service(**settings)
+            response = {"result": getattr(service, request["method"])(content, *request["arguments"])}
+        except LocationError as error:
+            response = {"error": error.reason}
+        sys.stdout.write(f"{json.dumps(response)}\n")
+        sys.stdout.flush()
+
+
+def _exit_when_stdin_closes() -> None:
+    hang_up = select.poll()
+    hang_up.register(sys.stdin, select.POLLHUP)
+    hang_up.poll()
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,81 @@
+"""Writes segments and gap records to a location."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.fsm import decode_batch
+from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, to_ms
+from anchor.raft import Entry, EntryKind
+from anchor.storage.archive.segment_names import SegmentName, gap_name
+from anchor.storage.archive.segments import Segment, encode_segment
+from anchor.storage.locations import age
+from anchor.storage.locations.backups import CLUSTER_PREFIX_LENGTH
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from anchor.storage.archive.segments import GapRecord
+    from anchor.storage.locations import Location
+
+
+class _Run(NamedTuple):
+    """Entries during which the clock was not set back. The times are 0 if none has a time."""
+
+    entries: Sequence[Entry]
+    earliest_us: int
+    latest_us: int
+
+
+class ArchiveWriter:
+    """Adds to the archive of one cluster. Calls block, and raise LocationError."""
+
+    def __init__(self, location: Location, cluster_id: str, recipients: Sequence[str] = ()) -> None:
+        self._location = location
+        self._cluster_id = cluster_id
+        self._recipients = recipients
+
+    def write_entries(
+        self, entries: Sequence[Entry], start_revision: int, end_revision: int, digest: bytes
+    ) -> int:
+        """Store the entries, and return the stored size before encryption.
+
+        Without a ``digest``, ``end_revision`` is a lower bound. The entries form one segment,
+        unless the clock was set back among them: the times in a name must describe its content.
+        """
+        size_bytes = 0
+        for run in _split_at_backward_jumps(entries):
+            is_last = run.entries[-1] is entries[-1]
+            name = SegmentName(
+                self._cluster_id[:CLUSTER_PREFIX_LENGTH],
+                last_index=run.entries[-1].index,
+                first_index=run.entries[0].index,
+                start_revision=start_revision,
+                end_revision=end_revision if is_last else start_revision,
+                earliest_ms=to_ms(run.earliest_us),
+                latest_ms=to_ms(run.latest_us),
+                is_encrypted=bool(self._recipients),
+                is_exact=is_last and bool(digest),
+            )
+            segment = Segment(name, self._cluster_id, digest if is_last else b"", run.entries)
+            content = encode_segment(segment)
+            self._location.create(str(name), age.encrypt([content], self._recipients))
+            size_bytes += len(content)
+        return size_bytes
+
+    def write_gap(self, last_index: int, record: GapRecord) -> None:
+        """Record a gap, unless it has a record already."""
+        self._location.create(gap_name(self._cluster_id, last_index), [record.encode()])
+
+
+def _split_at_backward_jumps(entries: Sequence[Entry]) -> Iterator[_Run]:
+    start = earliest_us = latest_us = 0
+    for position, entry in enumerate(entries):
+        time_us = decode_batch(entry.payload).wall_us if entry.kind is EntryKind.COMMAND else 0
+        if not time_us:
+            continue
+        if time_us < latest_us - MAX_CLAMPED_US:
+            yield _Run(entries[start:position], earliest_us, latest_us)
+            start, earliest_us, latest_us = position, 0, 0
+        earliest_us, latest_us = min(earliest_us or time_us, time_us), max(latest_us, time_us)
+    yield _Run(entries[start:], earliest_us, latest_us)
