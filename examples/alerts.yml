@@ -156,6 +156,18 @@ groups:
             The --backup-to directory is not writable, the backup itself fails, or the --backup-then
             command fails. See "backup" in GET /status of the node.
 
+      - alert: AnchorArchiveLags
+        expr: anchor_archive_lag_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Continuous backup on {{ $labels.instance }} lags by {{ $value | humanizeDuration }}.
+          description: >-
+            The changes of that period cannot be restored yet. See "archive" in GET /status of the
+            node.
+
       - alert: AnchorMemberBehind
         expr: |
           min_over_time(anchor_network_peer_lag_entries[5m]) > 10000

@@ -172,6 +172,23 @@ tests:
               description: >-
                 The --backup-to directory is not writable, the backup itself fails, or the
                 --backup-then command fails. See "backup" in GET /status of the node.
+  - name: a lasting archive lag raises an alert, and a short outage does not
+    interval: 1m
+    input_series:
+      - {series: 'anchor_archive_lag_seconds{job="anchor", instance="a"}', values: "0+60x20"}
+      - series: 'anchor_archive_lag_seconds{job="anchor", instance="b"}'
+        values: "2x6 60 120 180 240 2x9"
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnchorArchiveLags}
+      - eval_time: 10m
+        alertname: AnchorArchiveLags
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, instance: a}
+            exp_annotations:
+              summary: Continuous backup on a lags by 10m 0s.
+              description: >-
+                The changes of that period cannot be restored yet. See "archive" in GET /status of
+                the node.
   - name: repeated event-loop stalls raise an alert, and a single one does not
     interval: 15s
     input_series:

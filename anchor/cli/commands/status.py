@@ -32,11 +32,12 @@ def status(client: Client, plan: RunSubcommand) -> int:
         }
         write_json(shown)
     else:
-        rows = [_status_row(endpoint, result) for endpoint, result in results.items()]
-        write(table(_STATUS_HEADINGS, rows).encode())
+        write(_status_table(results).encode())
     for endpoint, result in results.items():
         if isinstance(result, dict) and (reason := result.get("wrong_cluster")):
             fail("status", f"{endpoint}: {reason}", ERROR)
+        if problem := _archive_problem(_archive_of(result)):
+            fail("status", f"{endpoint}: {problem}", ERROR)
     errors = [result for result in results.values() if isinstance(result, ClientError)]
     if unreachable := [error for error in errors if isinstance(error, Unreachable)]:
         if hint := endpoints_hint(plan.endpoints, unreachable[0]):  # the table shows the rest
@@ -50,6 +51,26 @@ def status(client: Client, plan: RunSubcommand) -> int:
 
 _STATUS_HEADINGS = ("ENDPOINT", "NODE", "ROLE", "LEADER", "TERM", "COMMIT", "APPLIED", "MEMBERS",
                     "VERSION")  # fmt: skip
+
+
+def _status_table(results: dict[str, dict[str, Any] | ClientError]) -> str:
+    """Format the statuses, with the archive lag if any node has continuous backup."""
+    rows = [_status_row(endpoint, result) for endpoint, result in results.items()]
+    lags = [_archive_of(result).get("lag_seconds") for result in results.values()]
+    if all(lag is None for lag in lags):
+        return table(_STATUS_HEADINGS, rows)
+    rows = [row if lag is None else (*row, f"{lag} s") for row, lag in zip(rows, lags, strict=True)]
+    return table((*_STATUS_HEADINGS, "ARCHIVE LAG"), rows)
+
+
+def _archive_of(result: dict[str, Any] | ClientError) -> dict[str, Any]:
+    archive = result.get("archive") if isinstance(result, dict) else None
+    return archive if isinstance(archive, dict) else {}
+
+
+def _archive_problem(archive: dict[str, Any]) -> str | None:
+    awaited = archive.get("waiting_for")
+    return archive.get("failure") or (awaited and f"continuous backup waits for {awaited}")
 
 
 def _status_row(endpoint: str, result: dict[str, Any] | ClientError) -> Row:

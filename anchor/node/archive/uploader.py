@@ -76,7 +76,7 @@ class Uploader:
         size_bytes = sum(map(len, content))
         request = {"method": method, "arguments": arguments, "content_bytes": size_bytes}
         # One large entry cannot be split, so it needs more time on a slow link.
-        seconds = TIMEOUT_SECONDS * max(1, size_bytes // self.segment_bytes)
+        seconds = TIMEOUT_SECONDS * min(max(1, size_bytes // self.segment_bytes), 8)
         try:
             with gevent.Timeout(seconds, UploadError("it does not respond")):
                 response = self._exchange([_line(request), *content])

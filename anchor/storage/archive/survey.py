@@ -86,7 +86,7 @@ class Surveyor:
                 head = self._follow(oldest.log_index) or oldest
         if head is None or head.log_index < dropped_index:
             earlier = (backup for backup in self._backups if backup.log_index <= dropped_index)
-            start = max([Head(gap_index, record.revision), *earlier])
+            start = max([Head(gap_index, record.revision, record.revision > 0), *earlier])
             if head is None or head < start:
                 head = self._follow(start.log_index) or start
         return Survey(head, gap_index, record.node_id, self._needs_backup)
