@@ -44,7 +44,13 @@ from anchor.node.log_sync import LogSyncer
 from anchor.node.membership.membership import Membership
 from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.monitoring.apply_stall import ApplyStall
-from anchor.node.monitoring.health import Check, is_caught_up, is_up_to_date, members_out_of_space, run_checks
+from anchor.node.monitoring.health import (
+    Check,
+    is_caught_up,
+    is_up_to_date,
+    members_out_of_space,
+    run_checks,
+)
 from anchor.node.monitoring.metrics import Family, collect_metrics
 from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.status import build_status

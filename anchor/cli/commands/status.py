@@ -59,7 +59,9 @@ def _status_table(results: dict[str, dict[str, Any] | ClientError]) -> str:
     lags = [_archive_of(result).get("lag_seconds") for result in results.values()]
     if all(lag is None for lag in lags):
         return table(_STATUS_HEADINGS, rows)
-    rows = [row if lag is None else (*row, f"{lag} s") for row, lag in zip(rows, lags, strict=True)]
+    for position, lag in enumerate(lags):
+        if len(rows[position]) == len(_STATUS_HEADINGS):  # not an error
+            rows[position] = (*rows[position], None if lag is None else f"{lag} s")
     return table((*_STATUS_HEADINGS, "ARCHIVE LAG"), rows)
 
 

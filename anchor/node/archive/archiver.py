@@ -104,7 +104,10 @@ class Archiver:
             index = backlog.dropped_index if self._surveyed_at == -math.inf else self.head.log_index
             max_bytes = HELD_THRESHOLDS * self._deps.thresholds.size_bytes
             max_bytes = min(max_bytes, max_log_bytes(directory.spare_bytes()))
-            if index >= backlog.dropped_index and directory.log.sizes.bytes_after(index) <= max_bytes:
+            if (
+                index >= backlog.dropped_index
+                and directory.log.sizes.bytes_after(index) <= max_bytes
+            ):
                 return index
         return directory.log.last_index()
 
@@ -149,7 +152,9 @@ class Archiver:
             self._refresh(self._uploader)
             has_written = self._write(self._uploader)
         except UploadError as error:
-            self._retry_seconds = min(max(SURVEY_SECONDS, 2 * self._retry_seconds), MAX_RETRY_SECONDS)
+            self._retry_seconds = min(
+                max(SURVEY_SECONDS, 2 * self._retry_seconds), MAX_RETRY_SECONDS
+            )
             self._resume_at = self._clock() + self._retry_seconds
             self._fail(str(error))
             return False
@@ -248,7 +253,9 @@ class Archiver:
         if self._survey is None:
             self._obsolete_index = 0
             is_due = self._turns.may_write(math.inf)
-            reason = "the location was emptied" if self._was_started else "continuous backup started"
+            reason = (
+                "the location was emptied" if self._was_started else "continuous backup started"
+            )
         elif self._obsolete_index >= self.head.log_index:
             is_due, reason = self._turns.may_write(math.inf), "the cluster was recovered"
         else:

@@ -68,7 +68,9 @@ def main() -> None:
         response: dict[str, Any]
         try:
             service = service or Service(**settings)
-            response = {"result": getattr(service, request["method"])(content, *request["arguments"])}
+            response = {
+                "result": getattr(service, request["method"])(content, *request["arguments"])
+            }
         except LocationError as error:
             response = {"error": error.reason}
         sys.stdout.write(f"{json.dumps(response)}\n")

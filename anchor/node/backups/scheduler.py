@@ -61,7 +61,8 @@ class BackupScheduler:
             deps.transport,
             is_up_to_date,
             options.interval_seconds,
-            is_shared=isinstance(options.location, str),
+            # A node that archives to its own directory needs backups there, for retention.
+            is_shared=isinstance(options.location, str) or options.continuous,
         )
         self._launcher = BackupLauncher()
         self._pending_listing: Any = None  # the listing that is running in a native thread
@@ -84,8 +85,8 @@ class BackupScheduler:
 
         Failed attempts are repeated. An index of 0 withdraws the request.
         """
-        if index and not self._is_required():
-            self._retry_at = 0.0
+        if index and index != self._required_index:
+            self._retry_at = self._next_listing_at = 0.0  # the listed backups may be gone
         self._required_index = index
 
     def run(self) -> None:
@@ -123,7 +124,10 @@ class BackupScheduler:
     def _due_job(self) -> Callable[[], None] | None:
         """Return the job that this node should run now, if any."""
         newest = self.newest
-        if self._assignment.is_due(self._listing, time.time()) or self._is_required():
+        # The first backup of an archive must follow its start, so the archiver asks for that one.
+        awaits_archive = self.options.continuous and self._deps.machine.limits_grace and not newest
+        is_scheduled = self._assignment.is_due(self._listing, time.time()) and not awaits_archive
+        if is_scheduled or self._is_required():
             return self._take_backup
         if newest is not None and newest.command_pending and self.options.command:
             is_own = newest.node_id == self._deps.raft.id

@@ -55,7 +55,8 @@ class ChildProcess:
     the event loop.
     """
 
-    def __init__(self, path: Path, line: bytes, priority: int = PRIORITY) -> None:
+    def __init__(self, path: Path, line: bytes, priority: int | None = None) -> None:
+        priority = PRIORITY if priority is None else priority
         arguments = ["-I", "-S", "-c", _PRELUDE, str(priority), str(path), *sys.path]
         child_stdin, self._input = os.pipe()
         self._output, child_stdout = os.pipe()

@@ -115,7 +115,9 @@ class Surveyor:
     def _refresh(self) -> None:
         positions = (each.position for each in list_full_backups(self._location, self._cluster_id))
         self._backups = sorted(Head(each.index, each.revision) for each in positions if each)
-        gaps = (parse_gap_name(each.name) for each in self._location.list(gap_prefix(self._cluster_id)))
+        gaps = (
+            parse_gap_name(each.name) for each in self._location.list(gap_prefix(self._cluster_id))
+        )
         newest = deque(filter(None, gaps), maxlen=1)
         if not newest:
             self.gap = None
