@@ -19,6 +19,8 @@ def author_of(node_id, key):
 
 
 class StampModel:
+    """The expected stamps of one run, by revision."""
+
     def __init__(self, model):
         self.stamps = {}
         self._model = model
