@@ -38,7 +38,9 @@ def carry_out(
 ) -> int:
     """Preview a plan, and write it once it is confirmed. Returns the exit code."""
     if checker.has_conflicts():
-        return _fail_with_conflicts(options, checker, wording, "nothing was changed")
+        return _fail_with_conflicts(
+            checker, wording, "nothing was changed", lists_all=options.is_dry_run
+        )
     print(wording.heading)
     totals = report.print_preview(plan, is_complete=options.is_dry_run)
     sys.stdout.flush()
@@ -53,7 +55,10 @@ def carry_out(
         return fail(wording.subject, reason, USAGE)
     if not options.is_confirmed and not _ask(f"Change {counted(totals.keys, 'key')}?"):
         return fail(wording.subject, "not confirmed; nothing was changed", ERROR)
-    writer = Writer(client, plan, checker, wording.message)
+    return _write(Writer(client, plan, checker, wording.message), totals, checker, wording)
+
+
+def _write(writer: Writer, totals: report.Totals, checker: Checker, wording: Wording) -> int:
     try:
         with Progress("writing", totals.size_bytes) as progress:
             is_complete = writer.write(progress.add)
@@ -63,11 +68,10 @@ def carry_out(
             print_error(f"{wording.subject}: interrupted; {outcome}; {wording.resume_advice}")
         raise
     if not is_complete:
-        return _fail_with_conflicts(options, checker, wording, _partial_outcome(writer, totals))
+        return _fail_with_conflicts(checker, wording, _partial_outcome(writer, totals))
     if writer.written:
-        print(
-            f"Changed {counted(writer.written, 'key')} at {report.show_revisions(*writer.revisions)}."
-        )
+        revisions = report.show_revisions(*writer.revisions)
+        print(f"Changed {counted(writer.written, 'key')} at {revisions}.")
     else:
         print("Another client has made the same changes.")
     return OK
@@ -87,8 +91,8 @@ def _partial_outcome(writer: Writer, totals: report.Totals) -> str:
 
 
 def _fail_with_conflicts(
-    options: RunSubcommand, checker: Checker, wording: Wording, outcome: str
+    checker: Checker, wording: Wording, outcome: str, *, lists_all: bool = False
 ) -> int:
-    report.print_conflicts(checker.conflicts(), is_complete=options.is_dry_run)
+    report.print_conflicts(checker.conflicts(), is_complete=lists_all)
     reason = f"{wording.conflict}; {outcome}; {wording.conflict_advice}"
     return fail(wording.subject, reason, PRECONDITION_FAILED)

@@ -17,7 +17,7 @@ def describe_values(current: bytes | None, planned: bytes | None) -> str:
     texts = [_as_text(each) for each in values]
     start = 0
     if len(texts) == 2 and texts[0] and texts[1] and max(map(len, values)) > _MAX_LENGTH:
-        start = max(0, len(commonprefix((texts[0], texts[1]))) - _CONTEXT_LENGTH)
+        start = max(0, len(commonprefix((texts[0], texts[1]))) - _CONTEXT_LENGTH)  # noqa: RUF071 - not paths
     return " -> ".join(
         f"({format_size(len(value))}, binary)"
         if text is None

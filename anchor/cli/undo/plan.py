@@ -156,7 +156,7 @@ class Plan:
 
     def common_prefix(self) -> bytes:
         """Return the longest prefix of all keys. The plan must not be empty."""
-        return commonprefix((self.key(0), self.key(len(self) - 1))) or b""
+        return commonprefix((self.key(0), self.key(len(self) - 1))) or b""  # noqa: RUF071 - not paths
 
 
 def _encode(difference: Difference) -> bytes:

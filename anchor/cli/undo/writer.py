@@ -6,6 +6,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.cli.errors import print_error
+from anchor.cli.history.printer import show_key
 from anchor.cli.undo import batches
 from anchor.cli.undo.plan import State
 from anchor.client import Compacted, PreconditionFailed, Refused
@@ -34,7 +35,7 @@ class Writer:
         self._guarded_attempts = 0
 
     def write(self, on_progress: Callable[[int], None]) -> bool:
-        """Return False after a conflict. ``on_progress`` gets sizes in bytes. Raises ClientError."""
+        """Return False after a conflict. ``on_progress`` gets byte counts. Raises ClientError."""
         if len(list(islice(self._batches(), 2))) > 1:
             self._check_permissions()
             self._check_largest_value()
@@ -73,7 +74,16 @@ class Writer:
         """Raise Refused now if ``--max-value-bytes`` was lowered below one of the old values."""
         largest = max(self._plan.steps(State.PENDING), key=lambda step: len(step.value or b""))
         if largest.value and batches.fits([largest]):
-            self._client.txn_json(batches.probe([batches.operation(largest)]))
+            try:
+                self._client.txn_json(batches.probe([batches.operation(largest)]))
+            except Refused as error:
+                if error.code != "value_too_large":
+                    raise
+                detail = (
+                    f"the old value of {show_key(largest.key)} has {len(largest.value)} bytes; "
+                    "nothing was changed; raise --max-value-bytes on the nodes"
+                )
+                raise Refused(error.code, detail, error.status) from None
 
     def _write_batch(self, batch: Sequence[Step]) -> bool:
         """Return whether the batch's conditions held."""

@@ -130,6 +130,22 @@ def test_unusable_temporary_directory_is_reported(anchor, client, app, monkeypat
 
 
 @pytest.mark.system
+def test_value_above_a_lowered_limit_is_found_before_the_first_batch(anchor, tmp_path):
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster.nodes
+        endpoint = f"{node.host}:{node.http_port}"
+        with Client(endpoint, timeout=60) as client:
+            client.put("app/last", "x" * 2000)
+            revisions = deleted(client, "app/", 200)
+            node.stop()
+            node._flags = (*node._flags, "--max-value-bytes=1KiB")
+            node.start()
+            cluster.wait_until_healthy()
+            result = anchor("undo", revisions, "--yes", endpoints=endpoint)
+            assert (result.code, "app/last" in result.err, state(client, "app/")) == (1, True, {})
+
+
+@pytest.mark.system
 def test_undo_continues_through_a_failover(anchor, tmp_path):
     with running_cluster(tmp_path, 3) as cluster:
         leader = cluster.leader()

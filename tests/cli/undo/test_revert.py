@@ -98,7 +98,8 @@ def test_random_histories_are_reverted_and_match_a_merge_of_listings(anchor, cli
     for _ in range(20):
         keys = [Key(app.encode() + bytes([each])) for each in rng.sample(range(120, 136), 5)]
         operations = [rng.choice([key.delete(), key.put("1"), key.put(b"\xff")]) for key in keys]
-        states[client.txn(then=operations).revision] = state(client, app)
+        revision = client.txn(then=operations).revision
+        states[revision] = state(client, app)
     for revision in rng.sample(sorted(states), 5):
         merged = differences(client.items(app, revision=revision), client.items(app))
         assert list(merged) == list(client.diff(app, from_=revision)), seed
