@@ -78,6 +78,7 @@ UNWANTED_TREES = (
     "gunicorn/asgi",
     "greenlet/tests",
     "include",
+    "obstore/auth",  # needs the cloud providers' own libraries
     "zope/interface/common/tests",
     "zope/interface/tests",
 )
@@ -130,6 +131,7 @@ def build(output: Path) -> None:
         package = staging / "anchor"
         shutil.copytree(ROOT / "anchor", package, ignore=shutil.ignore_patterns("__pycache__"))
         prune(staging)
+        add_licenses(staging)
         report("packing")
         compile_all(python, staging)
         start = Path(directory, "start")
@@ -308,6 +310,13 @@ def prune(staging: Path) -> None:
     for path in sorted(staging.rglob("*")):
         if path.suffix in UNWANTED_SUFFIXES or path.name in UNWANTED_NAMES:
             path.unlink()
+
+
+def add_licenses(staging: Path) -> None:
+    """Add the licence texts that the wheels of some packages omit."""
+    for text in (LOCKS / "licenses").iterdir():
+        (metadata,) = staging.glob(f"{text.name}-*.dist-info")
+        shutil.copyfile(text, metadata / "LICENSE")
 
 
 def compile_all(python: Path, staging: Path, *options: str) -> None:

@@ -63,7 +63,8 @@ class Prefix:
 
 
 def program() -> Path:
-    return conda.require_package("seaweedfs=4.18") / "weed"
+    """Return the server. Version 4.18 would reject all writes for its first 15 s."""
+    return conda.require_package("seaweedfs=4.09") / "weed"
 
 
 @contextmanager
@@ -88,9 +89,6 @@ def running_server(directory: Path) -> Iterator[Server]:
     finally:
         process.kill()
         process.wait()
-        for port in ports.values():  # no flag moves these
-            for path in Path("/tmp").glob(f"seaweedfs-*-grpc-{port}.sock"):  # noqa: S108
-                path.unlink()
 
 
 def _write_files(directory: Path) -> list[str]:

@@ -15,6 +15,7 @@ import sysconfig
 from pathlib import Path
 
 USER = 65532  # must match the Dockerfile
+CA_CERTIFICATES = Path("/etc/ssl/certs/ca-certificates.crt")  # for backups in S3
 DOCKER_BUILD_HINT = "or let Docker build it: docker build -t anchor -f examples/docker/Dockerfile ."
 
 # Omit developer tools, and modules that would pull in system libraries that anchor does not use.
@@ -56,6 +57,7 @@ def main(root: Path) -> None:
     copy_python(root)
     copy_libraries(root)
     copy_time_zones(root)
+    copy(CA_CERTIFICATES, root)
     write_programs(root, f"/{packages.relative_to(root)}")
     # A volume mounted on /data inherits its owner and mode.
     for directory, mode in (("data", 0o700), ("tmp", 0o1777)):

@@ -52,7 +52,14 @@ monitoring:
   enabled: false
   labels: {}                 # labels that the operator selects, such as {release: prometheus}
 
-# Scheduled backups, made by a CronJob.
+# What the nodes need for their own backups, which these settings enable:
+# {backup-to: s3://BUCKET/PREFIX, backup-continuous: true, backup-recipient: [age1...]}
+backupLocation:
+  secret: ""                 # a Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and other AWS_* variables
+  caSecret: ""               # a Secret whose ca.crt verifies a private S3 server
+  volume: {}                 # for {backup-to: /backups}: a shared volume, such as {persistentVolumeClaim: {claimName: NAME}}
+
+# Scheduled backups, made by a CronJob instead.
 backup:
   schedule: ""               # such as "0 */6 * * *"; empty disables backups
   keep: 28

@@ -8,6 +8,10 @@
 #   kubectl scale statefulset anchor --replicas=3
 #
 # The first member then holds all data, and the others join it. Writes succeed once all three vote.
+#
+# To restore from S3, replace the file name with s3://BUCKET/PREFIX and optionally add --to=POINT.
+# Remove the volume `backups`, and give the container `envFrom: [{secretRef: {name: SECRET}}]`. If the
+# backups are encrypted, mount a Secret with the private key and add --identity=FILE.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

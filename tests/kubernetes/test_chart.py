@@ -9,6 +9,7 @@ import sys
 from fnmatch import fnmatch
 from typing import TYPE_CHECKING, Any
 
+import pyrage
 import pytest
 import yaml
 
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 NEW: dict[str, object] = {"secure": True, "certificates": {"secret": "own"}}
 CERT_MANAGER: dict[str, object] = {"secure": True, "certificates": {"issuer": {"name": "ours"}}}
 AWKWARD = """echo "it's so": '#1 {{ x }}\\' $(POD_NAME) <&>"""
+RECIPIENT = str(pyrage.x25519.Identity.generate().to_public())
 CASES: dict[str, dict[str, object]] = {
     "as it comes": {},
     **{f"{count} members": {"replicas": count} for count in (1, 2, 4, 5, 9)},
@@ -61,6 +63,18 @@ CASES: dict[str, dict[str, object]] = {
         }
     }
     | NEW,
+    "archive in S3": {
+        "settings": {
+            "backup-to": "s3://bucket/anchor",
+            "backup-continuous": True,
+            "backup-recipient": [RECIPIENT],
+        },
+        "backupLocation": {"secret": "own", "caSecret": "other"},
+    },
+    "archive on a volume": {
+        "settings": {"backup-to": "/backups", "backup-continuous": True},
+        "backupLocation": {"volume": {"nfs": {"server": "files", "path": "/anchor"}}},
+    },
     "settings": {
         "settings": {
             "host": "::",
@@ -194,6 +208,20 @@ def test_settings_reach_the_node_unchanged(rendered: dict[str, Release]) -> None
     assert (settings.quota_bytes, settings.host) == (4 << 30, "::")
     assert settings.allow_origins == ("https://a.example.com", "https://b.example.com")
     assert pod["nodeSelector"] == {"disk": AWKWARD}
+
+
+def test_nodes_get_their_backup_location(rendered: dict[str, Release]) -> None:
+    manifests = rendered["archive in S3"].manifests
+    (node,) = one(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"]
+    settings = command(manifests, node).settings
+    assert (settings.backup_to, settings.backup_continuous) == ("s3://bucket/anchor", True)
+    assert settings.backup_recipients == (RECIPIENT,)
+    assert node["envFrom"] == [{"secretRef": {"name": "own"}}]
+    assert {"name": "AWS_CA_BUNDLE", "value": "/backup-ca/ca.crt"} in node["env"]
+    assert "/backup-ca" in [mount["mountPath"] for mount in node["volumeMounts"]]
+    pod = one(rendered["archive on a volume"].manifests, "StatefulSet")["spec"]["template"]["spec"]
+    assert {"name": "backups", "mountPath": "/backups"} in pod["containers"][0]["volumeMounts"]
+    assert {"name": "backups", "nfs": {"server": "files", "path": "/anchor"}} in pod["volumes"]
 
 
 # --------------------------------------------------------------------- pods

@@ -98,7 +98,7 @@ def _references(value: Any) -> Iterator[str]:
             yield from _references(each)
     if isinstance(value, dict):
         for field, kind in (("secret", "Secret"), ("configMap", "ConfigMap")):
-            for named in (value.get(field), value.get(f"{field}KeyRef")):
+            for named in (value.get(field), value.get(f"{field}KeyRef"), value.get(f"{field}Ref")):
                 if named:
                     yield f"{kind} {named.get('name') or named['secretName']}"
         if claimed := value.get("persistentVolumeClaim"):

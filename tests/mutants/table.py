@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.catalog.attribution import ATTRIBUTION
 from tests.mutants.catalog.authorization import AUTHORIZATION
+from tests.mutants.catalog.backups import BACKUPS
 from tests.mutants.catalog.elections import ELECTIONS
 from tests.mutants.catalog.etcd import ETCD
 from tests.mutants.catalog.history import HISTORY
@@ -36,6 +37,7 @@ ALL = (
     *UNDO,
     *ETCD,
     *STORAGE,
+    *BACKUPS,
     *TLS,
     *AUTHORIZATION,
     *OWNERSHIP,

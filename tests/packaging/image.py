@@ -38,7 +38,7 @@ PYTHON = f"3.{sys.version_info.minor}"
 # The Debian releases that have a supported Python.
 SUITES = {"3.11": "bookworm", "3.13": "trixie"}
 # The packages of python:…-slim that the Dockerfile needs besides Python.
-PACKAGES = "dash,bash,coreutils,findutils,libc-bin,libstdc++6,ncurses-base,tzdata"
+PACKAGES = "ca-certificates,dash,bash,coreutils,findutils,libc-bin,libstdc++6,ncurses-base,tzdata"
 
 
 def image_of(file: Path) -> Image:
@@ -99,8 +99,15 @@ def python_slim() -> Path:
             make += [f"--hook-dir={tool}/share/mmdebstrap/hooks/merged-usr"]
             run(*make, suite, partial_root, f"deb {debian.mirror_url()} {suite} main")
             move_python_to_usr_local(partial_root)
+            bundle_ca_certificates(partial_root)
             partial_root.rename(root)
     return root
+
+
+def bundle_ca_certificates(root: Path) -> None:
+    """Do what the package's installation script does, which an extraction does not run."""
+    files = sorted(root.glob("usr/share/ca-certificates/mozilla/*.crt"))
+    (root / "etc/ssl/certs/ca-certificates.crt").write_bytes(b"".join(map(Path.read_bytes, files)))
 
 
 def move_python_to_usr_local(root: Path) -> None:

@@ -17,7 +17,7 @@ from tests.packaging.dockerfile import copy_context
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-MAX_SIZE_BYTES = 22_000_000
+MAX_SIZE_BYTES = 28_000_000
 
 
 @pytest.fixture(name="names")
@@ -28,7 +28,7 @@ def names_in_file(pyz: Path) -> list[str]:
 
 
 def test_the_file_is_small_and_executable(pyz: Path) -> None:
-    """It is at most 22 MB and runs the PATH's python3 in isolated mode."""
+    """It is at most 28 MB and runs the PATH's python3 in isolated mode."""
     assert pyz.stat().st_size <= MAX_SIZE_BYTES
     assert pyz.stat().st_mode & 0o111 == 0o111
     with pyz.open("rb") as file:
@@ -100,5 +100,5 @@ def test_every_module_is_compiled(names: list[str]) -> None:
 def test_the_file_contains_every_licence(names: list[str]) -> None:
     parts = {Path(name).parts[1] for name in names if ".dist-info/" in name}
     assert len(parts) >= 12
-    licensed = {Path(name).parts[1] for name in names if "LICEN" in name or "METADATA" in name}
+    licensed = {Path(name).parts[1] for name in names if "LICEN" in name}
     assert parts <= licensed

@@ -61,6 +61,8 @@ def test_the_default_command_starts_a_working_node(pyz: Path) -> None:
         output_of("anchor", "put", "greeting", "hello")
         assert output_of("anchor", "get", "greeting") == "hello"
         output_of("python3", "-c", IMPORT_ALL)
+        certificates = "print(open('/etc/ssl/certs/ca-certificates.crt').read())"
+        assert "BEGIN CERTIFICATE" in output_of("python3", "-c", certificates)
         cron = ("anchor", "cron", "job", "* * * * *", "--timezone=Asia/Kathmandu", "--")
         output_of("anchor", "put", "job.ticks", Record(0, "earlier", "", ((0, 0),)).encode())
         assert container.execute(*cron, "python3", "-c", RUN_ONCE).stdout.endswith(":00+05:45\n")

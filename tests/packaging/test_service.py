@@ -10,6 +10,7 @@ import pytest
 from tests.cluster.processes import eventually
 from tests.packaging.conftest import PYTHON
 from tests.packaging.systemd_machine import Machine, why_unavailable
+from tests.seaweedfs import WRITER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -106,6 +107,23 @@ def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
     run(machine, PYTHON, pyz, "install", "--id", "node1")
     run(machine, "anchor.pyz", "ready", "--wait=60")
     assert run(machine, "anchor.pyz", "get", "k") == "kept"
+
+
+def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
+    machine: Machine, pyz: Path
+) -> None:
+    """Nothing listens at the endpoint, so the node reports that after it has signed a request."""
+    variables = {"AWS_ENDPOINT_URL": "http://127.0.0.1:9000", **WRITER}
+    install = (PYTHON, pyz, "install", "--id=node1", "--backup-to=s3://bucket/anchor")
+    run(machine, "env", *(f"{name}={value}" for name, value in variables.items()), *install)
+    assert run(machine, "stat", "--format=%U %a", "/etc/anchor/aws.env") == "root 600\n"
+    holders = run(machine, "grep", "-rl", "writer-secret", "/etc/anchor", "/etc/systemd/system")
+    assert holders == "/etc/anchor/aws.env\n"
+    assert "nothing to do" in run(machine, "anchor.pyz", "install")
+    reason = "s3://bucket/anchor: the server refuses connections (http://127.0.0.1:9000)"
+    eventually("it is logged", lambda: reason in run(machine, "journalctl", "--unit=anchor"), 300)
+    run(machine, "anchor.pyz", "uninstall")
+    assert machine.run("test", "-e", "/etc/anchor").returncode != 0
 
 
 def test_install_ignores_ports_held_by_its_own_starting_service(

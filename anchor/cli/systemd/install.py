@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 from anchor.cli import preflight
 from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
 from anchor.cli.preflight import StartError
-from anchor.cli.systemd import host, settings_file
-from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT, is_hidden
+from anchor.cli.systemd import aws_file, host, settings_file
+from anchor.cli.systemd.paths import AWS_FILE, CACHE, NAME, PROGRAM, STATE, UNIT, is_hidden
 from anchor.cli.systemd.unit import quoted, unit
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.settings import LOCK_FILE
@@ -82,7 +82,10 @@ def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str,
     after = settings_file.apply_changes(before, plan.changes)
     command = f"{quoted(python)} {PROGRAM} --config {SETTINGS_FILE}"
     text = unit(command, _external_directories(settings), (settings.port, settings.http_port))
-    has_changed = False
+    has_changed, variables = False, _aws_text(settings)
+    if variables and _write_if_changed(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):
+        has_changed = True
+        yield f"wrote {AWS_FILE}"
     for path, content, mode in (
         (PROGRAM, program.read_bytes(), 0o755),
         (SETTINGS_FILE, after.encode(errors="surrogateescape"), 0o644),
@@ -112,10 +115,22 @@ def _read_text(path: Path) -> str:
         return ""
 
 
+def _aws_text(settings: Settings) -> str:
+    """Return the new content of the file with the variables for S3, or "" if S3 is not used."""
+    if not isinstance(settings.backup_to, str):
+        return ""
+    return aws_file.updated(_read_text(AWS_FILE), os.environ)
+
+
 def _check(plan: RunInstall, *, is_stopped: bool) -> None:
     """Raise StartError for anything that would keep the service from starting."""
     settings = plan.settings
     preflight.load_credentials(settings)
+    try:
+        preflight.check_backup_location(settings, aws_file.variables_in(_aws_text(settings)))
+    except StartError as error:
+        hint = f"Put the variables in {AWS_FILE}, or pass them with sudo --preserve-env"
+        raise StartError(f"{error}. {hint}") from None
     paths = [("--dir", settings.directory), ("--backup-to", settings.backup_to)]
     for flag, path in (*paths, *(("TLS file", file) for file in _external_tls_files(plan))):
         if isinstance(path, Path) and is_hidden(path.resolve()):
@@ -132,7 +147,9 @@ def _external_tls_files(plan: RunInstall) -> list[Path]:
     """Return the TLS files that are not copied, so that the service sees their renewals."""
     credentials = plan.settings.credentials
     copied = [plan.secure / name for name in (CA_FILE, *NODE_FILES)] if plan.secure else []
-    return [path for path in (credentials.paths if credentials else ()) if path not in copied]
+    paths = [path for path in (credentials.paths if credentials else ()) if path not in copied]
+    ca_bundle = aws_file.variables_in(_aws_text(plan.settings)).get(aws_file.CA_VARIABLE)
+    return [*paths, Path(ca_bundle)] if ca_bundle else paths
 
 
 def _check_directory(directory: Path) -> None:
@@ -199,6 +216,8 @@ def _write_if_changed(path: Path, content: bytes, mode: int, *, owner: str = "ro
     """Write a file atomically unless it already has this content; return whether it changed."""
     with suppress(OSError):
         if path.read_bytes() == content:
+            if not mode & 0o077:  # a secret that the operator may have written
+                path.chmod(mode)
             return False
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     with atomic_write(path) as file:

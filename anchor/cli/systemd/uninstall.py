@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
 from anchor.cli.systemd import host, settings_file
-from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT
+from anchor.cli.systemd.paths import AWS_FILE, CACHE, NAME, PROGRAM, STATE, UNIT
+from anchor.settings import S3_SCHEME
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunUninstall
@@ -26,7 +27,7 @@ def run(_plan: RunUninstall) -> int:
         settings = settings_file.parse_settings(SETTINGS_FILE.read_text())
     if UNIT.exists():
         host.systemctl("disable", "--now", "--quiet", NAME)
-    for path in (UNIT, SETTINGS_FILE, PROGRAM):
+    for path in (UNIT, SETTINGS_FILE, AWS_FILE, PROGRAM):
         path.unlink(missing_ok=True)
     for directory in (CERTIFICATE_DIRECTORY, CACHE.resolve()):
         shutil.rmtree(directory, ignore_errors=True)
@@ -35,7 +36,7 @@ def run(_plan: RunUninstall) -> int:
     CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
     host.systemctl("daemon-reload")
     data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
-    if "backup-to" in settings:
+    if not str(settings.get("backup-to", S3_SCHEME)).startswith(S3_SCHEME):
         data_directories.append(Path(str(settings["backup-to"])))
     _chown_to_root([STATE, *data_directories])
     host.remove_user()

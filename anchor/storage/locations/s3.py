@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 PART_BYTES = 8 << 20  # S3 allows 10,000 parts, so an object can have 78 GiB
 SMALL_BYTES = 1 << 20
+PAGE_SIZE = 1000  # objects in one response to a listing
 CONNECT_SECONDS = 5.0
 IDLE_SECONDS = 30.0  # how long a request may take to get a response, or more of it
 PART_SECONDS = 120.0  # the same for an upload of ``SMALL_BYTES`` or more
@@ -85,14 +86,11 @@ class S3Location:
         directory, _, rest = prefix.rpartition("/")
         offset = start_after if start_after > prefix else prefix[:-1] if rest[:-1] else ""
         with self._translated():
-            for page in self._store.list(directory or None, offset=offset or None, chunk_size=500):
-                for each in page:
-                    name = each["path"]
-                    if name <= max(prefix, start_after):
-                        continue
-                    if not name.startswith(prefix):
+            for each in self._objects(directory, offset):
+                if each.name > max(prefix, start_after):
+                    if not each.name.startswith(prefix):
                         return
-                    yield StoredObject(name, each["size"], each["last_modified"].timestamp())
+                    yield each
 
     def delete(self, *names: str) -> None:
         if names:
@@ -103,6 +101,17 @@ class S3Location:
         """Create or replace an empty object."""
         with self._translated(name):
             self._store.put(name, b"")
+
+    def _objects(self, directory: str, offset: str) -> Iterator[StoredObject]:
+        """List to the end. SeaweedFS 4.09 ends a listing of subdirectories after one page."""
+        count = PAGE_SIZE
+        while count >= PAGE_SIZE:
+            count, start = 0, offset
+            for page in self._store.list(directory or None, offset=start or None, chunk_size=500):
+                for each in page:
+                    if each["path"] > start:
+                        count, offset = count + 1, each["path"]
+                        yield StoredObject(offset, each["size"], each["last_modified"].timestamp())
 
     def _create_in_parts(self, name: str, chunks: Iterator[bytes]) -> bool:
         failures: list[Exception] = []

@@ -1,6 +1,7 @@
 {{- $name := include "anchor.name" . }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.secure }}
 {{- $own := splitList " " "id port http-port dir peers bootstrap-expect advertise replace replace-lost secure tls-cert tls-key tls-ca cert-file key-file trusted-ca-file peer-cert-file peer-key-file peer-trusted-ca-file cluster config tui" }}
+{{- $location := .Values.backupLocation | default dict }}{{/* absent with --reuse-values */}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -73,6 +74,12 @@ spec:
             {{- if .Values.secure }}
             - {name: ANCHOR_SECURE, value: /secure}
             {{- end }}
+            {{- if $location.caSecret }}
+            - {name: AWS_CA_BUNDLE, value: /backup-ca/ca.crt}
+            {{- end }}
+          {{- with $location.secret }}
+          envFrom: [{secretRef: {name: {{ quote . }}}}]
+          {{- end }}
           ports:
             - {name: peers, containerPort: 7001}
             - {name: http, containerPort: 8001}
@@ -100,9 +107,23 @@ spec:
             {{- if .Values.secure }}
             - {name: secure, mountPath: /secure, readOnly: true}
             {{- end }}
+            {{- if $location.caSecret }}
+            - {name: backup-ca, mountPath: /backup-ca, readOnly: true}
+            {{- end }}
+            {{- if $location.volume }}
+            - {name: backups, mountPath: /backups}
+            {{- end }}
       volumes:
         - name: tmp
           emptyDir: {}
+        {{- with $location.caSecret }}
+        - name: backup-ca
+          secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+        {{- end }}
+        {{- with $location.volume }}
+        - name: backups
+          {{- toYaml . | nindent 10 }}
+        {{- end }}
         {{- with include "anchor.certificates" . }}
         {{- $file := ternary "node" "tls" (has . (list "own" "new")) }}
         - name: secure

@@ -15,6 +15,7 @@ from anchor.node.backups.directory import list_backups
 from anchor.node.backups.options import BackupOptions
 from anchor.node.backups.scheduler import BackupScheduler
 from tests.node.snapshots.test_snapshots import Member
+from tests.seaweedfs import WRITER
 from tests.storage.builders import opened
 
 if TYPE_CHECKING:
@@ -82,7 +83,9 @@ def make_harness(
         member = Member(directory)
         member.grow(30)
         (tmp_path / "b").mkdir()
-        yield lambda **options: Harness(member, BackupOptions(tmp_path / "b", **options))
+        yield lambda **options: Harness(
+            member, BackupOptions(**{"location": tmp_path / "b"} | options)
+        )
         assert member.snapshots.stop(10)
 
 
@@ -102,6 +105,36 @@ def test_first_backup_is_immediate_and_a_restart_triggers_no_other(
         lambda: harness.backups._next_listing_at > 0 and harness.backups._due_job() is None
     )
     assert harness.names == [name]
+
+
+def test_required_backup_is_taken_once_whatever_the_schedule(make_harness) -> None:
+    """Its name has the position, and it waits until the node has applied the entry."""
+    harness = make_harness(continuous=True)
+    backups = harness.backups
+    backups._assignment.is_due = lambda *_: False
+    backups.require_backup(31)
+    assert backups._due_job() is None
+    harness.node.grow(5)
+    harness.run_until(lambda: backups.newest is not None)
+    assert backups.newest.position.index == 35
+    assert backups._due_job() is None
+
+
+@pytest.mark.system
+def test_s3_outage_is_logged_once_and_then_backups_resume(make_harness, s3, monkeypatch) -> None:
+    monkeypatch.setattr(scheduler, "REMOTE_RETRY_SECONDS", 0.01)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+    harness = make_harness(location=s3.address)
+    failures = harness.backups.failures
+    harness.run_until(lambda: failures.failed_at["folder"] > 0)
+    first = failures.failed_at["folder"]
+    harness.run_until(lambda: failures.failed_at["folder"] > first)
+    (message,) = harness.messages
+    assert message.startswith(f"cannot use the backup location {s3.address}: the secret key is")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", WRITER["AWS_SECRET_ACCESS_KEY"])
+    harness.run_until(lambda: harness.backups.newest is not None)
+    assert f"to {s3.address}/{harness.backups.newest.name} in" in harness.messages[-1]
+    assert not failures.current
 
 
 def test_oldest_backups_beyond_keep_are_deleted(make_harness: Callable[..., Harness]) -> None:

@@ -15,6 +15,7 @@ from anchor.node.backups import writing
 from anchor.node.backups.task import ProgressReporter, Task
 from anchor.node.backups.worker import run_task
 from anchor.storage.backup.reader import BackupReader
+from anchor.storage.locations import open_location
 from tests.storage.builders import opened
 from tests.storage.snapshots.test_store import grow
 
@@ -92,6 +93,31 @@ def test_corruption_on_write_fails_the_backup_and_keeps_older_ones(
     assert failed["failed"] == "backup"
     assert "verification failed" in failed["reason"]
     assert names(task) == {"old", "other"}
+
+
+@pytest.mark.system
+def test_upload_is_announced_and_its_command_gets_the_url(task, s3, monkeypatch) -> None:
+    location, verify, seen = open_location(s3.address), writing._compare, []
+    location.create("old", [])
+
+    def list_and_verify(*digests):
+        seen.extend(each.name for each in location.list("."))
+        verify(*digests)
+
+    monkeypatch.setattr(writing, "_compare", list_and_verify)
+    command = python(f"import sys; assert sys.argv[1] == '{s3.address}/{NAME}'")
+    assert run_and_collect(task, location=s3.address, command=command)[-1] == {"done": True}
+    assert seen == [f".{NAME}.{os.getpid()}.part", MARKER]
+    assert [each.name for each in location.list()] == [NAME]
+
+
+@pytest.mark.system
+def test_upload_that_differs_is_deleted_and_older_ones_are_kept(task, s3, monkeypatch) -> None:
+    location = open_location(s3.address)
+    location.create("old", [])
+    monkeypatch.setattr(type(location), "read", lambda *_: iter([b"other"]))
+    assert "verification failed" in run_and_collect(task, location=s3.address)[-1]["reason"]
+    assert [each.name for each in location.list()] == ["old"]
 
 
 def test_verification_updates_the_modification_time(tmp_path: Path) -> None:

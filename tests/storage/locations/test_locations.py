@@ -42,7 +42,8 @@ def test_failing_source_leaves_no_object_and_keeps_its_exception(location, size)
     assert names(location) == []
 
 
-def test_one_of_several_writers_wins(location):
+def test_one_of_several_writers_to_a_directory_wins(tmp_path):
+    location = open_location(tmp_path)
     with ThreadPoolExecutor(4) as pool:
         created = list(pool.map(lambda n: location.create("a/b", [bytes([n])]), range(4)))
     assert sum(created) == 1
