@@ -2,7 +2,7 @@
 
 import json
 import time
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.processes import Cluster, eventually
@@ -47,10 +47,10 @@ def test_a_leader_with_a_wrong_clock_does_not_distort_other_times(tmp_path, tmp_
         changes = json.loads(page)["changes"]
         for change, (value, began, ended, offset) in zip(changes, writes, strict=True):
             assert (change["author"], change["message"]) == ("127.0.0.1", value)
-            stamped = datetime.fromisoformat(change["time"].replace("Z", "+00:00")).timestamp()
+            stamped = datetime.fromisoformat(change["time"]).timestamp()
             assert began <= stamped - offset <= ended + 0.001
             if not offset:
-                point = f"{datetime.fromtimestamp(ended, timezone.utc):%Y-%m-%dT%H:%M:%S.%fZ}"
+                point = f"{datetime.fromtimestamp(ended, UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
                 assert get(right, f"/kv/k?at={point}") == value.encode()
     except BaseException:
         print(cluster.logs())
