@@ -88,6 +88,12 @@ class BlockingClient:
         """Read the first page immediately, as the blocking client does."""
         return BlockingWatch(self._loop, self._operations.items(*arguments, **keywords))
 
+    def log(self, *arguments, **keywords):
+        return BlockingWatch(self._loop, self._operations.log(*arguments, **keywords))
+
+    def diff(self, *arguments, **keywords):
+        return BlockingWatch(self._loop, self._operations.diff(*arguments, **keywords))
+
     def ticks(self, *arguments: Any, **keywords: Any) -> BlockingWatch:
         """Return an iterator over ticks."""
         return BlockingWatch(self._loop, self._operations.ticks(*arguments, **keywords))

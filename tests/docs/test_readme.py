@@ -77,6 +77,9 @@ def check_usage(shell: list[str], voters_up: int) -> None:
     """Run the commands that must work both before and after the failover."""
     expected = ["OK", "myvalue", "OK", "hello", "greeting\nhello", "locked"]
     assert run_all(shell, "Read and write keys") == expected
+    _, log, diff = run_all(shell, "See who changed what")
+    assert log.endswith("put     greeting  # Closing time")
+    assert "added greeting\n+goodbye" in diff
     (line,) = commands("Open the dashboard")
     with Terminal(f"exec {line}", command=shell) as terminal:
         terminal.shows(f"{voters_up} of 3 voters up")

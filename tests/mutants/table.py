@@ -12,6 +12,7 @@ from tests.mutants.catalog.locks import LOCKS
 from tests.mutants.catalog.membership import MEMBERSHIP
 from tests.mutants.catalog.ownership import OWNERSHIP
 from tests.mutants.catalog.parsers import PARSERS
+from tests.mutants.catalog.points import POINTS
 from tests.mutants.catalog.reads import READS
 from tests.mutants.catalog.replication import REPLICATION
 from tests.mutants.catalog.stale_directories import STALE_DIRECTORIES
@@ -32,6 +33,7 @@ ALL = (
     *STATE,
     *HISTORY,
     *ATTRIBUTION,
+    *POINTS,
     *LOCKS,
     *TICKS,
     *UNDO,

@@ -1,12 +1,15 @@
-"""``Client.items`` and ``config`` against the released servers, which cannot list values."""
+"""The client against the released servers, which can list neither values nor changes."""
 
 from __future__ import annotations
 
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
 from anchor.client import Client, Refused
+from anchor.tui.model.client import DashboardClient
+from anchor.tui.model.key_history import read_latest_versions
 from tests.cluster.processes import Cluster, eventually
 
 
@@ -23,6 +26,13 @@ def test_items_work_with_every_release_that_has_revisions(tmp_path, released, so
         with Client(f"127.0.0.1:{node.http_port}") as client:
             client.put("app/a", "1", ttl=600 if released.protocol > 3 else None)
             index = client.put(b"app/\xff", b"\xfe")
+            for read in (
+                client.log,
+                partial(client.diff, from_=1),
+                partial(client.get, "a", at="1s"),
+            ):
+                with pytest.raises(Refused, match="older version without this feature; upgrade"):
+                    read()
             if released.protocol == 3:
                 with pytest.raises(Refused, match="too old"):
                     client.items("app/")
@@ -35,6 +45,13 @@ def test_items_work_with_every_release_that_has_revisions(tmp_path, released, so
             items = client.items("app/")
             client.delete_prefix("app/")
             assert (items.revision, list(items)) == (index.revision, expected)
+            assert client.get(b"app/\xff", at=index) == b"\xfe"
+            with DashboardClient(client.endpoints) as dashboard:
+                page = read_latest_versions(dashboard, b"app/\xff", None, None)
+            assert [(each.size_bytes, each.change) for each in page.versions] == [
+                (0, None),
+                (1, None),
+            ]
             client.put("app/b", "1")
             with client.config("app/") as config:
                 config.wait_for(client.put("app/c", "2"))

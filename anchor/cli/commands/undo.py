@@ -111,5 +111,5 @@ def _fill(plan: Plan, changed: Iterable[Difference]) -> str | None:
 
 def _with_progress(changed: Iterable[Difference], progress: Progress) -> Iterator[Difference]:
     for each in changed:
-        progress.add(len(each.key) + (len(each.before.value) if each.before else 0))
+        progress.add(len(each.key) + (len(each.old.value) if each.old else 0))
         yield each

@@ -55,7 +55,7 @@ def value_lines(before: Entry | None, after: Entry | None) -> Iterator[Line]:
 
 
 def _difference_lines(difference: Difference) -> Iterator[Line]:
-    before, after = difference.before, difference.after
+    before, after = difference.old, difference.new
     heading = [(f"{difference.type} {show_key(difference.key)}", Style.HEADING)]
     if after is not None and after.expires:
         heading.append((" (expires)", Style.FAINT))

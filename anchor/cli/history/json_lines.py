@@ -48,8 +48,8 @@ def difference_fields(difference: Difference) -> dict[str, object]:
     return {
         "type": difference.type,
         **bytes_field("key", "key_encoding", difference.key),
-        "old": difference.before and _entry_fields(difference.before),
-        "new": difference.after and _entry_fields(difference.after),
+        "old": difference.old and _entry_fields(difference.old),
+        "new": difference.new and _entry_fields(difference.new),
     }
 
 

@@ -92,7 +92,5 @@ def prefix_of(plan: RunSubcommand) -> bytes:
 
 
 def revision_of(client: Client, at: Point | None, consistency: str) -> int | None:
-    """Return the revision of a point, if there is one. A revision needs no request."""
-    if at is None:
-        return None
-    return at.revision or client.revision_at(at, consistency=consistency)
+    """Return the revision of a point, if there is one."""
+    return None if at is None else client.revision_at(at, consistency=consistency)

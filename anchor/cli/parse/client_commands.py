@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.config import value_types
@@ -13,7 +12,7 @@ from anchor.cli.config.value_types import printable
 from anchor.cli.help import subcommand_help
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.file_names import looks_like_prefix, prefix_hint
-from anchor.cli.parse.points import point_notes, points_in
+from anchor.cli.parse.points import point_notes, points_in, unquoted_times
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, credential_variables
 from anchor.cli.parse.undo import parse_revisions, undo_errors
 
@@ -68,6 +67,7 @@ def parse(
     as_prefix = "--prefix" in flags.switches
     problems += _operand_errors(subcommand, operands[:high], as_prefix=as_prefix)
     problems += _export_errors(operands[:high], sources) if subcommand == "export" else []
+    problems += unquoted_times(arguments, options)
     problems += _history_errors(subcommand, operands, flags)
     problems += undo_errors(subcommand, operands[:high], flags)
     if problems:
@@ -110,8 +110,6 @@ def _hint(subcommand: str, operands: Sequence[str], flags: Flags, program: str) 
         hint += "\nPut '--' before a key or value that starts with '-'."
     if subcommand == "cron" and len(operands) > high:
         hint += "\nQuote the schedule, as in '*/5 * * * *', so that the shell leaves it alone."
-    if any(re.match(r"[0-9]{1,2}:[0-9]{2}", each) for each in operands[high:]):
-        hint += "\nQuote a time that contains a space, as in '2026-03-01 09:30'."
     return hint
 
 

@@ -76,7 +76,7 @@ def is_skipped(difference: Difference) -> bool:
     Nothing would renew a revived key. A key that was created with a TTL or lease may be a lock that
     is held. Only a permanent key that was overwritten with an expiring value is restored.
     """
-    old, new = difference.before, difference.after
+    old, new = difference.old, difference.new
     if old is not None and old.expires:
         return True
     if new is None or not new.expires:
@@ -160,7 +160,7 @@ class Plan:
 
 
 def _encode(difference: Difference) -> bytes:
-    key, old, new = difference.key, difference.before, difference.after
+    key, old, new = difference.key, difference.old, difference.new
     value = None if old is None else old.value
     text = describe_values(None if new is None else new.value, value)
     if new is not None and new.expires:

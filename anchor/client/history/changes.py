@@ -38,15 +38,15 @@ class Difference:
     """A key's states at two points. A state is None if the key did not exist then."""
 
     key: bytes
-    before: Entry | None
-    after: Entry | None
+    old: Entry | None
+    new: Entry | None
 
     @property
     def type(self) -> Literal["added", "removed", "changed"]:
         """What happened to the key between the two points."""
-        if self.before is None:
+        if self.old is None:
             return "added"
-        return "removed" if self.after is None else "changed"
+        return "removed" if self.new is None else "changed"
 
 
 def logged_change_in(fields: dict[str, Any]) -> HistoryChange:

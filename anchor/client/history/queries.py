@@ -65,5 +65,4 @@ def read_point(revision: object, at: object) -> int | Point | None:
         return None if revision is None else to_revision(revision, "revision")
     if revision is not None:
         raise ValueError("pass either revision or at, not both")
-    point = to_point(at, "at")
-    return point.revision or point
+    return to_point(at, "at")

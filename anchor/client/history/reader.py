@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias,
 from urllib.parse import urlencode
 
 from anchor.client.connections import Request
-from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
+from anchor.client.core.responses import PARSE_ERRORS, UPGRADING, json_object, not_anchor
+from anchor.client.errors import Refused
 from anchor.client.history.changes import Difference, HistoryChange, difference_in, logged_change_in
 
 if TYPE_CHECKING:
@@ -35,8 +36,16 @@ class Extent(NamedTuple):
 
 
 async def resolve(call: Call, point: Point) -> int:
-    """Return the revision that was current at a point. Raises ClientError."""
-    response = await call(Request("GET", f"/revision?{urlencode({'at': point})}"))
+    """Return the revision that was current at a point. Raises ClientError.
+
+    A revision is sent too, because the error for one that is out of range names the whole range.
+    """
+    try:
+        response = await call(Request("GET", f"/revision?{urlencode({'at': point})}"))
+    except Refused as error:
+        if error.code != UPGRADING or point.revision is None:
+            raise
+        return point.revision
     revision = json_object(response).get("revision")
     if not isinstance(revision, int):
         raise not_anchor(response)

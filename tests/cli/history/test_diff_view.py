@@ -1,0 +1,73 @@
+"""The text of diffs."""
+
+import random
+
+import pytest
+
+from anchor.cli.history.diff_view import value_lines
+from anchor.cli.history.line_diff import hunks
+from anchor.cli.history.printer import Style
+from anchor.client import Entry
+
+
+def lines_of(old, new):
+    return list(
+        value_lines(*(each if each is None else Entry(b"k", each, 1, 1, 1) for each in (old, new)))
+    )
+
+
+def shown(old, new):
+    return ["".join(text for text, _ in line) for line in lines_of(old, new)]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        (b"off", b"on", ["-off", "+on"]),
+        (None, b"a\nb\n", ["+a", "+b"]),
+        (b"", None, ["-"]),
+        (b"a", b"a", ["\\ the value is unchanged"]),
+        (b"a", b"a\n", ["\\ the final newline was added"]),
+        (b"a\n", b"b", ["-a", "+b", "\\ the final newline was removed"]),
+        (b"a\r\n", b"a\n", ["-a\r", "+a"]),
+        (b"\xff", b"text", ["-(binary, 1 byte: ff)", "+text"]),
+        (bytes(30), bytes(29) + b"x", [f"{s}(binary, 30 bytes: {'00' * 24}...)" for s in "-+"]),
+    ],
+)
+def test_short_values(old, new, expected):
+    assert shown(old, new) == expected
+
+
+def test_distant_edits_get_their_own_hunks_with_context():
+    old = "\n".join("abcdefghijklmn").encode()
+    assert shown(old, old.replace(b"b", b"B\nB").replace(b"m\n", b"")) == [
+        "@@ -1,5 +1,6 @@", " a", "-b", "+B", "+B", " c", " d", " e",
+        "@@ -10,5 +11,4 @@", " j", " k", " l", "-m", " n",
+    ]  # fmt: skip
+
+
+def test_the_changed_part_of_a_line_is_highlighted():
+    removed, added = lines_of(b'{"burst": 30, "on": 1}', b'{"burst": 450, "on": 1}')
+    assert (removed[1], added[1]) == (("3", Style.REMOVED_PART), ("45", Style.ADDED_PART))
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_edits_turn_the_old_lines_into_the_new_ones(seed):
+    rng = random.Random(seed)
+    for length, variety in ((5, 2), (40, 5), (600, 3), (600, 10**9)):
+        old = [str(rng.randrange(variety)) for _ in range(length)]
+        new = list(old)
+        for _ in range(rng.randrange(10)):
+            at = rng.randrange(len(new) + 1)
+            new[at : at + rng.randrange(4)] = rng.choices([*old, "x"], k=rng.randrange(4))
+        patched = list(old)
+        for edit in reversed([edit for hunk in hunks(old, new) for edit in hunk]):
+            patched[edit.old.start : edit.old.stop] = new[edit.new.start : edit.new.stop]
+        assert patched == new
+
+
+def test_a_large_value_shows_only_its_changed_lines():
+    old = [str(number) for number in range(10_000)]
+    new = [line if number % 2 else "x" for number, line in enumerate(old)]
+    (hunk,) = hunks(old, new)
+    assert [list(edit.old) for edit in hunk] == [[number] for number in range(0, 10_000, 2)]
