@@ -97,7 +97,7 @@ class Backlog:
         return self._clock() - waiting[0].seen_at if waiting else -math.inf
 
     def change_age_seconds(self, head: Head) -> float:
-        """Like ``entry_age_seconds``, but ignore entries such as keep-alives that change nothing."""
+        """Like ``entry_age_seconds``, but ignore entries that change nothing."""
         for mark in self._marks[self._count_until(head.log_index) :]:
             if mark.revision > head.revision or mark.changed_index > head.log_index:
                 return self._clock() - mark.seen_at

@@ -1,8 +1,8 @@
 """The process that accesses the backup location for continuous backup. ``uploader.py`` starts it.
 
 The first line on stdin has its settings. Each request is a line of JSON followed by
-``content_bytes`` bytes, and gets a line of JSON with a ``result`` or an ``error``. The process exits
-when its stdin closes, even during a request, so it never outlives the node.
+``content_bytes`` bytes, and gets a line of JSON with a ``result`` or an ``error``. The process
+exits when its stdin closes, even during a request, so it never outlives the node.
 """
 
 from __future__ import annotations

@@ -1,0 +1,225 @@
+"""Archivers on real logs, state machines and directories, in virtual time and without processes."""
+
+import json
+import logging
+from contextlib import ExitStack
+from datetime import UTC, datetime
+from types import SimpleNamespace
+
+from anchor.fsm import LIMITS_GRACE_SUFFIX, StateMachine, clock_suffix, revisions_suffix
+from anchor.node.archive import worker
+from anchor.node.archive.archiver import Archiver
+from anchor.node.archive.uploader import Uploader
+from anchor.node.backups.options import BackupOptions
+from anchor.node.events import Events
+from anchor.node.snapshots.compaction import Thresholds
+from anchor.node.snapshots.snapshots import SnapshotManager
+from anchor.raft import Entry, EntryKind
+from anchor.storage.archive.segment_names import parse_segment_name
+from anchor.storage.archive.segments import GapRecord, decode_segment
+from anchor.storage.locations import LocationError, Problem
+from anchor.storage.locations.backups import Position, backup_name
+from anchor.storage.locations.directory import DirectoryLocation
+from tests.fsm.entries import payload, put
+from tests.storage.builders import configuration, opened
+
+CLUSTER = "c0ffee00" * 4
+STEP_SECONDS = 0.2
+THRESHOLDS = Thresholds(8, 64 << 10)  # the log is held up to 1 MiB
+
+
+class Storage(DirectoryLocation):
+    """One node's access to a directory. The operations in ``failing`` raise an error."""
+
+    def __init__(self, path):
+        super().__init__(path)
+        self.failing = set()
+        self.created = []
+        self.listed = 0
+
+    def _check(self, operation):
+        if operation in self.failing:
+            raise LocationError(Problem.DOWN, str(self), f"cannot {operation}")
+
+    def create(self, name, chunks):
+        self._check("create")
+        self.created.append(name)
+        return super().create(name, chunks)
+
+    def list(self, prefix="", start_after=""):
+        self._check("list")
+        for each in super().list(prefix, start_after):
+            self.listed += 1
+            yield each
+
+    def contents(self, prefix):
+        return {each.name: b"".join(self.read(each.name)) for each in super().list(prefix)}
+
+    def segments(self):
+        stored = self.contents("segments/").items()
+        return [decode_segment(parse_segment_name(name), content) for name, content in stored]
+
+    def gap_reasons(self):
+        return [GapRecord.decode(content).reason for content in self.contents("gaps/").values()]
+
+
+class DirectUploader(Uploader):
+    """Calls the worker's service in this process."""
+
+    def __init__(self, options, storage, clock):
+        super().__init__(options, CLUSTER)
+        self._service = worker.Service(str(storage), CLUSTER, [])
+        self._service._surveyor._clock = clock
+        self._service._surveyor._location = self._service._writer._location = storage
+
+    def _exchange(self, chunks):
+        request = json.loads(chunks[0])
+        method = getattr(self._service, request["method"])
+        try:
+            return {"result": method(b"".join(chunks[1:]), *request["arguments"])}
+        except LocationError as error:
+            return {"error": error.reason}
+
+
+class Member:
+    """A node without Raft. Its full backups are empty, since an archiver reads only their names."""
+
+    def __init__(self, cluster, node_id, directory, path):
+        self.cluster, self.directory, self.storage = cluster, directory, Storage(path)
+        self.is_running = self.is_connected = self.takes_backups = True
+        self.events, self.warnings = Events(), []
+        self.events.emit = self._emit
+        self.messages = []
+        directory.bootstrap(CLUSTER, cluster.configuration)
+        self.machine = StateMachine(directory.state)
+        self.machine.apply(directory.log.entries(1, 1, 1))
+        self.raft = SimpleNamespace(
+            id=node_id, configuration=cluster.configuration, is_removed=False, last_applied=1
+        )
+        self.snapshots = SnapshotManager(directory, self.raft, THRESHOLDS, self.events, die=None)
+        self.restart()
+
+    def _emit(self, _kind, message, level=logging.INFO, **_fields):
+        (self.warnings if level == logging.WARNING else self.messages).append(message)
+
+    def restart(self):
+        options = BackupOptions(self.storage.path, continuous=True)
+        deps = SimpleNamespace(
+            backups=options,
+            directory=self.directory,
+            events=self.events,
+            machine=self.machine,
+            raft=self.raft,
+            thresholds=THRESHOLDS,
+            transport=SimpleNamespace(connected=self.cluster.is_connected),
+        )
+        clock = self.cluster.clock
+        self.archiver = Archiver(deps, self._require_backup, lambda: self.is_connected, clock)
+        self.uploader = self.archiver._uploader = DirectUploader(options, self.storage, clock)
+        self.snapshots.archived_index = self.archiver.held_index
+
+    def _require_backup(self, index):
+        if index and self.takes_backups and not self.storage.failing:
+            self.take_backup()
+
+    def take_backup(self):
+        position = Position(self.machine.applied_index, self.machine.revision, 1)
+        name = backup_name(CLUSTER, self.raft.id, datetime.now(UTC), position)
+        self.storage.create(name, [])
+
+    def apply(self, entry):
+        self.directory.log.append([entry])
+        self.machine.apply([entry])
+        self.raft.last_applied = entry.index
+
+    def compact(self, *, with_hold=True):
+        """Drop as much of the log as allowed. Without the hold, it is as after a snapshot."""
+        self.snapshots.archived_index = self.archiver.held_index if with_hold else lambda: 1 << 60
+        self.snapshots.shorten_log()
+
+    @property
+    def first_index(self):
+        return self.directory.log.first_index()
+
+    @property
+    def status(self):
+        return self.archiver.status()
+
+    @property
+    def uploads(self):
+        return [name for name in self.storage.created if name.startswith("segments/")]
+
+
+class Cluster(ExitStack):
+    """Members that apply the same entries."""
+
+    def __init__(self, path, count, *, is_shared=True):
+        super().__init__()
+        self.now = 1000.0
+        self.entries, self.states = {}, {}
+        ids = [f"node{number + 1}" for number in range(count)]
+        self.configuration = configuration(*ids)
+        self.members = []
+        for node_id in ids:
+            location = path / ("archive" if is_shared else f"archive-{node_id}")
+            location.mkdir(exist_ok=True)
+            directory = self.enter_context(opened(path / node_id, node_id))
+            self.members.append(Member(self, node_id, directory, location))
+            self.callback(self.members[-1].snapshots.stop, 10)
+        self.index = 1
+
+    def clock(self):
+        return self.now
+
+    def is_connected(self, node_id):
+        return any(m.raft.id == node_id and m.is_running and m.is_connected for m in self.members)
+
+    def commit(self, content=b""):
+        """Commit an entry, which changes nothing by default."""
+        self.index += 1
+        entry = Entry(self.index, 1, EntryKind.COMMAND, content + clock_suffix(self.index))
+        self.entries[self.index] = entry
+        for member in self.members:
+            if member.is_running and member.is_connected:
+                member.apply(entry)
+                self.states[self.index] = member.machine.revision, member.machine.digest
+
+    def write(self, count=1, value=b"value"):
+        for _ in range(count):
+            self.commit(payload([put(b"key", value)], number=self.index))
+
+    def start(self):
+        """Enable protocol 5, and wait for the first backup."""
+        self.commit(revisions_suffix(1) + LIMITS_GRACE_SUFFIX)
+        self.run(7)
+        assert [member.status["waiting_for"] for member in self.members] == [None] * len(self.members)
+
+    def run(self, seconds, *, writes=False):
+        """Let time pass, optionally with a write in each step. Return the highest lag."""
+        lag_seconds = 0
+        for _ in range(round(seconds / STEP_SECONDS)):
+            self.write(int(writes))
+            self.now += STEP_SECONDS
+            for member in self.members:
+                if member.is_running:
+                    member.archiver.poll()
+                    lag_seconds = max(lag_seconds, member.archiver.lag_seconds)
+                    while member.archiver.step():
+                        pass
+        return lag_seconds
+
+    def archived(self, storage=None):
+        """Check all segments against the log, and return the indexes that they have."""
+        indexes = set()
+        for segment in (storage or self.members[0].storage).segments():
+            name = segment.name
+            revision, digest = self.states[name.last_index]
+            assert segment.entries == [self.entries[entry.index] for entry in segment.entries]
+            assert name.start_revision <= self.states[name.first_index - 1][0]
+            assert name.end_revision == revision if name.is_exact else name.end_revision <= revision
+            assert segment.digest == (digest if name.is_exact else b"")
+            indexes.update(entry.index for entry in segment.entries)
+        return indexes
+
+    def is_archived_after(self, index=2, storage=None):
+        return self.archived(storage) >= set(range(index + 1, self.index + 1))

@@ -1,0 +1,97 @@
+"""The format and the names of segments."""
+
+import random
+import zlib
+from dataclasses import replace
+from hashlib import sha256
+
+import pytest
+
+from anchor.fsm.encoding.batches import wall_suffix
+from anchor.raft import Entry, EntryKind
+from anchor.storage.archive import segments
+from anchor.storage.archive.segment_names import SegmentName, parse_segment_name, segments_after
+from anchor.storage.archive.segments import Segment, SegmentError, decode_segment, encode_segment
+from anchor.storage.archive.writer import ArchiveWriter
+from anchor.storage.locations import open_location
+
+CLUSTER = "14c106c31a7f7c87030707f4439562a5"
+NAME = SegmentName(CLUSTER[:8], 1_234_567, 1_234_566, 900, 1500, 1000, 2000)
+ENTRIES = [
+    Entry(1_234_566, 3, EntryKind.NOOP, b""),
+    Entry(1_234_567, 3, EntryKind.COMMAND, b"payload"),
+]
+SEGMENT = Segment(NAME, CLUSTER, b"digest", ENTRIES)
+
+
+@pytest.mark.parametrize(
+    ("name", "ending"),
+    [
+        (NAME, "r900-1500-t1000-2000.segment"),
+        (replace(NAME, is_encrypted=True, is_exact=False), "r900-min1500-t1000-2000.segment.age"),
+    ],
+)
+def test_names_keep_their_form(name, ending):
+    assert str(name) == f"segments/14c106c3/000000/123/0000001234567-1234566-{ending}"
+    assert parse_segment_name(str(name)) == name
+    assert segments_after(CLUSTER, 1_234_566) < str(name) < segments_after(CLUSTER, 1_234_567)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [("/123/", "/124/"), ("-1234566", "-1234568"), ("r900", "r0900"), ("nt", "nt~")]
+)
+def test_other_names_are_not_segments(old, new):
+    assert parse_segment_name(new.join(str(NAME).rsplit(old, 1))) is None
+
+
+def test_every_altered_byte_and_truncation_is_detected():
+    content = encode_segment(SEGMENT)
+    assert decode_segment(NAME, content) == SEGMENT
+    for position in range(len(content)):
+        altered = bytearray(content)
+        altered[position] ^= 1
+        for damaged in (bytes(altered), content[:position]):
+            with pytest.raises(SegmentError, match=f"^{NAME}: "):
+                decode_segment(NAME, damaged)
+
+
+def test_renamed_segment_is_rejected_but_a_decrypted_one_is_not():
+    content = encode_segment(replace(SEGMENT, name=replace(NAME, is_encrypted=True)))
+    assert decode_segment(NAME, content).entries == ENTRIES
+    with pytest.raises(SegmentError, match="under another name"):
+        decode_segment(replace(NAME, end_revision=1501), content)
+
+
+def test_newer_format_is_named():
+    content = bytearray(encode_segment(SEGMENT)[:-32])
+    content[9] = 2
+    with pytest.raises(SegmentError, match="format 2; read it with a newer version"):
+        decode_segment(NAME, bytes(content) + sha256(content).digest())
+
+
+def test_decompression_is_bounded(monkeypatch):
+    monkeypatch.setattr(segments, "MAX_SEGMENT_BYTES", 20)
+    with pytest.raises(SegmentError, match="too large"):
+        decode_segment(NAME, encode_segment(SEGMENT))
+
+
+@pytest.mark.parametrize("payload", [b"text " * 20_000, random.Random(1).randbytes(100_000)], ids=len)
+def test_segment_is_about_as_small_as_its_compressed_entries(payload):
+    segment = replace(SEGMENT, entries=[ENTRIES[0], replace(ENTRIES[1], payload=payload)])
+    content = encode_segment(segment)
+    assert len(content) < len(zlib.compress(payload)) + 1000
+    assert decode_segment(NAME, content) == segment
+
+
+def test_segment_ends_where_the_clock_was_set_back(tmp_path):
+    times_ms = (50_000, 49_500, 0, 51_000, 20_000, 21_000)
+    entries = [
+        Entry(index, 1, EntryKind.COMMAND, wall_suffix(1000 * time_ms) if time_ms else b"")
+        for index, time_ms in enumerate(times_ms, 1)
+    ]
+    location = open_location(tmp_path)
+    ArchiveWriter(location, CLUSTER).write_entries(entries, 7, 9, b"digest")
+    assert [parse_segment_name(each.name) for each in location.list()] == [
+        SegmentName(CLUSTER[:8], 4, 1, 7, 7, 49_500, 51_000, is_exact=False),
+        SegmentName(CLUSTER[:8], 6, 5, 7, 9, 20_000, 21_000),
+    ]
