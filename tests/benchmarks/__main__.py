@@ -104,6 +104,11 @@ def parse() -> argparse.Namespace:
     other("--etcd", type=Path, metavar="PROGRAM", help="instead of the etcd of Debian unstable")
     other("--without-etcd", action="store_true", help="measure only anchor")
     other("--against", metavar="COMMIT", help="compare with this version of anchor, not etcd")
+    other(
+        "--backup-continuous",
+        action="store_true",
+        help="compare anchor with and without continuous backup to a directory",
+    )
     add("--limit", type=float, metavar="PERCENT", help="fail if CPU time rose more; with --against")
     add("--node-flag", action="append", default=[], metavar="FLAG", help="pass this to anchor")
     add(
@@ -138,7 +143,7 @@ def problem_with(arguments: argparse.Namespace) -> str | None:
     # The tables of these two sections state the number of keys.
     sizes = arguments.sizes.keys() - ({"keys"} if names <= {"growth", "footprint"} else set())
     changes = sizes, arguments.without_etcd, arguments.against, arguments.node_flag, arguments.hook
-    if arguments.save and any(changes):
+    if arguments.save and (any(changes) or arguments.backup_continuous):
         return "--save publishes the standard comparison: leave out the flags that change it"
     return None
 
@@ -148,6 +153,8 @@ def stores_of(arguments: argparse.Namespace) -> list[Store]:
     ours = Anchor(flags=arguments.node_flag)
     if arguments.against:
         return [ours, Anchor(arguments.against, sources_of(arguments.against), ours.flags)]
+    if arguments.backup_continuous:
+        return [ours._replace(has_archive=True), ours._replace(name="no backup")]
     if arguments.without_etcd:
         return [ours]
     return [ours, Etcd(arguments.etcd.resolve()) if arguments.etcd else Etcd.newest()]

@@ -203,7 +203,7 @@ class Archiver:
 
     def _refresh(self, uploader: Uploader) -> None:
         """Survey the archive, and ask for a full backup if this node has to close a gap."""
-        earlier = self.head
+        earlier, behind_since = self.head, self._clock() - self.lag_seconds
         was_unreachable, self._is_unreachable = self._is_unreachable, True
         self._survey = survey = uploader.survey(earlier.log_index, self._dropped_index)
         self._surveyed_at, self._is_unreachable = self._clock(), False
@@ -213,16 +213,11 @@ class Archiver:
         if survey is not None and self._backlog.contradicts(self.head):
             self._obsolete_index = max(self._obsolete_index, self.head.log_index)
         if survey is None or survey.needs_backup or self.head.log_index <= self._obsolete_index:
-            self._incomplete_since = self._incomplete_since or self._clock()
+            self._incomplete_since = behind_since
         else:
             self._incomplete_since = None
         self._backlog.release(self.head)
-        required_index = 0
-        if survey is not None and survey.needs_backup and self._incomplete_since is not None:
-            open_seconds = self._clock() - self._incomplete_since
-            if self._turns.must_close_gap(survey.gap_node_id, open_seconds):
-                required_index = survey.gap_index
-        self._require_backup(required_index)
+        self._require_backup(self._turns.required_backup(survey))
 
     def _write(self, uploader: Uploader) -> bool:
         """Write a segment or a gap record if it is this node's turn; return whether it did."""
@@ -277,8 +272,8 @@ class Archiver:
         else:
             self._emit(f"started continuous backup to {location} at revision {mark.revision}")
         # The log is held from here on, and the next survey asks for the backup.
+        self._incomplete_since = self._clock() - self.lag_seconds
         self._survey = Survey(Head(mark.log_index, mark.revision), mark.log_index, "", True)
-        self._incomplete_since = self._incomplete_since or self._clock()
         return True
 
     def _fail(self, reason: str) -> None:

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.raft import Raft
+    from anchor.storage.archive.survey import Survey
     from anchor.transport import Transport
 
 CHANGE_SECONDS = 2.0  # a change is due after this long
@@ -33,6 +34,7 @@ class Turns:
         self._transport = transport
         self._clock = clock
         self._waiting_since = clock()
+        self._gap_seen_at: float | None = None
 
     def wait_again(self) -> None:
         """Note that another node has advanced the archive, or has only now become able to."""
@@ -57,8 +59,17 @@ class Turns:
         waited_seconds = min(overdue_seconds, self._clock() - self._waiting_since)
         return self.may_write(waited_seconds - (GAP_SECONDS if others else 0.0))
 
-    def must_close_gap(self, recorded_by: str, open_seconds: float) -> bool:
-        """Return whether this node takes the full backup. Usually the gap's author does."""
-        if recorded_by == self._raft.id or open_seconds >= BACKUP_SECONDS:
-            return True
-        return not self._transport.connected(recorded_by) and not self.delay_seconds
+    def required_backup(self, survey: Survey | None) -> int:
+        """Return the index of the gap that this node must close with a full backup, or 0.
+
+        That falls to the node that recorded the gap, and to the first live voter if it is gone.
+        """
+        if survey is None or not survey.needs_backup:
+            self._gap_seen_at = None
+            return 0
+        if self._gap_seen_at is None:
+            self._gap_seen_at = self._clock()
+        is_orphaned = not self._transport.connected(survey.gap_node_id) and not self.delay_seconds
+        is_overdue = self._clock() - self._gap_seen_at >= BACKUP_SECONDS
+        is_own = survey.gap_node_id == self._raft.id
+        return survey.gap_index if is_own or is_orphaned or is_overdue else 0

@@ -41,6 +41,7 @@ class Anchor(NamedTuple):
     name: str = OURS
     sources: Path | None = None
     flags: Sequence[str] = ()
+    has_archive: bool = False  # continuous backup to a directory that the members share
 
     def command(self, member: Member, members: Sequence[Member]) -> list[str]:
         """Return the command that starts a member."""
@@ -53,7 +54,11 @@ class Anchor(NamedTuple):
             "peers": ",".join(f"{m.host}:{PEER_PORT}" for m in members if m is not member),
             "bootstrap-expect": len(members),
         }
-        return [*command(self.sources), *_arguments(flags), *self.flags]
+        if self.has_archive:
+            flags["backup-to"] = member.directory.with_name("archive")
+            flags["backup-to"].mkdir(exist_ok=True)
+        archive_flags = ["--backup-continuous"] if self.has_archive else []
+        return [*command(self.sources), *_arguments(flags), *archive_flags, *self.flags]
 
 
 class Etcd(NamedTuple):
@@ -232,7 +237,13 @@ class Cluster:
 
     def cpu_seconds(self) -> float:
         """Return the CPU time that all members have used."""
-        return sum(cpu_seconds(pid) for member in self.members for pid in member.pids())
+        pids = [pid for member in self.members for pid in member.pids()]
+        total = sum(map(cpu_seconds, pids))
+        for member in self.members if getattr(self.store, "has_archive", False) else ():
+            for pid in children_of(member.main_pid()):
+                with suppress(OSError):  # the process of a full backup exits
+                    total += cpu_seconds(pid)
+        return total
 
     def settle(self) -> None:
         """Wait for background work, such as compactions, so that it cannot slow the next run."""

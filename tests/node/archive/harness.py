@@ -189,10 +189,9 @@ class Cluster(ExitStack):
             self.commit(payload([put(b"key", value)], number=self.index))
 
     def start(self):
-        """Enable protocol 5, and wait for the first backup."""
+        """Enable protocol 5, and allow time for the first backup."""
         self.commit(revisions_suffix(1) + LIMITS_GRACE_SUFFIX)
         self.run(7)
-        assert [member.status["waiting_for"] for member in self.members] == [None] * len(self.members)
 
     def run(self, seconds, *, writes=False):
         """Let time pass, optionally with a write in each step. Return the highest lag."""

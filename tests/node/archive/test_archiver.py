@@ -19,8 +19,8 @@ def test_archive_waits_for_protocol_5_and_then_for_a_backup(tmp_path):
         assert node.first_index > 1
 
         node.takes_backups = False
-        with pytest.raises(AssertionError, match="a full backup"):
-            cluster.start()
+        cluster.start()
+        assert node.status["waiting_for"] == "a full backup"
         assert node.status["lag_seconds"] == 12
         node.takes_backups = True
         cluster.run(3)
@@ -80,7 +80,7 @@ def test_entries_without_changes_wait_a_minute(one):
 
 
 @pytest.mark.parametrize(
-    "command", [SetAccess(0, ((b"user", b"record"),)), OpenSession(10_000, b"t" * 16, 10)], ids=type
+    "command", [SetAccess(0, ((b"user", b"record"),)), OpenSession(10_000, 7, 10)], ids=type
 )
 def test_changes_without_a_revision_do_not_wait(one, command):
     one.commit(encode_batch(0, 0, [encode_command(command)]))

@@ -136,8 +136,8 @@ def test_another_node_closes_the_gap_of_one_that_died(tmp_path):
     with Cluster(tmp_path, 3) as cluster:
         first, second, third = cluster.members
         first.takes_backups = False
-        with pytest.raises(AssertionError, match="a full backup"):
-            cluster.start()
+        cluster.start()
+        assert third.status["waiting_for"] == "a full backup"
         first.is_running = False
         cluster.run(3)
         assert (len(second.storage.created), third.storage.created) == (1, [])
