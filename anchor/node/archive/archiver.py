@@ -138,7 +138,13 @@ class Archiver:
         if self.is_enabled:
             self._backlog.mark()
             self._finishing.set()
-            self._finished.wait(timeout_seconds)
+            self._finished.wait(max(0.0, timeout_seconds))
+            if self._was_started and self._change_age_seconds >= 0:
+                message = (
+                    f"the changes after revision {self.head.revision} were not archived before the "
+                    "shutdown; another node or the next start will upload them"
+                )
+                self._emit(message, logging.WARNING)
 
     # ----------------------------------------------------------------- one step
 

@@ -86,7 +86,7 @@ def test_segment_is_about_as_small_as_its_compressed_entries(payload):
 def test_segment_ends_where_the_clock_was_set_back(tmp_path):
     times_ms = (50_000, 49_500, 0, 51_000, 20_000, 21_000)
     entries = [
-        Entry(index, 1, EntryKind.COMMAND, wall_suffix(1000 * time_ms) if time_ms else b"")
+        Entry(index, 1, EntryKind.COMMAND, wall_suffix(time_ms / 1000) if time_ms else b"")
         for index, time_ms in enumerate(times_ms, 1)
     ]
     location = open_location(tmp_path)

@@ -1,0 +1,43 @@
+"""Faults in continuous backup."""
+
+from __future__ import annotations
+
+from tests.mutants.mutant import Mutant, Tested
+
+_ARCHIVER = "tests/node/archive/test_archiver.py"
+_FAILURES = "tests/node/archive/test_failures.py"
+
+ARCHIVE = (
+    Mutant(
+        "log-drops-unarchived-entries",
+        "a log compaction during an outage of the storage leaves a gap in the archive",
+        "node/snapshots/snapshots.py",
+        "min(last_dropped, self.archived_index())",
+        "last_dropped",
+        Tested(f"{_FAILURES}::test_outage_is_reported_once_and_loses_nothing"),
+    ),
+    Mutant(
+        "archive-head-skips-holes",
+        "entries count as archived although the segment before them is missing",
+        "storage/archive/survey.py",
+        "if name.first_index <= index + 1:",
+        "if name.first_index:",
+        Tested(f"{_FAILURES}::test_recorded_gap_is_filled_by_a_node_that_has_the_entries"),
+    ),
+    Mutant(
+        "older-backup-closes-gap",
+        "a gap counts as closed by a full backup that precedes it",
+        "storage/archive/survey.py",
+        " or self._backups[-1].log_index < self.gap[0]",
+        "",
+        Tested(f"{_FAILURES}::test_one_gap_is_recorded_if_no_node_has_the_entries"),
+    ),
+    Mutant(
+        "user-changes-wait-a-minute",
+        "a change without a revision, such as a revoked token, misses the archive's 10 s",
+        "node/archive/backlog.py",
+        " or mark.changed_index > head.log_index",
+        "",
+        Tested(f"{_ARCHIVER}::test_changes_without_a_revision_do_not_wait"),
+    ),
+)
