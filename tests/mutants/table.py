@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.mutants.catalog.archive import ARCHIVE
 from tests.mutants.catalog.attribution import ATTRIBUTION
 from tests.mutants.catalog.authorization import AUTHORIZATION
 from tests.mutants.catalog.backups import BACKUPS
@@ -39,6 +40,7 @@ ALL = (
     *UNDO,
     *ETCD,
     *STORAGE,
+    *ARCHIVE,
     *BACKUPS,
     *TLS,
     *AUTHORIZATION,

@@ -62,6 +62,7 @@ class Archiver:
         self._obsolete_index = 0  # the archive reaches this entry of a history before a recovery
         self._retry_seconds = 0.0  # not 0 from an error until the next successful write
         self._is_unreachable = True  # until the first survey
+        self._final_index = 0  # the last applied entry when the shutdown began
         self._finishing, self._finished = Event(), Event()
 
     # ----------------------------------------------------------------- for the node
@@ -126,7 +127,7 @@ class Archiver:
                 if not self.step():
                     self._finishing.wait(aligned_timers.until(CHECK_SECONDS))
             self._resume_at = -math.inf
-            while self.is_enabled and self.step():
+            while self.head.log_index < self._final_index and self.step():
                 pass
         finally:
             self._finished.set()
@@ -134,12 +135,13 @@ class Archiver:
                 self._uploader.close()
 
     def finish(self, timeout_seconds: float) -> None:
-        """Upload the remaining entries, whatever this node's turn. Blocks this greenlet."""
+        """Upload the entries applied so far, whatever this node's turn. Blocks this greenlet."""
         if self.is_enabled:
-            self._backlog.mark()
+            self._final_index = self._backlog.mark().log_index
             self._finishing.set()
             self._finished.wait(max(0.0, timeout_seconds))
-            if self._was_started and self._change_age_seconds >= 0:
+            is_behind = self.head.log_index < self._final_index and self._change_age_seconds >= 0
+            if self._was_started and is_behind:
                 message = (
                     f"the changes after revision {self.head.revision} were not archived before the "
                     "shutdown; another node or the next start will upload them"

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
 TIMEOUT_SECONDS = 20.0
 MIN_SEGMENT_BYTES = 64 << 10
-_PRIORITY = 0  # the node's own: at a lower one, a busy machine would delay uploads without bound
 
 
 class UploadError(Exception):
@@ -107,7 +106,7 @@ class Uploader:
             self._child.wait_for_exit(None)
         try:
             script = Path(__file__).with_name("worker.py")
-            return ChildProcess(script, _line(self._settings), _PRIORITY)
+            return ChildProcess(script, _line(self._settings), is_urgent=True)
         except OSError as error:
             raise UploadError(f"cannot start a process: {error.strerror or error}") from None
 

@@ -37,13 +37,17 @@ class BackupLauncher:
     def __init__(self) -> None:
         self._previous: ChildProcess | None = None
 
-    def run(self, task: Task, on_report: Callable[[dict[str, Any]], None]) -> None:
+    def run(
+        self, task: Task, on_report: Callable[[dict[str, Any]], None], *, is_urgent: bool = False
+    ) -> None:
         """Run the task and pass each progress report to ``on_report``. Raises BackupError."""
         step = "backup" if task.state else "command"
         if self._previous is not None and not self._previous.wait_for_exit(_EXIT_TIMEOUT_SECONDS):
             raise BackupError(step, "the previous backup is still blocked on the location")
         try:
-            child = ChildProcess(Path(__file__).with_name("worker.py"), task.encode())
+            child = ChildProcess(
+                Path(__file__).with_name("worker.py"), task.encode(), is_urgent=is_urgent
+            )
         except OSError as error:
             raise BackupError(step, f"cannot start a process: {error.strerror or error}") from None
         self._previous = child

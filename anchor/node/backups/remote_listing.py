@@ -21,10 +21,13 @@ from anchor.storage.locations import LocationError, StoredObject, open_location
 TIMEOUT_SECONDS = 300.0  # the requests have shorter timeouts of their own
 
 
-def list_remote_backups(address: str, cluster_id: str, node_id: str) -> BackupListing | str:
+def list_remote_backups(
+    address: str, cluster_id: str, node_id: str, *, is_urgent: bool = False
+) -> BackupListing | str:
     """Return the listing, or the reason why there is none. Blocks only the calling greenlet."""
+    line = json.dumps([address, cluster_id]).encode() + b"\n"
     try:
-        child = ChildProcess(Path(__file__), json.dumps([address, cluster_id]).encode() + b"\n")
+        child = ChildProcess(Path(__file__), line, is_urgent=is_urgent)
     except OSError as error:
         return f"cannot start a process: {error.strerror or error}"
     objects, output = [], ""

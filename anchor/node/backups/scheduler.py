@@ -145,7 +145,9 @@ class BackupScheduler:
         location = self.options.location
         assert location is not None  # noqa: S101 - ``run`` has checked it
         if isinstance(location, str):
-            listing = list_remote_backups(location, self._cluster_id, self._deps.raft.id)
+            listing = list_remote_backups(
+                location, self._cluster_id, self._deps.raft.id, is_urgent=self.options.continuous
+            )
             has_failed = isinstance(listing, str)
             seconds = REMOTE_RETRY_SECONDS if has_failed else REMOTE_LIST_INTERVAL_SECONDS
         else:
@@ -221,7 +223,7 @@ class BackupScheduler:
                 elif "made" in report:
                     self._on_backup_written(time.monotonic() - started_at, **report["made"])
 
-            self._launcher.run(task, on_report)
+            self._launcher.run(task, on_report, is_urgent=self._is_required())
         self.failures.record_success("command")
 
     def _on_backup_written(self, seconds: float, address: str, size_bytes: int, index: int) -> None:

@@ -55,8 +55,9 @@ class ChildProcess:
     the event loop.
     """
 
-    def __init__(self, path: Path, line: bytes, priority: int | None = None) -> None:
-        priority = PRIORITY if priority is None else priority
+    def __init__(self, path: Path, line: bytes, *, is_urgent: bool = False) -> None:
+        """An urgent child has this process's priority, so a busy machine does not starve it."""
+        priority = 0 if is_urgent else PRIORITY
         arguments = ["-I", "-S", "-c", _PRELUDE, str(priority), str(path), *sys.path]
         child_stdin, self._input = os.pipe()
         self._output, child_stdout = os.pipe()

@@ -4,7 +4,6 @@ import http.client
 import socket
 from urllib.parse import urlsplit
 
-from anchor.client import Client
 from anchor.fsm import decode_batch
 from anchor.raft import EntryKind
 from anchor.storage.archive.segment_names import parse_segment_name
@@ -66,9 +65,9 @@ def test_archive_is_complete_through_failovers_restarts_and_compactions(tmp_path
             first.kill()
             eventually("its upload process exits", lambda: not any(map(is_running, uploaders)))
             cluster.leader()
-            with Client(endpoints(cluster)) as client:
-                client.put("last", "value")
-                client.compact(second.status()["revision"])
+            assert second.request("PUT", "/kv/last", b"value")[0] == http.client.OK
+            compaction = b'{"revision": %d}' % second.status()["revision"]
+            assert second.request("POST", "/compact", compaction)[0] == http.client.OK
             await_archived(third)
 
             first.start()  # it may get a snapshot, and lack entries that the others have

@@ -75,7 +75,9 @@ def test_decompression_is_bounded(monkeypatch):
         decode_segment(NAME, encode_segment(SEGMENT))
 
 
-@pytest.mark.parametrize("payload", [b"text " * 20_000, random.Random(1).randbytes(100_000)], ids=len)
+@pytest.mark.parametrize(
+    "payload", [b"text " * 20_000, random.Random(1).randbytes(100_000)], ids=len
+)
 def test_segment_is_about_as_small_as_its_compressed_entries(payload):
     segment = replace(SEGMENT, entries=[ENTRIES[0], replace(ENTRIES[1], payload=payload)])
     content = encode_segment(segment)
