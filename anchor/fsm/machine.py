@@ -40,7 +40,7 @@ from anchor.fsm.reads import KeyReader
 from anchor.fsm.write_buffer import WriteBuffer
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from anchor.fsm.commands import Compact
     from anchor.fsm.encoding.records import Expiry
@@ -105,6 +105,7 @@ class StateMachine(KeyReader):
 
     def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
         self._entries_per_write = entries_per_write
+        self._staged_type: Callable[..., StagedEntries] = StagedEntries
         # The bytes of payloads and of replaced or compacted records that ``apply`` has processed.
         self.work_bytes = 0
         self.purge_steps = 0  # how often revoked keys have been purged
@@ -351,7 +352,7 @@ class StateMachine(KeyReader):
         has_more = self.has_more_to_expire
         expiry_state = self._idempotency_keys, self._ttl_queue, has_more, self.revocations
         store, applied = self._store, self._applied
-        return StagedEntries(store, applied, self._origins, self._sessions, expiry_state)
+        return self._staged_type(store, applied, self._origins, self._sessions, expiry_state)
 
     def _discard_prepared(self) -> None:
         """Discard the prepared entries. Only the sessions need an undo."""

@@ -136,7 +136,7 @@ class StagedEntries:
         self.origins: dict[int, Origin] | None = None
         self.sessions = sessions
         self.idempotency_keys = StagedIdempotencyKeys(idempotency_keys, self._kv, store.iterate)
-        self.history = StagedHistory(applied, self._kv)
+        self.history = self._new_history(applied)
         self._transactions = TransactionExecutor(self._kv, self.history, sessions)
         self.configuration: tuple[int, bytes] | None = None
         self.access_version: int | None = None  # set if an entry contained SetAccess
@@ -144,6 +144,9 @@ class StagedEntries:
         self.entries: list[AppliedEntry] = []
         self.payload_bytes = 0  # total over all entries
         self.outcomes: list[BatchOutcome | None] = []
+
+    def _new_history(self, applied: AppliedState) -> StagedHistory:
+        return StagedHistory(applied, self._kv)
 
     def extend(self, entries: Sequence[AppliedEntry]) -> None:
         """Execute more entries."""
@@ -257,6 +260,11 @@ class StagedEntries:
             if kv.revision == before:
                 idle.append(position)
         return results
+
+    @property
+    def revision(self) -> int:
+        """The revision after the staged entries."""
+        return self._kv.revision
 
     @property
     def ttl_queue(self) -> TtlQueueHead:

@@ -115,13 +115,16 @@ class ExpiringKeys:
         """Expire a bounded part of what is due by ``due_ms``. Return True if more may remain."""
         due = self._sessions.due(due_ms, context.grace, MAX_EXPIRED_PER_ENTRY)
         if due:
-            self._delete_attached_keys(due, context)
-            for full_id in due:
-                self._sessions.remove(full_id, context)
+            self._end_sessions(due, context)
         if due_ms >= self._kv.ttl_queue.earliest_expiry_ms:
             self._expire_ttl_keys(due_ms, context)
         first_ms = min(self._sessions.earliest_expiry_ms, self._kv.ttl_queue.earliest_expiry_ms)
         return first_ms <= due_ms
+
+    def _end_sessions(self, sessions: Sequence[bytes], context: EntryContext) -> None:
+        self._delete_attached_keys(sessions, context)
+        for full_id in sessions:
+            self._sessions.remove(full_id, context)
 
     def _expire_ttl_keys(self, due_ms: int, context: EntryContext) -> None:
         """Process a bounded number of due entries of the TTL queue."""

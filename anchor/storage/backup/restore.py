@@ -53,12 +53,16 @@ _GENERATION = 2  # generation 1 is the new directory's empty state
 
 @dataclass(frozen=True, slots=True)
 class InitialMember:
-    """The only member of the new cluster, and the cluster's id."""
+    """The only member of the new cluster, and the cluster's id.
+
+    The new cluster's revisions are above ``used_revision``, whatever the clock says.
+    """
 
     node_id: str
     address: str
     http_address: str
     cluster_id: str
+    used_revision: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +78,7 @@ def restore(backup: BackupReader, path: Path, initial: InitialMember) -> None:
     Raises a StorageError, or a BackupError if the backup is at fault. The directory then belongs to
     no cluster, and the restore can be retried.
     """
-    _check_protocol(backup)
+    check_protocol(backup)
 
     def write(state: RocksState) -> None:
         for batch in backup.batches():
@@ -106,7 +110,8 @@ def restore_state(
         raise StorageError(f"{error.filename or path}: {error.strerror}") from None
 
 
-def _check_protocol(backup: BackupReader) -> None:
+def check_protocol(backup: BackupReader) -> None:
+    """Raise BackupError if the backup is from a newer version."""
     protocol_version = backup.header.configuration.protocol_version
     if protocol_version > NEWEST_PROTOCOL:
         raise BackupError(
@@ -192,7 +197,7 @@ def _start_log(
         frozenset({member.id}),
         protocol_version=header.configuration.protocol_version,
     )
-    entries = new_cluster_entries(index, term + 1, configuration)
+    entries = new_cluster_entries(index, term + 1, configuration, initial.used_revision)
     identity = stable.Identity(
         initial.node_id, incarnation, initial.cluster_id, succeeds=header.cluster_id, restored=True
     )

@@ -1,0 +1,235 @@
+"""What the names in a location say: its clusters, and the periods that can be restored."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from itertools import accumulate
+from operator import attrgetter
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.storage.archive.segment_names import CLUSTER_PREFIX_LENGTH, parse_segment_name
+from anchor.storage.errors import StorageError
+from anchor.storage.locations.backups import list_full_backups
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterator, Sequence
+
+    from anchor.storage.archive.segment_names import SegmentName
+    from anchor.storage.locations import Location
+    from anchor.storage.locations.backups import FullBackup
+
+MAX_LISTED_PERIODS = 6  # in an error message
+
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_MAX_TIME_MS = 253_402_300_799_999  # the end of the year 9999
+
+
+class ArchiveError(StorageError):
+    """The archive cannot supply what was asked for."""
+
+
+class Target(NamedTuple):
+    """A revision or a Unix time. With neither, it is the latest point."""
+
+    revision: int | None = None
+    time_us: int | None = None
+
+    def __str__(self) -> str:
+        if self.time_us is not None:
+            return format_ms(self.time_us // 1000)
+        return "the latest point" if self.revision is None else f"revision {self.revision}"
+
+
+LATEST = Target()
+
+
+class Mark(NamedTuple):
+    """A state in the archive. An ordinary backup's name has neither index nor revision."""
+
+    index: int | None
+    revision: int | None
+    time_ms: int
+
+    def __str__(self) -> str:
+        time = format_ms(self.time_ms)
+        return time if self.revision is None else f"revision {self.revision} ({time})"
+
+
+class Period(NamedTuple):
+    """Every point from ``first`` to ``last`` can be restored."""
+
+    first: Mark
+    last: Mark
+
+    def __str__(self) -> str:
+        return str(self.first) if self.first == self.last else f"{self.first} to {self.last}"
+
+
+def format_ms(time_ms: int) -> str:
+    """Format a Unix time in UTC, as the HTTP API does."""
+    moment = _EPOCH + timedelta(milliseconds=min(time_ms, _MAX_TIME_MS))
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def mark_of(backup: FullBackup) -> Mark:
+    """Return the state that a backup holds."""
+    position = backup.position
+    if position is None:
+        return Mark(None, None, int(backup.started_at * 1000))
+    return Mark(position.index, position.revision, position.time_ms)
+
+
+def index_of(backup: FullBackup) -> int:
+    """Return the last entry in a backup, or 0 if its name does not say."""
+    return 0 if backup.position is None else backup.position.index
+
+
+@dataclass
+class Catalog:
+    """One cluster's objects. Segments continue the ``bases``, which are in the order of the log.
+
+    ``singles`` are the backups that were taken without continuous backup, in the order of time.
+    """
+
+    cluster: str
+    bases: list[FullBackup] = field(default_factory=list)
+    singles: list[FullBackup] = field(default_factory=list)
+    segments: list[SegmentName] = field(default_factory=list)
+    _lowest_firsts: list[int] = field(default_factory=list)  # of the segments from each one on
+
+    def sort(self) -> None:
+        """Call this after adding objects."""
+        self.bases.sort(key=mark_of)
+        self.singles.sort(key=attrgetter("started_at"))
+        self.segments.sort(key=attrgetter("last_index", "first_index"))
+        firsts = (each.first_index for each in reversed(self.segments))
+        self._lowest_firsts = [*accumulate(firsts, min)][::-1]
+
+    @property
+    def last_index(self) -> int:
+        """The last entry of which the archive knows."""
+        lasts = [each.last_index for each in self.segments[-1:]]
+        return max([0, *lasts, *map(index_of, self.bases[-1:])])
+
+    @property
+    def last_revision(self) -> int:
+        """The highest revision in any name."""
+        revisions = [mark_of(each).revision or 0 for each in self.bases]
+        return max([0, *revisions, *(each.end_revision for each in self.segments)])
+
+    def segments_with(self, index: int) -> list[SegmentName]:
+        """Return the segments that have this entry, the one that reaches furthest first."""
+        position, found = bisect_left(self.segments, index, key=attrgetter("last_index")), []
+        while position < len(self.segments) and self._lowest_firsts[position] <= index:
+            if self.segments[position].first_index <= index:
+                found.append(self.segments[position])
+            position += 1
+        return found[::-1]
+
+    def next_index(self, index: int) -> int | None:
+        """Return the first entry from ``index`` on that a segment has, or None."""
+        position = bisect_left(self.segments, index, key=attrgetter("last_index"))
+        return max(index, self._lowest_firsts[position]) if position < len(self.segments) else None
+
+    def periods(self, unusable: Container[object] = ()) -> list[Period]:
+        """Return what can be restored if all objects are intact, except the ``unusable`` names."""
+        continuous = [*self._continuous_periods(unusable)]
+        marks = [mark_of(each) for each in self.singles if each.name not in unusable]
+        start_ms = continuous[0].first.time_ms if continuous else _MAX_TIME_MS
+        before = [Period(mark, mark) for mark in marks if mark.time_ms <= start_ms]
+        return before + continuous + [Period(mark, mark) for mark in marks[len(before) :]]
+
+    def _continuous_periods(self, unusable: Container[object]) -> Iterator[Period]:
+        period: Period | None = None
+        for backup in self.bases:
+            mark = mark_of(backup)
+            if backup.name in unusable:
+                continue
+            if period is None or index_of(backup) > (period.last.index or 0):
+                if period is not None:
+                    yield period
+                period = Period(mark, self._end_of_chain(mark, unusable))
+            elif mark.index == period.last.index:  # the cluster was idle until this backup
+                period = period._replace(last=max(period.last, mark))
+        if period is not None:
+            yield period
+
+    def _end_of_chain(self, mark: Mark, unusable: Container[object]) -> Mark:
+        while True:
+            following = self.segments_with((mark.index or 0) + 1)
+            segment = next((each for each in following if each not in unusable), None)
+            if segment is None:
+                return mark
+            revision = max(segment.end_revision, mark.revision or 0)
+            mark = Mark(segment.last_index, revision, segment.latest_ms or mark.time_ms)
+
+    def span(self) -> Period:
+        """Return the first and the last state, whatever is missing between. Needs a backup."""
+        periods = self.periods()
+        last = periods[-1].last
+        if self.segments and last.index is not None and self.last_index > last.index:
+            segment = self.segments[-1]
+            last = Mark(segment.last_index, segment.end_revision, segment.latest_ms or last.time_ms)
+        return Period(periods[0].first, last)
+
+
+def list_catalogs(location: Location) -> list[Catalog]:
+    """List a location. The clusters without a full backup come first, then the others by age."""
+    found: dict[str, Catalog] = {}
+
+    def catalog_of(cluster: str) -> Catalog:
+        return found.get(cluster) or found.setdefault(cluster, Catalog(cluster))
+
+    for backup in list_full_backups(location):
+        catalog = catalog_of(backup.cluster)
+        (catalog.singles if backup.position is None else catalog.bases).append(backup)
+    for stored in location.list("segments/"):
+        if (segment := parse_segment_name(stored.name)) is not None:
+            catalog_of(segment.cluster).segments.append(segment)
+    for catalog in found.values():
+        catalog.sort()
+    return sorted(
+        found.values(),
+        key=lambda each: each.span().first.time_ms if each.bases or each.singles else 0,
+    )
+
+
+def named(catalogs: Sequence[Catalog], cluster_id: str) -> list[Catalog]:
+    """Return the clusters with this ID, or with an ID that starts like this."""
+    prefix = cluster_id[:CLUSTER_PREFIX_LENGTH]
+    return [each for each in catalogs if each.cluster.startswith(prefix)]
+
+
+def candidates(catalogs: Sequence[Catalog], target: Target) -> list[Catalog]:
+    """Return the clusters that a target may mean, which is one unless they ran at the same time.
+
+    Each of the ``catalogs`` has a full backup, and they are ordered by age.
+    """
+    if len(catalogs) == 1:
+        return [*catalogs]
+    spans = [(each, each.span()) for each in catalogs]
+    if target.revision is not None:
+        return [
+            each
+            for each, _ in spans
+            if each.bases and (mark_of(each.bases[0]).revision or 0) <= target.revision
+            and target.revision <= each.last_revision
+        ] or [catalogs[-1]]  # fmt: skip
+    time_ms = spans[-1][1].first.time_ms if target.time_us is None else target.time_us / 1000
+    begun = [(each, span) for each, span in spans if span.first.time_ms <= time_ms] or spans[:1]
+    return [each for each, span in begun if time_ms <= span.last.time_ms] or [begun[-1][0]]
+
+
+def describe_periods(catalogs: Sequence[Catalog], unusable: Container[object] = ()) -> str:
+    """Return the restorable periods for an error message."""
+    texts = [
+        f"{period} of cluster {each.cluster}" if len(catalogs) > 1 else str(period)
+        for each in catalogs
+        for period in each.periods(unusable)
+    ]
+    if len(texts) > MAX_LISTED_PERIODS:
+        omitted = len(texts) - MAX_LISTED_PERIODS + 1
+        texts[1 : 1 + omitted] = [f"{omitted} more that 'snapshot info' shows"]
+    return ", ".join(texts) or "nothing"

@@ -1,0 +1,251 @@
+"""Rebuilds the state at a point from the newest suitable backup and the segments after it.
+
+Theory of operation
+===================
+
+A segment is verified before it is applied, so a damaged one is simply replaced by one that overlaps
+it. A segment whose entries give another digest than it states has already changed the state; it is
+marked as unusable, and the replay starts again. An unusable backup is replaced by an older one.
+
+If the replay stops within a segment, the rest is applied to a copy of the state, so that the digest
+confirms that part too.
+
+A revision means the last state with that revision. It thus includes the changes to users and leases
+that were made before the next revision, whichever backup the replay starts from.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.fsm import FsmError
+from anchor.fsm.replay import NO_LIMIT
+from anchor.storage.replay.archive import UnusableError
+from anchor.storage.replay.catalog import (
+    LATEST,
+    ArchiveError,
+    describe_periods,
+    index_of,
+    mark_of,
+)
+from anchor.storage.replay.scratch import ScratchState, scratch_store
+from anchor.storage.replay.times import find_entry
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from anchor.storage.archive.segment_names import SegmentName
+    from anchor.storage.archive.segments import Segment
+    from anchor.storage.locations.backups import FullBackup
+    from anchor.storage.replay.archive import Archive
+    from anchor.storage.replay.catalog import Catalog, Target
+
+
+class Goal(NamedTuple):
+    """Where a replay stops: after an entry, or before the change after a revision.
+
+    If the goal is not exact, it is an entry that cannot be read, and the point is near it.
+    """
+
+    entry_index: int = NO_LIMIT
+    revision: int = NO_LIMIT
+    is_exact: bool = True
+
+    def allows(self, backup: FullBackup) -> bool:
+        """Return whether a replay can start from this backup."""
+        is_early = index_of(backup) < self.entry_index + self.is_exact
+        return is_early and (mark_of(backup).revision or 0) <= self.revision
+
+    def is_reached(self, state: ScratchState) -> bool:
+        """Return whether a replay has come this far."""
+        machine = state.machine
+        return self.is_exact and (
+            machine.applied_index == self.entry_index or machine.revision >= self.revision
+        )
+
+
+@contextmanager
+def state_at(archive: Archive, target: Target = LATEST) -> Iterator[ScratchState]:
+    """Yield the state at a point. Raises ArchiveError, which says what can be reached instead."""
+    catalog = archive.choose(target)
+    goal = goal_of(archive, catalog, target)
+    backups = _singles_for(catalog, target, goal)
+    is_single = bool(backups)
+    if not is_single:
+        if goal is None:
+            raise outside(archive, target)
+        backups = [each for each in reversed(catalog.bases) if goal.allows(each)]
+    if not backups:
+        raise outside(archive, target)
+    stop = Goal(0) if is_single or goal is None else goal
+    with replayed(archive, catalog, backups, stop) as state:
+        if state is None:
+            raise without_backup(archive, catalog, target, backups)
+        if is_single:
+            if state.backup != backups[0]:
+                raise refusal(archive, target, archive.unusable[backups[0].name], state)
+            if target.time_us not in (None, state.mark.time_ms * 1000):
+                archive.warn(f"{target} has no segments, so the backup of {state.mark} is used")
+        elif not stop.is_reached(state):
+            raise unreachable(archive, catalog, target, state)
+        elif state.machine.revision > stop.revision:  # the revisions jumped over it
+            raise outside(archive, target)
+        yield state
+
+
+def goal_of(archive: Archive, catalog: Catalog, target: Target) -> Goal | None:
+    """Return where the replay for a target stops, or None if the time is outside the archive."""
+    if target.time_us is not None:
+        found = find_entry(archive, catalog, target.time_us)
+        return None if found is None else Goal(found.entry_index, is_exact=found.is_exact)
+    return Goal(catalog.last_index) if target.revision is None else Goal(revision=target.revision)
+
+
+def _singles_for(catalog: Catalog, target: Target, goal: Goal | None) -> list[FullBackup]:
+    """Return the backups without segments before a target, newest first, if no segment is newer."""
+    if target.revision is not None or not catalog.singles:
+        return []
+    time_us = NO_LIMIT if target.time_us is None else target.time_us
+    if target.time_us is not None and goal is not None and any(map(goal.allows, catalog.bases)):
+        return []
+    found = [each for each in reversed(catalog.singles) if each.started_at * 1e6 <= time_us]
+    times_ms = [mark_of(each).time_ms for each in catalog.bases]
+    times_ms += [each.latest_ms for each in catalog.segments[-1:]]
+    newest_ms = max([0, *(each for each in times_ms if each * 1000 <= time_us)])
+    return found if found and found[0].started_at * 1000 > newest_ms else []
+
+
+@contextmanager
+def replayed(
+    archive: Archive,
+    catalog: Catalog,
+    backups: Sequence[FullBackup],
+    goal: Goal,
+    *,
+    keeps_history: bool = False,
+) -> Iterator[ScratchState | None]:
+    """Replay from the first usable backup as far as possible; yield None if there is none.
+
+    With ``keeps_history``, the entry that makes the goal's revision is applied whole.
+    """
+    for backup in backups:
+        while backup.name not in archive.unusable:
+            with ExitStack() as resources:
+                try:
+                    with archive.open_backup(backup) as reader:
+                        protocol = reader.header.configuration.protocol_version
+                        store = resources.enter_context(scratch_store(protocol))
+                        state = ScratchState(store, backup, reader, keeps_history=keeps_history)
+                    _advance(archive, catalog, state, goal, cuts_entries=not keeps_history)
+                except UnusableError:
+                    continue
+                yield state
+                return
+    yield None
+
+
+def _advance(
+    archive: Archive, catalog: Catalog, state: ScratchState, goal: Goal, *, cuts_entries: bool
+) -> None:
+    """Apply segments until the goal, or until none follows. Raises UnusableError."""
+    machine = state.machine
+    unconfirmed: list[SegmentName] = []  # applied since the last digest
+    while machine.applied_index < goal.entry_index:
+        segment = archive.segment_with(catalog, machine.applied_index + 1, state.header.cluster_id)
+        if segment is None:
+            return
+        unconfirmed.append(segment.name)
+        try:
+            is_whole, digest = _apply(state, segment, goal, cuts_entries=cuts_entries)
+            if digest == segment.digest:
+                unconfirmed.clear()
+            problem = "its entries do not give the state that it records"
+            problem = problem if segment.digest and unconfirmed else ""
+        except FsmError as error:
+            is_whole, problem = False, f"this version cannot apply it: {error}"
+            del unconfirmed[:-1]
+        if problem:
+            archive.unusable |= {name: f"{name}: {problem}" for name in unconfirmed}
+            raise UnusableError(problem)
+        if not is_whole:
+            return
+
+
+def _apply(
+    state: ScratchState, segment: Segment, goal: Goal, *, cuts_entries: bool
+) -> tuple[bool, bytes]:
+    """Apply a segment up to the goal. Return whether that was all, and the digest at its end."""
+    machine = state.machine
+    entries = segment.entries[machine.applied_index + 1 - segment.name.first_index :]
+    count = machine.replay(entries[: goal.entry_index - machine.applied_index], goal.revision)
+    if count == len(entries):
+        return True, machine.digest
+    with state.copy() as copy:
+        copy.replay(entries[count:])
+        digest = copy.digest
+    if machine.applied_index < goal.entry_index and machine.revision < goal.revision:
+        if cuts_entries:
+            machine.replay_part(entries[count], goal.revision)
+        else:
+            machine.replay(entries[count : count + 1])
+    return False, digest
+
+
+def outside(archive: Archive, target: Target) -> ArchiveError:
+    """Return the error for a point that the archive does not have."""
+    periods = describe_periods(archive.restorable, archive.unusable)
+    return ArchiveError(
+        f"{archive.location}: {target} is outside the archive, which has {periods}; choose a point "
+        "in that range, or none for the latest"
+    )
+
+
+def without_backup(
+    archive: Archive, catalog: Catalog, target: Target, backups: Sequence[FullBackup]
+) -> ArchiveError:
+    """Return the error for a point whose backups are all unusable."""
+    problem = archive.unusable[backups[0].name]
+    if backups[0].name in archive.undecryptable:
+        rest = f"with the right key, the archive has {describe_periods([catalog])}"
+    else:
+        rest = f"the rest of the archive has {describe_periods([catalog], archive.unusable)}"
+    return ArchiveError(f"{archive.location}: cannot reach {target}: {problem}; {rest}")
+
+
+def unreachable(
+    archive: Archive, catalog: Catalog, target: Target, state: ScratchState
+) -> ArchiveError:
+    """Return the error for a replay that ended early."""
+    if state.machine.applied_index >= catalog.last_index:
+        return outside(archive, target)
+    return refusal(archive, target, obstacle(archive, catalog, state.machine.applied_index), state)
+
+
+def obstacle(archive: Archive, catalog: Catalog, index: int) -> str:
+    """Return why no replay gets beyond this entry."""
+    for name in catalog.segments_with(index + 1):
+        if name in archive.unusable:
+            return archive.unusable[name]
+    last = (catalog.next_index(index + 1) or catalog.last_index + 1) - 1
+    later = [each for each in catalog.bases if index < index_of(each) <= last]
+    missing = f"the segment with log entries {index + 1} to {last} is missing"
+    damaged = [archive.unusable[each.name] for each in later if each.name in archive.unusable]
+    return "; ".join([missing, *damaged[-1:]])
+
+
+def refusal(archive: Archive, target: Target, problem: str, state: ScratchState) -> ArchiveError:
+    """Return the error that names a problem, and the state before it."""
+    mark = state.mark
+    message = f"cannot reach {target}: {problem}; the latest point that can be reached is {mark}"
+    later = [
+        period
+        for each in archive.restorable
+        if each.cluster == state.backup.cluster and mark.revision is not None
+        for period in each.periods(archive.unusable)
+        if (period.first.index or 0) > state.machine.applied_index
+    ]
+    if later:
+        message = message.replace("the latest point that", "the latest point before it that")
+        message += f"; the archive resumes with {later[0]}"
+    return ArchiveError(f"{archive.location}: {message}")

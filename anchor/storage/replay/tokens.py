@@ -1,0 +1,113 @@
+"""Finds the tokens that were revoked after a restored point, so that they stay revoked.
+
+A token never comes back, and removing a user deletes its tokens. A token is therefore revoked if a
+later backup lacks it, or if a later entry deletes it. The newest backup stands for everything
+before it, gaps included, so only the segments after that backup are read.
+
+An entry counts even if its compare-and-swap failed, because the node then repeats it.
+"""
+
+from __future__ import annotations
+
+from itertools import chain, takewhile
+from typing import TYPE_CHECKING
+
+from anchor.fsm import ACCESS_PREFIX, EntryKind, MalformedPayloadError, SetAccess, decode_batch
+from anchor.fsm.encoding.records import encode_access
+from anchor.security.users import ENTERED, TOKEN
+from anchor.storage.replay.archive import UnusableError
+from anchor.storage.replay.catalog import index_of, mark_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from anchor.raft import Entry
+    from anchor.storage.locations.backups import FullBackup
+    from anchor.storage.replay.archive import Archive
+    from anchor.storage.replay.catalog import Catalog
+    from anchor.storage.replay.scratch import ScratchState
+
+
+def keep_revoked(archive: Archive, catalog: Catalog, state: ScratchState) -> int:
+    """Delete the state's tokens that were revoked later, and return their count."""
+    names = set(state.machine.access())
+    if not names:
+        return 0
+    revoked: set[bytes] = set()
+    index = state.machine.applied_index  # its entry may have been applied in part
+    for backup in _later_backups(catalog, state):
+        try:
+            later, last_index = _access_names(archive, backup)
+        except UnusableError as error:
+            archive.warn(f"tokens that were revoked later may be valid again: {error}")
+            continue
+        entered = {TOKEN + name[len(ENTERED) :] for name in later if name.startswith(ENTERED)}
+        revoked = ({name for name in names if name.startswith(TOKEN)} | entered) - later
+        index = last_index + 1
+        break
+    if index == state.header.last_included_index:
+        index += 1
+    revoked.update(_deleted_tokens(archive, catalog, index, warns=True))
+    # Clusters that were restored from this one have the same tokens.
+    for successor in archive.all_catalogs[archive.all_catalogs.index(catalog) + 1 :]:
+        revoked.update(_deleted_tokens(archive, successor, 1, warns=False))
+    changes: dict[bytes, bytes | None] = {}
+    for name in revoked:
+        changes[ACCESS_PREFIX + name] = None
+        if name not in names:  # A node would register it if it is the one in its directory.
+            changes[ACCESS_PREFIX + ENTERED + name[len(TOKEN) :]] = encode_access(b"{}")
+    state.store.write(changes)
+    return len(revoked & names)
+
+
+def _later_backups(catalog: Catalog, state: ScratchState) -> list[FullBackup]:
+    """Return the backups that may be newer than the state, newest first."""
+    index, time_ms = state.machine.applied_index, state.mark.time_ms
+    bases = [each for each in catalog.bases if index_of(each) >= index and each != state.backup]
+    singles = [each for each in catalog.singles if mark_of(each).time_ms > time_ms]
+    if bases:
+        newer = [each for each in singles if each.started_at > bases[-1].started_at]
+        return [*singles[: len(singles) - len(newer)], *bases, *newer][::-1]
+    return singles[::-1]
+
+
+def _access_names(archive: Archive, backup: FullBackup) -> tuple[set[bytes], int]:
+    """Return the names of a backup's access records, which sort first, and its last entry."""
+    with archive.open_backup(backup) as reader:
+        keys = (key for key, _ in chain.from_iterable(reader.batches()))
+        access = takewhile(lambda key: key.startswith(ACCESS_PREFIX), keys)
+        return {key[len(ACCESS_PREFIX) :] for key in access}, reader.header.last_included_index
+
+
+def _deleted_tokens(
+    archive: Archive, catalog: Catalog, index: int, *, warns: bool
+) -> Iterator[bytes]:
+    """Yield the tokens that the readable entries from ``index`` on delete."""
+    is_complete = True
+    while (start := catalog.next_index(index)) is not None:
+        segment = archive.segment_with(catalog, start)
+        is_complete &= segment is not None and start == index
+        if segment is None:
+            names = catalog.segments_with(start)
+            if not warns and names[0] in archive.undecryptable:  # an unrelated cluster
+                return
+            index = names[-1].last_index + 1
+            continue
+        for entry in segment.entries[start - segment.name.first_index :]:
+            if entry.kind == EntryKind.COMMAND and TOKEN in entry.payload:
+                yield from _deleted_by(entry)
+        index = segment.name.last_index + 1
+    if warns and not is_complete:
+        archive.warn(
+            "some later segments are missing or unreadable, so tokens that were revoked in them "
+            "are valid again; check 'token list'"
+        )
+
+
+def _deleted_by(entry: Entry) -> list[bytes]:
+    try:
+        commands = decode_batch(entry.payload).others
+    except MalformedPayloadError:
+        return []
+    changes = (each.changes for each in commands if isinstance(each, SetAccess))
+    return [name for name, record in chain(*changes) if name.startswith(TOKEN) and not record]

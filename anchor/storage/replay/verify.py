@@ -1,0 +1,110 @@
+"""Verifies a whole archive: reads every object, and replays every period against its digests."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from anchor.storage.archive.segment_names import gap_prefix, parse_gap_name
+from anchor.storage.archive.segments import GapRecord
+from anchor.storage.replay.archive import UnusableError
+from anchor.storage.replay.catalog import index_of
+from anchor.storage.replay.rebuild import Goal, replayed
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from anchor.storage.replay.archive import Archive
+    from anchor.storage.replay.catalog import Catalog, Period
+
+MAX_GAP_RECORD_BYTES = 64 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """Log entries that no segment has. ``reason`` is None unless a node recorded the gap."""
+
+    first_index: int
+    last_index: int
+    reason: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The result for one cluster. The ``unverified`` objects are encrypted, and no key was given.
+
+    ``cluster_id`` is only the beginning of the ID if no backup could be read.
+    """
+
+    cluster_id: str
+    backups: int
+    segments: int
+    unverified: int
+    periods: list[Period]
+    gaps: list[Gap]
+    problems: list[str]
+
+
+def verify(archive: Archive, catalog: Catalog) -> Report:
+    """Verify one cluster's objects."""
+    backups = [*catalog.singles, *catalog.bases]
+    encrypted: list[object] = [each.name for each in backups if each.is_encrypted]
+    encrypted += [each for each in catalog.segments if each.is_encrypted]
+    locked = set() if archive.identities else set(encrypted)
+    archive.unusable |= dict.fromkeys(locked, "")
+    cluster_id = _read_all(archive, catalog)
+    for name in locked:
+        del archive.unusable[name]
+    names = [*(each.name for each in backups), *catalog.segments]
+    problems = [archive.unusable[name] for name in names if name in archive.unusable]
+    gaps = [*_gaps(archive, catalog)]
+    problems += [
+        f"the segment with log entries {gap.first_index} to {gap.last_index} is missing"
+        for gap in gaps
+        if gap.reason is None
+    ]
+    if not backups:
+        problems.append("there is no full backup to start from")
+    periods = catalog.periods(archive.unusable)
+    counts = len(backups), len(catalog.segments), len(locked)
+    return Report(cluster_id or catalog.cluster, *counts, periods, gaps, problems)
+
+
+def _read_all(archive: Archive, catalog: Catalog) -> str:
+    """Read the objects, so that ``archive.unusable`` is complete; return the full cluster ID."""
+    cluster_id, reached = "", -1
+    for backup in (*catalog.singles, *catalog.bases):
+        if backup.position is not None and index_of(backup) > reached:
+            with replayed(archive, catalog, [backup], Goal()) as state:
+                if state is not None:
+                    cluster_id, reached = state.header.cluster_id, state.machine.applied_index
+        elif backup.name not in archive.unusable:
+            with suppress(UnusableError), archive.open_backup(backup) as reader:
+                reader.verify()
+                cluster_id = reader.header.cluster_id
+    for name in catalog.segments:
+        if name not in archive.intact:
+            archive.read_segment(name, cluster_id)
+    return cluster_id
+
+
+def _gaps(archive: Archive, catalog: Catalog) -> Iterator[Gap]:
+    """Yield the ranges without a segment after the oldest backup."""
+    if not catalog.bases:
+        return
+    listing = archive.location.list(gap_prefix(catalog.cluster))
+    recorded = {parse_gap_name(each.name) or 0: each for each in listing}
+    index = index_of(catalog.bases[0]) + 1
+    while index <= catalog.last_index:
+        if segments := catalog.segments_with(index):
+            index = segments[0].last_index + 1
+            continue
+        last = (catalog.next_index(index) or catalog.last_index + 1) - 1
+        records = [each for end, each in recorded.items() if index <= end <= last]
+        reason = None
+        if records and records[-1].size_bytes <= MAX_GAP_RECORD_BYTES:
+            with suppress(ValueError):
+                reason = GapRecord.decode(b"".join(archive.location.read(records[-1].name))).reason
+        yield Gap(index, last, reason)
+        index = last + 1
