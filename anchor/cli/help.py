@@ -15,6 +15,7 @@ from anchor.cli.config.options import (
     NODE_CONFIG_OPTION,
     NODE_OPTIONS,
     RECOVER_OPTIONS,
+    RESTORE_OPTIONS,
     SECURE_OPTIONS,
     SUBCOMMAND_OPTIONS,
     Option,
@@ -170,6 +171,10 @@ _SNAPSHOT_HELP = """\
   verify a backup or an etcd snapshot, and describe it
 {program} snapshot restore FILE --id NAME [node options]
   create a new cluster from a backup or an etcd snapshot
+{program} snapshot info LOCATION [--json]
+  verify an archive, and show the periods that can be restored
+{program} snapshot restore LOCATION [--to POINT] --id NAME [node options]
+  create a new cluster from a point in an archive
 
 save works against any node while the cluster keeps serving. The backup is a
 consistent snapshot that includes every write acknowledged before the request.
@@ -184,8 +189,14 @@ node without --peers, and join the other nodes with empty data directories.
 An etcd snapshot keeps its revisions, leases, users and roles. info and restore
 accept a member's db file, which has no hash, only with --skip-hash-check.
 
+LOCATION is the directory or s3://BUCKET/PREFIX of --backup-to ('help archive').
+{points}
+
 Options for save
 {options}
+
+Options for info and restore
+{restore_options}
 
 {exit_codes}"""
 
@@ -276,7 +287,7 @@ def offline_help(name: str, program: str) -> str:
         return _SECURE_HELP.format(program=program, options=options)
     if name == "snapshot":
         options = _format_options(SUBCOMMAND_OPTIONS)
-        return _SNAPSHOT_HELP.format(program=program, options=options, exit_codes=_EXIT_CODES)
+        return _SNAPSHOT_HELP.format(program=program, options=options, restore_options=_format_options(RESTORE_OPTIONS), points=POINT_HELP, exit_codes=_EXIT_CODES)
     directory = _format_columns([("--dir PATH", "data directory of the stopped node")])
     switches = [
         ("--show", _SWITCH_HELP["--show"]),

@@ -1,7 +1,7 @@
 """The ``snapshot save``, ``info`` and ``restore`` subcommands.
 
 :mod:`anchor.storage.backup` defines the file format, verifies a backup and restores it.
-``etcd_snapshot.py`` handles etcd snapshots.
+``etcd_snapshot.py`` handles etcd snapshots, and :mod:`anchor.cli.archive` whole locations.
 """
 
 from __future__ import annotations
@@ -54,6 +54,10 @@ def _run(plan: RunSnapshot) -> int:
     try:
         if plan.source is not None:
             _save(plan.file, plan.source)
+        elif plan.archive is not None:
+            from anchor.cli.archive import snapshot  # noqa: PLC0415 - only needed for an archive
+
+            return snapshot.run(plan, plan.archive)
         else:
             with open_input(str(plan.file)) as stream:
                 _read(stream, plan)

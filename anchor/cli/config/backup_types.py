@@ -20,6 +20,8 @@ def without_secrets(text: str) -> str:
     """Hide private keys and the credentials in URLs, so that a message can quote a wrong value."""
     return _SECRETS.sub("***", text)
 
+_END_OF_TIME_MS = 2**48
+
 
 def location(text: str) -> Path | str:
     """Parse a directory into a path, or ``s3://BUCKET/PREFIX`` into a string."""
@@ -39,6 +41,20 @@ def location(text: str) -> Path | str:
     if not re.fullmatch(r"(/(?!\.\.?(/|$))[A-Za-z0-9._=@+-]+)*", prefix):
         raise ValueError("the prefix must be names of A-Z, a-z, 0-9 and ._=@+- between slashes")
     return scheme + bucket + prefix
+
+
+def cluster_id(text: str) -> str:
+    """Parse a cluster's ID, or its beginning."""
+    if not re.fullmatch(r"\w{1,64}", text, re.ASCII):
+        raise ValueError("expected a cluster's ID or its beginning, as 'snapshot info' shows it")
+    return text
+
+
+def restore_point(text: str) -> object:
+    """Parse a ``Point``. A future time passes, so that its error can give the archive's range."""
+    from anchor.client.history.points import parse_point  # noqa: PLC0415 - imports the client
+
+    return parse_point(text, now_ms=_END_OF_TIME_MS)
 
 
 def recipients(text: str) -> tuple[str, ...]:

@@ -267,6 +267,29 @@ REVISION_OPTION = Option(
     "revision", "N", value_types.revision, _CLIENT, "read at this revision (default: the latest)",
 )  # fmt: skip
 
+# For ``snapshot info`` and ``snapshot restore``, as flags only.
+IDENTITY_OPTION = Option(
+    "identity", "FILE", value_types.directory, _CLIENT,
+    "the private key of encrypted backups, as written by age-keygen",
+)  # fmt: skip
+CLUSTER_ID_OPTION = Option(
+    "cluster-id", "ID", backup_types.cluster_id, _CLIENT,
+    "the cluster to read, if the location has several",
+)  # fmt: skip
+INFO_OPTIONS = (IDENTITY_OPTION, CLUSTER_ID_OPTION)
+RESTORE_OPTIONS = (
+    Option("to", "POINT", backup_types.restore_point, _CLIENT,
+           "restore to this point in the archive (default: the latest)"),
+    *INFO_OPTIONS,
+)  # fmt: skip
+
+# For ``log``, ``export`` and ``revert``.
+ARCHIVE_OPTIONS = (
+    Option("archive", "LOCATION", backup_types.location, _CLIENT,
+           "read the past from this directory or s3://BUCKET/PREFIX, instead of from the cluster"),
+    *INFO_OPTIONS,
+)  # fmt: skip
+
 # For ``export``.
 PREFIX_OPTION = Option(
     "prefix", "PREFIX", str, _CLIENT, "export only the keys with this prefix (default: all keys)",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from anchor.cli.config.options import (
+    ARCHIVE_OPTIONS,
     AT_OPTION,
     CRON_OPTIONS,
     DIFF_OPTIONS,
@@ -77,7 +78,7 @@ SUBCOMMANDS = {
         "Prints one line per change, oldest first: revision, local time, author, operation, key "
         "and message. With --json, each line is an object with revision, time, author, type and "
         "key.",
-        ("--exact", "--values"), LOG_OPTIONS,
+        ("--exact", "--values"), (*LOG_OPTIONS, *ARCHIVE_OPTIONS),
     ),
     "diff": Subcommand(
         "diff [PREFIX] --from POINT", (0, 1), "compare keys at two points in history",
@@ -163,7 +164,7 @@ SUBCOMMANDS = {
         "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
         "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
         "is complete. Expiring keys are omitted.",
-        options=(PREFIX_OPTION, AT_OPTION, REVISION_OPTION),
+        options=(PREFIX_OPTION, AT_OPTION, REVISION_OPTION, *ARCHIVE_OPTIONS),
     ),
     "status": Subcommand(
         "status", (0, 0), "show the status of each endpoint",

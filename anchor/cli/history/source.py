@@ -83,7 +83,13 @@ class ClusterSource:
 @contextmanager
 def open_source(client: Client, plan: RunSubcommand) -> Iterator[Source]:
     """Open the source that the command line names."""
-    yield ClusterSource(client, plan.consistency)
+    if plan.archive is None:
+        yield ClusterSource(client, plan.consistency)
+        return
+    from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
+
+    with open_archive_source(plan.archive, plan.subcommand) as source:
+        yield source
 
 
 def prefix_of(plan: RunSubcommand) -> bytes:

@@ -54,6 +54,15 @@ DEFAULT_ENDPOINTS = ("localhost:8001",)
 
 
 @dataclass(frozen=True, slots=True)
+class ArchiveOptions:
+    """The archive to read: a directory or an ``s3://`` address, and a cluster in it."""
+
+    location: Path | str
+    identity: Path | None = None
+    cluster_id: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class RunSubcommand:
     """Run a client subcommand against a cluster. ``operands`` are its positional arguments."""
 
@@ -76,6 +85,7 @@ class RunSubcommand:
     since: int | None = None
     points: Mapping[str, Point] = field(default_factory=dict)
     """The points in history that were given, by the name of their option."""
+    archive: ArchiveOptions | None = None
     is_exact: bool = False
     with_values: bool = False
     ttl_ms: int | None = None
@@ -118,6 +128,11 @@ class RunSnapshot:
     as_json: bool = False
     skip_hash_check: bool = False
     """Whether to accept an etcd database that has no hash."""
+    archive: ArchiveOptions | None = None
+    """Set if the operand is a location with many backups, rather than one file."""
+    point: Point | None = None
+    identity: Path | None = None
+    notes: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
 
 

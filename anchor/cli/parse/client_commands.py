@@ -6,11 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import Flags, read_flags, unknown_variables
-from anchor.cli.config.options import NODE_CONFIG_OPTION, NODE_OPTIONS, SUBCOMMAND_OPTIONS
+from anchor.cli.config.options import INFO_OPTIONS, NODE_CONFIG_OPTION, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.config.subcommands import JSON_SUBCOMMANDS, SUBCOMMANDS, WITH_CONSISTENCY, WITH_JSON
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import subcommand_help
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
+from anchor.cli.parse.archives import archive_in
 from anchor.cli.parse.file_names import looks_like_prefix, prefix_hint
 from anchor.cli.parse.points import point_notes, points_in, unquoted_times
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, credential_variables
@@ -94,6 +95,7 @@ def parse(
         is_exact="--exact" in flags.switches,
         with_values="--values" in flags.switches,
         points=points,
+        archive=archive_in(sources, sources.get("archive")),
         notes=point_notes(sources, options),
         command=command,
         grants=_grants(sources, flags.switches),
@@ -162,6 +164,9 @@ def _history_errors(subcommand: str, operands: Sequence[str], flags: Flags) -> l
         errors.append("--at: cannot be combined with --revision; specify one of them")
     if subcommand == "diff" and "from" not in flags.options and not flags.unknown:
         errors.append("diff: --from is required, as in --from 1h or --from 4711")
+    if "archive" not in flags.options:
+        given = (each.flag for each in INFO_OPTIONS if each.name in flags.options)
+        errors += [f"{flag}: requires --archive LOCATION" for flag in given]
     if "--exact" in flags.switches and not any(operands):
         errors.append("--exact: requires a key")
     return errors

@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import Flags, read_environment, read_flags, unknown_variables
 from anchor.cli.config.options import (
+    INFO_OPTIONS,
     JOIN_OPTIONS,
+    RESTORE_OPTIONS,
     NODE_CONFIG_OPTION,
     NODE_OPTIONS,
     RECOVER_OPTIONS,
@@ -23,6 +25,7 @@ from anchor.cli.config.options import (
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import offline_help
 from anchor.cli.parse.actions import Plan, RunRecover, RunSnapshot, RunSubcommand, Show, UsageErrors
+from anchor.cli.parse.archives import with_location
 from anchor.cli.parse.client_commands import option_fields
 from anchor.cli.parse.file_names import looks_like_prefix
 from anchor.cli.parse.node import plan_node
@@ -93,7 +96,7 @@ def _recover(
 def _snapshot(
     arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    all_options = (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS)
+    all_options = (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *RESTORE_OPTIONS)
     flags = read_flags(arguments, all_options, (*GLOBAL_SWITCHES, "--json", SKIP_HASH_SWITCH), [])
     if flags.switches & {"--help", "-h"}:
         return _HELP
@@ -104,6 +107,8 @@ def _snapshot(
         return None
     if len(operands) != 1 and not flags.unknown:
         problems.append(f"snapshot {action}: usage: snapshot {action} FILE")
+        if "to" in flags.options and operands[1:]:
+            problems.append("--to: quote a time that contains a space, as in '2026-03-01 09:30'")
     if action == "save" and operands and operands[0] and looks_like_prefix(operands[0]):
         name = printable(operands[0], 80)
         problems.append(f"snapshot save: {name} is not a file name; name the backup's file")
@@ -113,7 +118,10 @@ def _snapshot(
         problems.append(f"snapshot {action}: {error}")
         file = Path()
     parse_action = {"save": _save, "info": _info, "restore": _restore}[action]
-    return parse_action(file, arguments, environ, problems)
+    plan = parse_action(file, arguments, environ, problems)
+    if action == "save" or not operands or not isinstance(plan, RunSnapshot):
+        return plan
+    return with_location(plan, operands[0], flags, problems)
 
 
 def _save(
@@ -131,7 +139,7 @@ def _save(
 def _info(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read_flags(arguments, (), ("--json", SKIP_HASH_SWITCH), problems, "snapshot info")
+    flags = _read_flags(arguments, INFO_OPTIONS, ("--json", SKIP_HASH_SWITCH), problems, "snapshot info")
     as_json = "--json" in flags.switches
     return RunSnapshot(
         "info",
@@ -145,7 +153,8 @@ def _info(
 def _restore(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read_flags(arguments, NODE_OPTIONS, (SKIP_HASH_SWITCH,), problems, "snapshot restore")
+    options = (*NODE_OPTIONS, *RESTORE_OPTIONS)
+    flags = _read_flags(arguments, options, (SKIP_HASH_SWITCH,), problems, "snapshot restore")
     if "cluster" in flags.options:
         problems.append("--cluster: restore the backup to one node, then join the others to it")
     problems += [
@@ -176,7 +185,7 @@ def _read_flags(
 ) -> Flags:
     misplaced = {
         option.flag: f"does not apply to {subcommand}"
-        for option in (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS)
+        for option in (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *RESTORE_OPTIONS)
         if option not in options
     }
     for switch in {"--json", SKIP_HASH_SWITCH} - set(switches):

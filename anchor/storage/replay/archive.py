@@ -49,7 +49,7 @@ class Archive:
     ) -> None:
         self.location = location
         self.identities = identities
-        self._on_read = on_read
+        self.on_read = on_read
         self.all_catalogs = list_catalogs(location)
         self.catalogs = named(self.all_catalogs, cluster_id)
         # The problem with each unusable object, by the name of a backup or a SegmentName.
@@ -85,6 +85,11 @@ class Archive:
         for each in self.catalogs:
             if not each.bases and not each.singles:
                 self.warn(f"cluster {each.cluster} is ignored, because it has no full backup")
+        if others := [each.cluster for each in self.restorable if each is not found[0]]:
+            self.warn(
+                f"cluster {found[0].cluster} is used; --cluster-id selects another: "
+                + ", ".join(others)
+            )
         return found[0]
 
     def warn(self, message: str) -> None:
@@ -143,7 +148,7 @@ class Archive:
             closing(age.decrypt(stored, self.identities)) as chunks,
         ):
             for chunk in chunks:
-                self._on_read(len(chunk))
+                self.on_read(len(chunk))
                 yield chunk
 
     @contextmanager

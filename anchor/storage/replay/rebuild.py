@@ -24,11 +24,10 @@ from anchor.fsm.replay import NO_LIMIT
 from anchor.storage.replay.archive import UnusableError
 from anchor.storage.replay.catalog import (
     LATEST,
-    ArchiveError,
-    describe_periods,
     index_of,
     mark_of,
 )
+from anchor.storage.replay.refusals import outside, reachable, refusal, unreachable, without_backup
 from anchor.storage.replay.scratch import ScratchState, scratch_store
 from anchor.storage.replay.times import find_entry
 
@@ -84,13 +83,16 @@ def state_at(archive: Archive, target: Target = LATEST) -> Iterator[ScratchState
             raise without_backup(archive, catalog, target, backups)
         if is_single:
             if state.backup != backups[0]:
-                raise refusal(archive, target, archive.unusable[backups[0].name], state)
+                problem = archive.unusable[backups[0].name]
+                raise refusal(archive, target, f"{problem}; {reachable(state.mark)}")
             if target.time_us not in (None, state.mark.time_ms * 1000):
                 archive.warn(f"{target} has no segments, so the backup of {state.mark} is used")
         elif not stop.is_reached(state):
             raise unreachable(archive, catalog, target, state)
         elif state.machine.revision > stop.revision:  # the revisions jumped over it
             raise outside(archive, target)
+        for newer in backups[: backups.index(state.backup)]:
+            archive.warn(f"{archive.unusable[newer.name]}; an older backup is used")
         yield state
 
 
@@ -137,7 +139,7 @@ def replayed(
                         protocol = reader.header.configuration.protocol_version
                         store = resources.enter_context(scratch_store(protocol))
                         state = ScratchState(store, backup, reader, keeps_history=keeps_history)
-                    _advance(archive, catalog, state, goal, cuts_entries=not keeps_history)
+                    advance(archive, catalog, state, goal, cuts_entries=not keeps_history)
                 except UnusableError:
                     continue
                 yield state
@@ -145,7 +147,7 @@ def replayed(
     yield None
 
 
-def _advance(
+def advance(
     archive: Archive, catalog: Catalog, state: ScratchState, goal: Goal, *, cuts_entries: bool
 ) -> None:
     """Apply segments until the goal, or until none follows. Raises UnusableError."""
@@ -190,62 +192,3 @@ def _apply(
         else:
             machine.replay(entries[count : count + 1])
     return False, digest
-
-
-def outside(archive: Archive, target: Target) -> ArchiveError:
-    """Return the error for a point that the archive does not have."""
-    periods = describe_periods(archive.restorable, archive.unusable)
-    return ArchiveError(
-        f"{archive.location}: {target} is outside the archive, which has {periods}; choose a point "
-        "in that range, or none for the latest"
-    )
-
-
-def without_backup(
-    archive: Archive, catalog: Catalog, target: Target, backups: Sequence[FullBackup]
-) -> ArchiveError:
-    """Return the error for a point whose backups are all unusable."""
-    problem = archive.unusable[backups[0].name]
-    if backups[0].name in archive.undecryptable:
-        rest = f"with the right key, the archive has {describe_periods([catalog])}"
-    else:
-        rest = f"the rest of the archive has {describe_periods([catalog], archive.unusable)}"
-    return ArchiveError(f"{archive.location}: cannot reach {target}: {problem}; {rest}")
-
-
-def unreachable(
-    archive: Archive, catalog: Catalog, target: Target, state: ScratchState
-) -> ArchiveError:
-    """Return the error for a replay that ended early."""
-    if state.machine.applied_index >= catalog.last_index:
-        return outside(archive, target)
-    return refusal(archive, target, obstacle(archive, catalog, state.machine.applied_index), state)
-
-
-def obstacle(archive: Archive, catalog: Catalog, index: int) -> str:
-    """Return why no replay gets beyond this entry."""
-    for name in catalog.segments_with(index + 1):
-        if name in archive.unusable:
-            return archive.unusable[name]
-    last = (catalog.next_index(index + 1) or catalog.last_index + 1) - 1
-    later = [each for each in catalog.bases if index < index_of(each) <= last]
-    missing = f"the segment with log entries {index + 1} to {last} is missing"
-    damaged = [archive.unusable[each.name] for each in later if each.name in archive.unusable]
-    return "; ".join([missing, *damaged[-1:]])
-
-
-def refusal(archive: Archive, target: Target, problem: str, state: ScratchState) -> ArchiveError:
-    """Return the error that names a problem, and the state before it."""
-    mark = state.mark
-    message = f"cannot reach {target}: {problem}; the latest point that can be reached is {mark}"
-    later = [
-        period
-        for each in archive.restorable
-        if each.cluster == state.backup.cluster and mark.revision is not None
-        for period in each.periods(archive.unusable)
-        if (period.first.index or 0) > state.machine.applied_index
-    ]
-    if later:
-        message = message.replace("the latest point that", "the latest point before it that")
-        message += f"; the archive resumes with {later[0]}"
-    return ArchiveError(f"{archive.location}: {message}")
