@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 from anchor.api.history.documents import change_fields
 from anchor.api.kv.ndjson import write_lines
 from anchor.cli.archive.opening import open_archive, print_warnings, target_of
-from anchor.cli.errors import StartError, print_note
+from anchor.cli.errors import print_note
+from anchor.cli.preflight import StartError
 from anchor.cli.progress import Progress
 from anchor.client import Entry
 from anchor.client.history.changes import logged_change_in

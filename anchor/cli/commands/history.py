@@ -5,11 +5,12 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
+from anchor.cli.archive.selection import open_source
 from anchor.cli.errors import print_note
 from anchor.cli.history.diff_view import summarize, write_differences
 from anchor.cli.history.json_lines import change_fields, difference_fields, write_json_lines
 from anchor.cli.history.log_view import write_log
-from anchor.cli.history.source import RESTRICTED_NOTE, LogQuery, open_source, prefix_of
+from anchor.cli.history.source import RESTRICTED_NOTE, LogQuery, prefix_of
 from anchor.cli.output import OK
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, BinaryIO
 from anchor.cli.commands.export_target import PrefixDetector, check_target
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
-from anchor.cli.history.source import open_source
+from anchor.cli.archive.selection import open_source
 from anchor.cli.importers import ImportFormatError, read_source
 from anchor.cli.output import ERROR, OK
 from anchor.cli.progress import Progress

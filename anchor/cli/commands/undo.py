@@ -14,13 +14,13 @@ from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import Plan, PlanFileError
 from anchor.cli.undo.report import show_origin, show_revisions
-from anchor.cli.undo.target import differences
+from anchor.cli.history.source import prefix_of
+from anchor.cli.undo.target import Target, differences
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.cli.undo.target import Target
     from anchor.client import Client
     from anchor.client.history.changes import Difference
 
@@ -61,7 +61,13 @@ def undo(client: Client, options: RunSubcommand) -> int:
 
 def revert(client: Client, options: RunSubcommand) -> int:
     """Return a prefix to an earlier state."""
-    return revert_to(client, options, None)
+    if options.archive is None:
+        return revert_to(client, options, None)
+    from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
+
+    with open_archive_source(options.archive, options.subcommand) as source:
+        revision, entries = source.items(prefix_of(options), options.points["to"])
+        return revert_to(client, options, Target(revision, entries))
 
 
 def revert_to(client: Client, options: RunSubcommand, target: Target | None) -> int:

@@ -103,7 +103,7 @@ SUBCOMMANDS = {
         "nothing and exits with 4. Keys with a TTL or lease are skipped. Up to 128 keys and 3 MiB "
         "are written atomically; after an interruption of a larger revert, run it again (see "
         "'help undo').",
-        ("--all", "--dry-run", "--yes"), REVERT_OPTIONS,
+        ("--all", "--dry-run", "--yes"), (*REVERT_OPTIONS, *ARCHIVE_OPTIONS),
     ),
     "watch": Subcommand(
         "watch KEY [-- COMMAND...]", (1, 1), "print changes, or run a command",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import urlencode
@@ -78,18 +77,6 @@ class ClusterSource:
         with open_download(self._client, request) as download:
             while chunk := download.read(1 << 16):
                 yield chunk
-
-
-@contextmanager
-def open_source(client: Client, plan: RunSubcommand) -> Iterator[Source]:
-    """Open the source that the command line names."""
-    if plan.archive is None:
-        yield ClusterSource(client, plan.consistency)
-        return
-    from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
-
-    with open_archive_source(plan.archive, plan.subcommand) as source:
-        yield source
 
 
 def prefix_of(plan: RunSubcommand) -> bytes:

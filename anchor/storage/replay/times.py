@@ -7,6 +7,7 @@ increase, so each *stretch* has one candidate: the entry before the first later 
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -46,22 +47,10 @@ def find_entry(archive: Archive, catalog: Catalog, time_us: int) -> Found | None
         if is_first and mark_of(backup).time_ms * 1000 == time_us:
             return Found(index_of(backup))
     stretches = _stretches(catalog)
-    begun = [each for each in stretches if each[0].earliest_us - 1000 < time_us]
-    runs: list[Run] = []
-    results: list[Found | None] = []
-    for stretch in begun:
-        piece = next((each for each in stretch if each.latest_us + 1000 > time_us), None)
-        if piece is None:
-            last = stretch[-1]
-            runs.append(Run(last.latest_us, last.latest_us))
-            results.append(_after(catalog, last, time_us))
-        else:
-            start = stretch[max(0, stretch.index(piece) - 1)] if len(begun) > 1 else piece
-            run, found = _search(archive, catalog, (start, piece, stretch[-1]), time_us)
-            runs.append(run)
-            results.append(found)
-    position = find_run(runs, time_us)
-    return None if position is None else results[position]
+    search = _Search(archive, catalog, time_us, reads_jumps=len(stretches) > 1)
+    results = [each for stretch in stretches for each in search.runs_of(stretch)]
+    position = find_run([run for run, _ in results], time_us)
+    return None if position is None else results[position][1]
 
 
 def _stretches(catalog: Catalog) -> list[list[_Piece]]:
@@ -90,67 +79,81 @@ def _is_set_back(before: _Piece, piece: _Piece) -> bool:
     return time_us < before.latest_us - MAX_CLAMPED_US
 
 
-def _after(catalog: Catalog, last: _Piece, time_us: int) -> Found | None:
-    """Return the entry for a time that follows the last piece of a stretch."""
-    index = last.last_index
-    while (following := catalog.segments_with(index + 1)) and not following[0].latest_ms:
-        index = following[0].last_index
-    if index < catalog.last_index:
-        return Found(index) if following else Found(index + 1, is_exact=False)
-    # Later changes may have been lost, unless a backup shows that there were none.
-    backups = [each for each in catalog.bases if index_of(each) >= last.last_index]
-    known_us = max([last.latest_us, *(mark_of(each).time_ms * 1000 for each in backups)])
-    return Found(index) if time_us <= known_us else None
+@dataclass(frozen=True, slots=True)
+class _Search:
+    archive: Archive
+    catalog: Catalog
+    time_us: int
+    reads_jumps: bool  # Forward jumps matter only if there are several stretches.
+
+    def runs_of(self, stretch: list[_Piece]) -> list[tuple[Run, Found | None]]:
+        """Return the times next to the one that is sought, and the entry if it belongs to them."""
+        covering, before = Run(self.time_us, self.time_us), None
+        for piece in stretch:
+            if piece.latest_us > self.time_us:
+                found = self._within(piece, before)
+                if found is not None and before is None and found.entry_index < piece.first_index:
+                    return [(Run(piece.earliest_us, piece.earliest_us), None)]
+                if found is not None:
+                    jump = self._jump_after(found.entry_index) if self.reads_jumps else ()
+                    return [(Run(each, each), found) for each in jump] or [(covering, found)]
+            before = piece
+        last = stretch[-1]
+        return [(Run(min(self.time_us, last.latest_us), last.latest_us), self._after(last))]
+
+    def _within(self, piece: _Piece, before: _Piece | None) -> Found | None:
+        """Return the entry before the piece's first later one, or None if it has none."""
+        index = piece.first_index
+        while self.catalog.segments_with(index) and self.time_us > piece.earliest_us - 1000:
+            segment = self.archive.segment_with(self.catalog, index)
+            if segment is None:
+                if before is not None and self.time_us <= self._known_until(before):
+                    return Found(before.last_index)
+                return Found(index, is_exact=False)
+            stamps = _stamps(segment.entries[index - segment.name.first_index :])
+            later = next((each for each, wall_us, _ in stamps if wall_us > self.time_us), None)
+            if later == piece.first_index:
+                break
+            if later is not None:
+                return Found(later - 1)
+            index = segment.name.last_index + 1
+            if index > piece.last_index:
+                return None
+        return Found(piece.first_index - 1) if before is None else self._after(before)
+
+    def _after(self, piece: _Piece) -> Found | None:
+        """Return the entry for a time between a piece and the next, or None after the last."""
+        index, catalog = piece.last_index, self.catalog
+        while (following := catalog.segments_with(index + 1)) and not following[-1].latest_ms:
+            index = following[-1].last_index
+        if following or self.time_us <= self._known_until(piece):
+            return Found(index)
+        return Found(index + 1, is_exact=False) if index < catalog.last_index else None
+
+    def _known_until(self, piece: _Piece) -> int:
+        """Return the time until which certainly nothing followed a piece."""
+        backups = [each for each in self.catalog.bases if index_of(each) == piece.last_index]
+        return max([piece.latest_us, *(mark_of(each).time_ms * 1000 for each in backups)])
+
+    def _jump_after(self, index: int) -> tuple[int, ...]:
+        """Return the times before and after an entry's end, if the clock jumped forward there."""
+        earlier = next(self._stamps_from(index, -1), None)
+        later = next(self._stamps_from(index + 1, 1), None)
+        if earlier is None or later is None:
+            return ()
+        _, has_jumped = next_time(earlier[1], later[1], later[2] - earlier[2])
+        return (earlier[1], later[1]) if has_jumped else ()
+
+    def _stamps_from(self, index: int, step: int) -> Iterator[tuple[int, int, int]]:
+        while (segment := self.archive.segment_with(self.catalog, index)) is not None:
+            entries = segment.entries[index - segment.name.first_index :: step]
+            yield from _stamps(entries)
+            index = entries[-1].index + step
 
 
-def _search(
-    archive: Archive, catalog: Catalog, pieces: tuple[_Piece, _Piece, _Piece], time_us: int
-) -> tuple[Run, Found | None]:
-    """Find the entry before the first later one, and the times for which that is the answer.
-
-    ``pieces`` are the one to read from, the first that may have a later entry, and the last.
-    """
-    start, piece, last = pieces
-    covering = Run(time_us, time_us)
-    if piece.first_index == piece.last_index and not catalog.segments_with(piece.first_index):
-        if time_us < piece.latest_us:
-            return covering, Found(piece.first_index, is_exact=False)
-        start = piece._replace(first_index=piece.first_index + 1)
-    if start is piece and time_us <= piece.earliest_us - 1000:
-        return covering, _before(catalog, piece.first_index, time_us)
-    index = start.first_index
-    if archive.segment_with(catalog, index) is None or catalog.next_index(start.last_index + 1) != (
-        start.last_index + 1
-    ):
-        index = max(index, piece.first_index)
-    previous_us = previous_ms = 0
-    while index <= last.last_index:
-        segment = archive.segment_with(catalog, index)
-        if segment is None:
-            return covering, Found(index, is_exact=False)
-        for entry_index, wall_us, clock_ms in _stamps(segment.entries, index):
-            if wall_us > time_us:
-                _, has_jumped = next_time(previous_us, wall_us, clock_ms - previous_ms)
-                run = Run(previous_us, previous_us) if previous_us and has_jumped else covering
-                return run, _before(catalog, entry_index, time_us)
-            previous_us, previous_ms = max(previous_us, wall_us), clock_ms
-        index = segment.name.last_index + 1
-    return Run(min(time_us, last.latest_us), last.latest_us), _after(catalog, last, time_us)
-
-
-def _before(catalog: Catalog, index: int, time_us: int) -> Found:
-    """Return the entry before ``index``. If no segment has it, only a backup can date it."""
-    index -= 1
-    is_dated = any(
-        index_of(each) == index and mark_of(each).time_ms * 1000 <= time_us
-        for each in catalog.bases
-    )
-    return Found(index, is_dated or bool(catalog.segments_with(index)))
-
-
-def _stamps(entries: Sequence[Entry], start: int) -> Iterator[tuple[int, int, int]]:
-    """Yield the index, Unix time and state machine's time of each entry from ``start`` on."""
-    for entry in entries[start - entries[0].index :]:
+def _stamps(entries: Sequence[Entry]) -> Iterator[tuple[int, int, int]]:
+    """Yield the index, Unix time and state machine's time of each entry that has them."""
+    for entry in entries:
         if entry.kind == EntryKind.COMMAND:
             try:
                 batch = decode_batch(entry.payload)

@@ -1,0 +1,53 @@
+"""The log of an archive."""
+
+import pytest
+
+from anchor.fsm import BumpRevision, Compact, Write
+from anchor.storage.replay import LATEST, Archive, ArchiveError, Target
+from anchor.storage.replay.history import read_log
+from tests.storage.replay.archives import at
+
+
+def log(old, since=None, until=LATEST):
+    archive = Archive(old.location)
+    changes = read_log(archive, (b"k", b"l"), since, until, with_values=True)
+    return [int(each.record[-1:]) for each in changes], " ".join(archive.warnings)
+
+
+def test_the_log_spans_backups_and_compactions(old):
+    old.fill((2, 3))
+    old.execute(Compact(3), after_ms=0)
+    old.backup()
+    old.execute(Write(b"k", b"4"), Write(b"k", b"5"), Write(b"k", b"6"), Write(b"other", b""))
+    old.fill((7, 8))
+    assert log(old) == ([2, 3, 4, 5, 6, 7, 8], "")
+    assert log(old, Target(4), Target(5)) == ([5], "")
+    assert log(old, at(2), at(4)) == ([3, 4, 5, 6], "")
+    assert log(old, at(4), Target(8)) == ([7], "")
+    assert log(old, Target(2), at(3)) == ([3], "")
+    assert log(old, Target(5), Target(2)) == ([], "")
+
+
+def test_the_log_continues_after_a_recovery(old):
+    old.put(2)
+    old.execute(BumpRevision(5000))
+    old.fill((3, 4))
+    assert log(old) == ([2, 3, 4], "")
+
+
+def test_the_log_says_what_it_lacks(old):
+    old.fill((2, 3))
+    old.put(4)
+    old.gap()
+    old.backup()
+    old.fill((5, 6))
+    values, warnings = log(old)
+    assert values == [2, 3, 5, 6]
+    assert "after revision 3 (2023-11-14T22:13:23.000Z) up to revision 4 " in warnings
+    assert log(old, at(3.5))[0] == [5, 6]
+    values, warnings = log(old, at(-50), at(2))
+    assert (values, "up to revision 1 " in warnings) == ([2], True)
+    values, warnings = log(old, at(50))
+    assert (values, "the archive ends with revision 6 " in warnings) == ([], True)
+    with pytest.raises(ArchiveError, match="outside the archive"):
+        log(old, None, at(-50))
