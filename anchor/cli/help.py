@@ -287,7 +287,13 @@ def offline_help(name: str, program: str) -> str:
         return _SECURE_HELP.format(program=program, options=options)
     if name == "snapshot":
         options = _format_options(SUBCOMMAND_OPTIONS)
-        return _SNAPSHOT_HELP.format(program=program, options=options, restore_options=_format_options(RESTORE_OPTIONS), points=POINT_HELP, exit_codes=_EXIT_CODES)
+        return _SNAPSHOT_HELP.format(
+            program=program,
+            options=options,
+            restore_options=_format_options(RESTORE_OPTIONS),
+            points=POINT_HELP,
+            exit_codes=_EXIT_CODES,
+        )
     directory = _format_columns([("--dir PATH", "data directory of the stopped node")])
     switches = [
         ("--show", _SWITCH_HELP["--show"]),

@@ -87,7 +87,10 @@ def commands() -> dict[str, Command]:
     found["completion"] = Command(found["completion"].summary, _flags(()), SHELLS)
     with_path = {
         "snapshot save": ("save a backup", _flags((*tables.SUBCOMMAND_OPTIONS, config))),
-        "snapshot info": ("describe a backup", _flags(tables.INFO_OPTIONS, "--json", tables.SKIP_HASH_SWITCH)),
+        "snapshot info": (
+            "describe a backup",
+            _flags(tables.INFO_OPTIONS, "--json", tables.SKIP_HASH_SWITCH),
+        ),
         "snapshot restore": ("restore a backup", _flags(restore, tables.SKIP_HASH_SWITCH)),
         "secure new": ("create a CA", _flags(_without(tables.SECURE_OPTIONS, "user"))),
         "secure add": ("issue more certificates", _flags(tables.SECURE_OPTIONS)),

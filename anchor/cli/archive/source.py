@@ -49,7 +49,11 @@ class ArchiveSource:
         end = start + b"\0" if query.is_exact else prefix_end(KEY_PREFIX + start)[1:] or None
         since = None if query.since is None else target_of(query.since)
         changes = read_log(
-            self._archive, (start, end), since, target_of(query.until), with_values=query.with_values
+            self._archive,
+            (start, end),
+            since,
+            target_of(query.until),
+            with_values=query.with_values,
         )
         documents = map(change_fields, self._resources.enter_context(closing(changes)))
         newest = documents if query.limit is None else _newest(documents, query.limit)

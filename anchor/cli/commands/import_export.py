@@ -17,10 +17,10 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+from anchor.cli.archive.selection import open_source
 from anchor.cli.commands.export_target import PrefixDetector, check_target
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
-from anchor.cli.archive.selection import open_source
 from anchor.cli.importers import ImportFormatError, read_source
 from anchor.cli.output import ERROR, OK
 from anchor.cli.progress import Progress

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.history.printer import show_key
+from anchor.cli.history.source import prefix_of
 from anchor.cli.output import ERROR
 from anchor.cli.progress import Progress
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import Plan, PlanFileError
 from anchor.cli.undo.report import show_origin, show_revisions
-from anchor.cli.history.source import prefix_of
 from anchor.cli.undo.target import Target, differences
 
 if TYPE_CHECKING:

@@ -20,6 +20,7 @@ def without_secrets(text: str) -> str:
     """Hide private keys and the credentials in URLs, so that a message can quote a wrong value."""
     return _SECRETS.sub("***", text)
 
+
 _END_OF_TIME_MS = 2**48
 
 

@@ -7,8 +7,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.config import backup_types
+from anchor.cli.config.options import RESTORE_OPTIONS
 from anchor.cli.config.value_types import printable
 from anchor.cli.parse.actions import ArchiveOptions
+from anchor.cli.parse.points import point_notes
 from anchor.cli.parse.sources import Sources
 
 if TYPE_CHECKING:
@@ -25,7 +27,9 @@ def archive_in(sources: Sources, location: Path | str | None) -> ArchiveOptions 
     return ArchiveOptions(location, sources.get("identity"), sources.get("cluster-id", ""))
 
 
-def with_location(plan: RunSnapshot, operand: str, flags: Flags, problems: list[str]) -> RunSnapshot:
+def with_location(
+    plan: RunSnapshot, operand: str, flags: Flags, problems: list[str]
+) -> RunSnapshot:
     """Complete the plan of ``snapshot info`` or ``restore``, whose operand may be an archive."""
     sources = Sources({**flags.options})
     plan = replace(plan, identity=sources.get("identity"))
@@ -42,8 +46,7 @@ def with_location(plan: RunSnapshot, operand: str, flags: Flags, problems: list[
             for name in misplaced
         ]
         return plan
-    point = sources.get("to")
-    notes = (f"{sources.label('to')} is read as {point.note}",) if point and point.note else ()
+    point, notes = sources.get("to"), point_notes(sources, RESTORE_OPTIONS)
     return replace(plan, archive=archive_in(sources, location), point=point, notes=notes)
 
 

@@ -6,7 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import Flags, read_flags, unknown_variables
-from anchor.cli.config.options import INFO_OPTIONS, NODE_CONFIG_OPTION, NODE_OPTIONS, SUBCOMMAND_OPTIONS
+from anchor.cli.config.options import (
+    INFO_OPTIONS,
+    NODE_CONFIG_OPTION,
+    NODE_OPTIONS,
+    SUBCOMMAND_OPTIONS,
+)
 from anchor.cli.config.subcommands import JSON_SUBCOMMANDS, SUBCOMMANDS, WITH_CONSISTENCY, WITH_JSON
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import subcommand_help

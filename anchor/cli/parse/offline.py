@@ -14,11 +14,11 @@ from anchor.cli.config.loader import Flags, read_environment, read_flags, unknow
 from anchor.cli.config.options import (
     INFO_OPTIONS,
     JOIN_OPTIONS,
-    RESTORE_OPTIONS,
     NODE_CONFIG_OPTION,
     NODE_OPTIONS,
     RECOVER_OPTIONS,
     RECOVER_SWITCHES,
+    RESTORE_OPTIONS,
     SKIP_HASH_SWITCH,
     SUBCOMMAND_OPTIONS,
 )
@@ -29,6 +29,7 @@ from anchor.cli.parse.archives import with_location
 from anchor.cli.parse.client_commands import option_fields
 from anchor.cli.parse.file_names import looks_like_prefix
 from anchor.cli.parse.node import plan_node
+from anchor.cli.parse.points import unquoted_times
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, merge_sources
 
 if TYPE_CHECKING:
@@ -107,8 +108,7 @@ def _snapshot(
         return None
     if len(operands) != 1 and not flags.unknown:
         problems.append(f"snapshot {action}: usage: snapshot {action} FILE")
-        if "to" in flags.options and operands[1:]:
-            problems.append("--to: quote a time that contains a space, as in '2026-03-01 09:30'")
+        problems += unquoted_times(arguments, RESTORE_OPTIONS)
     if action == "save" and operands and operands[0] and looks_like_prefix(operands[0]):
         name = printable(operands[0], 80)
         problems.append(f"snapshot save: {name} is not a file name; name the backup's file")
@@ -139,7 +139,9 @@ def _save(
 def _info(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read_flags(arguments, INFO_OPTIONS, ("--json", SKIP_HASH_SWITCH), problems, "snapshot info")
+    flags = _read_flags(
+        arguments, INFO_OPTIONS, ("--json", SKIP_HASH_SWITCH), problems, "snapshot info"
+    )
     as_json = "--json" in flags.switches
     return RunSnapshot(
         "info",

@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from anchor.cli.config import value_types
-
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
@@ -19,7 +17,7 @@ _DATE, _TIME = r"[0-9]{4}-[0-9]{2}-[0-9]{2}", r"[0-9]{1,2}:[0-9]{2}"
 
 def points_in(sources: Sources, options: Iterable[Option]) -> dict[str, Point]:
     """Return the valid points that were given, by the name of their option."""
-    names = (option.name for option in options if option.parse is value_types.point)
+    names = (option.name for option in options if option.metavar == "POINT")
     return {name: point for name in names if (point := sources.get(name)) is not None}
 
 
@@ -33,7 +31,7 @@ def point_notes(sources: Sources, options: Iterable[Option]) -> tuple[str, ...]:
 
 def unquoted_times(arguments: Sequence[str], options: Iterable[Option]) -> list[str]:
     """Return an error for each ``--at 2026-03-01 09:30``, whose time would become an operand."""
-    flags = {option.flag for option in options if option.parse is value_types.point}
+    flags = {option.flag for option in options if option.metavar == "POINT"}
     words = [word for each in arguments for word in each.split("=", 1)]
     return [
         f"{flag}: a time with a space needs quotes: {flag} '{date} {time}'"

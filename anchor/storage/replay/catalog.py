@@ -9,9 +9,9 @@ from itertools import accumulate
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.storage.archive.segment_names import CLUSTER_PREFIX_LENGTH, parse_segment_name
+from anchor.storage.archive.segment_names import parse_segment_name
 from anchor.storage.errors import StorageError
-from anchor.storage.locations.backups import list_full_backups
+from anchor.storage.locations.backups import CLUSTER_PREFIX_LENGTH, list_full_backups
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Sequence
@@ -48,7 +48,7 @@ LATEST = Target()
 class Mark(NamedTuple):
     """A state in the archive. An ordinary backup's name has neither index nor revision."""
 
-    index: int | None
+    entry_index: int | None
     revision: int | None
     time_ms: int
 
@@ -147,18 +147,20 @@ class Catalog:
             mark = mark_of(backup)
             if backup.name in unusable:
                 continue
-            if period is None or index_of(backup) > (period.last.index or 0):
+            if period is None or index_of(backup) > (period.last.entry_index or 0):
                 if period is not None:
                     yield period
                 period = Period(mark, self._end_of_chain(mark, unusable))
-            elif mark.index == period.last.index:  # the cluster was idle until this backup
+            elif (
+                mark.entry_index == period.last.entry_index
+            ):  # the cluster was idle until this backup
                 period = period._replace(last=max(period.last, mark))
         if period is not None:
             yield period
 
     def _end_of_chain(self, mark: Mark, unusable: Container[object]) -> Mark:
         while True:
-            following = self.segments_with((mark.index or 0) + 1)
+            following = self.segments_with((mark.entry_index or 0) + 1)
             segment = next((each for each in following if each not in unusable), None)
             if segment is None:
                 return mark
@@ -169,7 +171,7 @@ class Catalog:
         """Return the first and the last state, whatever is missing between. Needs a backup."""
         periods = self.periods()
         last = periods[-1].last
-        if self.segments and last.index is not None and self.last_index > last.index:
+        if self.segments and last.entry_index is not None and self.last_index > last.entry_index:
             segment = self.segments[-1]
             last = Mark(segment.last_index, segment.end_revision, segment.latest_ms or last.time_ms)
         return Period(periods[0].first, last)

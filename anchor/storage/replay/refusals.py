@@ -44,7 +44,9 @@ def unreachable(
         return outside(archive, target)
     index = state.machine.applied_index
     problem = obstacle(archive, catalog, index)
-    later = [each for each in catalog.periods(archive.unusable) if (each.first.index or 0) > index]
+    later = [
+        each for each in catalog.periods(archive.unusable) if (each.first.entry_index or 0) > index
+    ]
     if not later:
         return refusal(archive, target, f"{problem}; {reachable(state.mark)}")
     rest = f"before that, {reachable(state.mark)}; the archive resumes with {later[0]}"

@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm import EntryKind, MalformedPayloadError, decode_batch
+from anchor.fsm import MalformedPayloadError, decode_batch
 from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, Run, find_run, next_time
+from anchor.raft import EntryKind
 from anchor.storage.replay.catalog import index_of, mark_of
 
 if TYPE_CHECKING:
@@ -41,11 +42,10 @@ class _Piece(NamedTuple):
 
 def find_entry(archive: Archive, catalog: Catalog, time_us: int) -> Found | None:
     """Return the last entry at a time, or None if the time is before or after the archive."""
-    for backup in catalog.bases:
-        # The time at which a period is said to start, whatever the clocks of other nodes say.
-        is_first = not catalog.segments_with(index_of(backup))
-        if is_first and mark_of(backup).time_ms * 1000 == time_us:
-            return Found(index_of(backup))
+    for first, _ in catalog.periods():
+        # A period starts at its backup's time, whatever the leader's clock said.
+        if first.entry_index is not None and first.time_ms * 1000 == time_us:
+            return Found(first.entry_index)
     stretches = _stretches(catalog)
     search = _Search(archive, catalog, time_us, reads_jumps=len(stretches) > 1)
     results = [each for stretch in stretches for each in search.runs_of(stretch)]

@@ -12,8 +12,9 @@ from __future__ import annotations
 from itertools import chain, takewhile
 from typing import TYPE_CHECKING
 
-from anchor.fsm import ACCESS_PREFIX, EntryKind, MalformedPayloadError, SetAccess, decode_batch
+from anchor.fsm import ACCESS_PREFIX, MalformedPayloadError, SetAccess, decode_batch
 from anchor.fsm.encoding.records import encode_access
+from anchor.raft import EntryKind
 from anchor.security.users import ENTERED, TOKEN
 from anchor.storage.replay.archive import UnusableError
 from anchor.storage.replay.catalog import index_of, mark_of

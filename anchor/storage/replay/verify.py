@@ -23,7 +23,7 @@ MAX_GAP_RECORD_BYTES = 64 << 10
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Log entries that no segment has. ``reason`` is None unless a node recorded the gap."""
+    """Log entries that no segment has. ``reason`` is None if nothing explains it."""
 
     first_index: int
     last_index: int
@@ -102,7 +102,8 @@ def _gaps(archive: Archive, catalog: Catalog) -> Iterator[Gap]:
             continue
         last = (catalog.next_index(index) or catalog.last_index + 1) - 1
         records = [each for end, each in recorded.items() if index <= end <= last]
-        reason = None
+        # A full backup may be stored before the segment that leads up to it.
+        reason = "they were not uploaded yet" if last == catalog.last_index else None
         if records and records[-1].size_bytes <= MAX_GAP_RECORD_BYTES:
             with suppress(ValueError):
                 reason = GapRecord.decode(b"".join(archive.location.read(records[-1].name))).reason

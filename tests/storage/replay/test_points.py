@@ -81,7 +81,7 @@ def test_times_around_clock_jumps_mean_what_they_mean_in_the_cluster(old, jumps)
     for value in range(2, 14):
         old.seconds += {6: jumps[0], 10: jumps[1]}.get(value, 0)
         old.put(value, after_ms=7000 if value % 3 == 0 else 1000)
-        times += old.now().time_us + 250_000,
+        times += (old.now().time_us + 250_000,)
         if value % 2:
             old.segment()
     archive, timeline = Archive(old.location), Timeline(old.store, old.seconds * 1000)

@@ -22,7 +22,7 @@ def restore(old, tmp_path):
         with closing(DataDirectory.open(tmp_path / "new", "new")) as directory:
             run.records = dict(directory.state.iterate(b""))
             last = directory.log.last_index()
-            (run.bump,) = decode_batch(directory.log.entries(last, last + 1, 0)[0].payload).others
+            (run.bump,) = decode_batch(directory.log.entries(last, last, 0)[0].payload).others
             return set(StateMachine(directory.state).access())
 
     return run
