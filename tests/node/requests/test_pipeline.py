@@ -51,7 +51,7 @@ READS: list[Request] = [Read(b"k", level, TIMEOUT) for level in Consistency]
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     """A node whose periodic checks do not reset the conditions that a test sets."""
     with running_node(tmp_path) as running:
-        running.write(*WRITE)
+        running.write(*WRITE[:3])
         monkeypatch.setattr(running, "_sweep", lambda: None)
         yield running
 
@@ -62,7 +62,7 @@ def test_every_request_completes_once_later_and_on_the_event_loop(node: Node) ->
     for request in requests:
         node.submit(request, lambda outcome: calls.append((gevent.getcurrent(), outcome)))
     assert not calls
-    node.write(*WRITE)
+    node.write(*WRITE[:3])
     gevent.idle()
     assert [greenlet for greenlet, _ in calls] == [gevent.get_hub()] * len(requests)
     assert not any(isinstance(outcome, Exception) for _, outcome in calls)
@@ -126,7 +126,7 @@ def test_the_event_loop_cannot_wait_and_submits_nothing(node: Node) -> None:
 
     def write() -> None:
         with pytest.raises(BlockingSwitchOutError) as error:
-            node.write(*WRITE)
+            node.write(*WRITE[:3])
         errors.append(error)
 
     gevent.get_hub().loop.run_callback(write)
@@ -164,7 +164,7 @@ def test_a_group_does_not_overtake_one_that_is_split(
     outcomes: list[object] = []
     for group in (GROUP, cheap._replace(follows=True), cheap._replace(follows=True), cheap):
         node.submit(group, outcomes.append)
-    node.write(*WRITE)
+    node.write(*WRITE[:3])
     assert [outcome is None for outcome in outcomes] == [True, True, True, False]
 
 
