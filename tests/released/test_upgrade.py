@@ -6,7 +6,8 @@ import json
 from functools import partial
 from typing import TYPE_CHECKING, Self
 
-from anchor.settings import NEWEST_PROTOCOL
+from anchor.client import Client
+from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
 from tests.cluster.counters import COUNTERS, RunResult, counters_on
 from tests.cluster.harness.counter_client import CounterClient
 from tests.cluster.harness.writers import Writers
@@ -33,7 +34,8 @@ def test_rolling_upgrade_and_downgrade_under_load(
 
     While one member runs the release or is pinned to its protocol, the cluster keeps the old
     protocol and every node can be downgraded. A node of each version also loses its disk while the
-    others run the other version, and recovers from their snapshot.
+    others run the other version, and recovers from their snapshot. Only the changes after the
+    upgrade have a time, an author and a message.
     """
     old, new = sources, None
     with running_cluster(tmp_path, 3, *FLAGS, sources=old) as cluster:
@@ -51,12 +53,18 @@ def test_rolling_upgrade_and_downgrade_under_load(
                 action(node, version)
                 cluster.wait_until_healthy()
                 assert protocols(cluster) == {released.protocol}
+                write_through_each(cluster, "mixed")
                 clients.wait_for_progress()
             restart(three, new)
             cluster.wait_until_healthy()
             eventually("the protocol is upgraded", lambda: protocols(cluster) == {NEWEST_PROTOCOL})
             clients.wait_for_progress()
         assert clients.violations() == []
+        write_through_each(cluster, "upgraded")
+        has_old_revisions = released.protocol >= HISTORY_PROTOCOL
+        for node in cluster.nodes:
+            assert stamps_of(node, "mixed") == [(False, None, None)] * 30 * has_old_revisions
+            assert stamps_of(node, "upgraded") == [(True, "127.0.0.1", "a reason")] * 3
 
 
 @only_oldest  # later releases support TLS
@@ -83,6 +91,21 @@ def test_admin_requests_are_forwarded_between_versions(tmp_path: Path, sources: 
         restart(new, None)
         for node, message in (old, "start this node with --secure"), (new, "does not use TLS"):
             eventually("it logs why", lambda: message in node.log_path.read_text())  # noqa: B023
+
+
+def write_through_each(cluster: Cluster, key: str) -> None:
+    """Write a key with a message through every node, exactly once."""
+    for node in cluster.nodes:
+        with Client(f"{node.host}:{node.http_port}", timeout=60, sessions=False) as client:
+            client.put(key, "", message="a reason")
+
+
+def stamps_of(node: NodeProcess, key: str) -> list[tuple[bool, str | None, str | None]]:
+    """Return for each change of a key whether it has a time, and its author and message."""
+    status, _, body = node.request("GET", f"/history?key={key}")
+    assert status == 200, body
+    changes = json.loads(body)["changes"]
+    return [(each["time"] is not None, each["author"], each["message"]) for each in changes]
 
 
 def compact_log(cluster: Cluster) -> None:

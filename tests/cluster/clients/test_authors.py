@@ -27,7 +27,7 @@ from tests.security.pki import create_pki
 LONGEST = "é" * (MAX_MESSAGE_BYTES // 2)
 
 
-@pytest.fixture(scope="module", params=["--workers=0", "--workers=1"])
+@pytest.fixture(scope="module", params=["--workers=0", "--workers=1"], ids=["one-process", "frontend"])
 def workers(request):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(detours.VARIABLE, "1")  # or the main process would serve a lone client
