@@ -28,9 +28,11 @@ from anchor.fsm import (
     Status,
     check_batch,
     clock_suffix,
+    encode_author,
     encode_batch,
     encode_command,
     revisions_suffix,
+    wall_suffix,
 )
 from anchor.node.requests.request import OnDone, Request, Write
 from anchor.node.startup import ENTRIES_PER_STATE_WRITE
@@ -48,6 +50,7 @@ KINDS = ("plain", "ttl", "session", "key")
 KEYS = 5000  # few enough that all soon exist
 SIZES = (1, 20, 60)  # commands per batch
 SESSIONS = 64
+AUTHOR = encode_author("10.0.0.1")
 
 
 class RecordingStore(FakeStore):
@@ -129,6 +132,7 @@ class Kind:
         for batch in batches:
             index = self.machine.applied_index + 1
             suffix = clock_suffix(1000 + index // 100) + revisions_suffix(1)
+            suffix += wall_suffix(1.8e9 + index / 100_000)
             entry = Entry(index, 1, EntryKind.COMMAND, batch + suffix)
             (outcome,) = self.machine.apply([entry])
             assert outcome is not None
@@ -176,7 +180,7 @@ def measure(kind: Kind, costs: Costs) -> None:
         count = size * ENTRIES_PER_STATE_WRITE
         commands = costs.of("handle", kind, kind.handle, kind.requests(count), count)
         firsts = range(0, len(commands), size)
-        batches = [encode_batch(0, 0, commands[first : first + size]) for first in firsts]
+        batches = [encode_batch(0, 0, commands[first : first + size], AUTHOR) for first in firsts]
         costs.of(f"check {size}", kind, check, batches, count)
         results = costs.of(f"apply {size}", kind, kind.apply, batches, count)
         assert {result.status for result in results} == {Status.DONE}

@@ -43,6 +43,15 @@ def advance(connections: Connections, seconds: float) -> None:
     connections.sweep(1e-6)  # makes up for rounding errors
 
 
+@pytest.mark.parametrize(
+    ("peer", "host"),
+    [("10.0.0.9", "10.0.0.9"), ("::ffff:10.0.0.9", "10.0.0.9"), ("::ffff:0:0:9", "::ffff:0:0:9")],
+)
+def test_an_ipv4_client_has_the_same_address_on_an_ipv6_socket(connections, peer, host) -> None:
+    with socket.socket() as sock:
+        assert Connection(sock, (peer, 4000, 0, 0), connections).host == host
+
+
 def test_a_read_times_out_at_its_deadline(connections: Connections) -> None:
     """The error names what was awaited, and one last response can be sent."""
     connection, client = connect(connections)

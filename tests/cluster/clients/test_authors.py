@@ -53,8 +53,7 @@ def history(node, prefix, *fields):
 def check_all_writes(node, caller, prefix, author):
     writes = AllWrites(caller, prefix)
     with caller:
-        writes.run(0)
-        writes.run(1)
+        writes.run()
     assert history(node, prefix, "key", "type", "message") == writes.expected
     assert set(history(node, prefix, "author")) == {(author,)}
 
@@ -95,7 +94,7 @@ def test_with_authentication_the_author_is_the_user(tmp_path, workers, mode):
         check_all_writes(node, Caller(node, pki, user="bob"), "bob/", "bob")
         with Caller(node, pki, token=node.token) as admin:
             admin.grpc("user_add", pb.AuthUserAddRequest(name="cy", password="secret"))
-            new_token(node, "cy", "cy/")
+            admin.grpc("user_grant_role", pb.AuthUserGrantRoleRequest(user="cy", role="root"))
             login = admin.grpc("authenticate", pb.AuthenticateRequest(name="cy", password="secret"))
         token = pb.AuthenticateResponse.FromString(login).token
         check_all_writes(node, Caller(node, pki, token=token), "cy/", "cy")
@@ -217,7 +216,7 @@ def test_the_subcommands_send_messages(node, tmp_path):
         result = anchor(*arguments)
         assert result.returncode == 0, result.stderr
     assert anchor("edit", "cli/a", "-m", "edit", VISUAL="echo 4 >").returncode == 0
-    session = json.loads(node.request("POST", "/sessions", b'{"ttl_seconds": 600}')[2])["id"]
+    session = json.loads(node.request("POST", "/sessions", b'{"ttl_seconds": 600}')[2])["session"]
     assert node.request("PUT", f"/kv/cli/a?session={session}", b"5")[0] == 200
     assert anchor("edit", "cli/a", "-m", "in a session", VISUAL="echo 6 >").returncode == 0
     for message, reason in ((LONGEST + "x", b"has 1025 bytes"), (b"\xff", b"not valid UTF-8")):

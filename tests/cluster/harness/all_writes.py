@@ -72,17 +72,14 @@ class Caller(ExitStack):
 class AllWrites:
     """``expected`` lists the key, type and message of each change so far.
 
-    Every third write has no message, so a message that outlives its request is noticed.
+    Each write has its own message or none, so a message that outlives its request is noticed.
     """
 
     def __init__(self, caller, prefix):
         self._caller, self._prefix = caller, prefix
-        self._count = 0
         self.expected = []
 
-    def run(self, shift):
-        """Make all writes. With each ``shift`` from 0 to 2, others lack the message."""
-        self._count = shift
+    def run(self):
         self._http(self._caller.http1)
         self._http(self._caller.http2)
         self._gateway()
@@ -90,8 +87,7 @@ class AllWrites:
         self._locks()
 
     def _next_message(self, kind, *keys):
-        self._count += 1
-        message = f" №{self._count}: 100%41\nvoilà" if self._count % 3 else None
+        message = None if keys[0].endswith("/plain") else f" №{len(self.expected)}: 100%41\nvoilà"
         self.expected += [(key, kind, message) for key in keys]
         return quote(message or "")
 
@@ -108,16 +104,20 @@ class AllWrites:
         return self._caller.grpc(name, request, [("anchor-message", message)] if message else [])
 
     def _http(self, send):
-        key, other = f"{self._prefix}a", f"{self._prefix}b"
+        key, other, plain = (self._prefix + name for name in ("a", "b", "plain"))
         put, delete, path = ("put", key), ("delete", key), f"/kv/{key}"
         self._send(send, put, "PUT", path, b"1")
         self._send(send, put, "PUT", path, b"2")  # on the event loop
+        self._send(send, ("put", plain), "PUT", f"/kv/{plain}", bytes(100_000))
+        self._send(send, ("delete", plain), "DELETE", f"/kv/{plain}")
         self._send(send, put, "PUT", path, bytes(100_000))  # on the connection's greenlet
         self._send(send, put, "PUT", f"{path}?ttl=1h", b"3")
         self._send(send, put, "PUT", path, b"4", **{"If-Match": "*"})
         self._send(send, delete, "DELETE", path)
         self._send(send, put, "PUT", path, b"5", TE="trailers")  # for Falcon, over HTTP/1.1
         self._send(send, delete, "DELETE", path, TE="trailers")
+        self._send(send, ("put", plain), "PUT", f"/kv/{plain}", b"", TE="trailers")
+        self._send(send, ("delete", plain), "DELETE", f"/kv/{plain}")
         puts = [{"put": each, "value": "6"} for each in (key, other)]
         self._send(send, ("put", key, other), "POST", "/txn", {"then": puts})
         self._send(send, ("delete", key, other), "DELETE", f"/kv?prefix={self._prefix}")
@@ -125,7 +125,7 @@ class AllWrites:
         ndjson = {"Content-Type": "application/x-ndjson"}
         self._send(send, ("put", key, other), "POST", "/kv", lines, **ndjson)
         self._send(send, ("delete", other), "DELETE", f"/kv/{other}")
-        session = json.loads(send("POST", "/sessions", b"{}", {})[1])["id"]
+        session = json.loads(send("POST", "/sessions", b"{}", {})[1])["session"]
         self._send(send, put, "PUT", f"{path}?session={session}", b"8")
         self._send(send, ("expire", key), "DELETE", f"/sessions/{session}")
 
@@ -157,6 +157,8 @@ class AllWrites:
             self._call(put, "txn", pb.TxnRequest(success=[pb.RequestOp(request_put=request)]))
             delete = pb.DeleteRangeRequest(key=key, range_end=key + b"0" if prev_kv else b"")
             self._call(("delete", name), "delete_range", delete)
+            plain = f"{self._prefix}plain"
+            self._call(("put", plain), "put", pb.PutRequest(key=plain.encode(), prev_kv=prev_kv))
         self._call(put, "put", pb.PutRequest(key=key, lease=lease))
         self._call(("expire", name), "lease_revoke", pb.LeaseRevokeRequest(ID=lease))
 

@@ -26,7 +26,7 @@ AUTHORS = (
         "current_message.set(call.history_message or current_message.get())",
         Tested(
             f"{_TESTS}::test_without_authentication_the_author_is_the_address[one-process]",
-            "all/grpc",
+            "all/plain",
         ),
     ),
     Mutant(
