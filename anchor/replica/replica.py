@@ -512,9 +512,14 @@ class Replica:
         leader = (self.raft.term, leader_id)
         is_leader = leader_id == self.raft.id
         batches: Sequence[Batch] = ()
-        if (self.writes.has_unsent(leader) and not self.back_pressure.is_full) and (
-            not (is_leader and self.machine.access_version)
-            or has_current_permissions(self.raft, self.machine)
+        if (
+            self.writes.has_unsent(leader)
+            and not self.back_pressure.is_full
+            and (self.writes.sends_authors or not self.wall_clock.is_undecided)
+            and (
+                not (is_leader and self.machine.access_version)
+                or has_current_permissions(self.raft, self.machine)
+            )
         ):
             if not self.writes.sends_authors:
                 self.writes.sends_authors = self.wall_clock.is_enabled

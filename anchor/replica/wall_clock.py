@@ -37,6 +37,18 @@ class WallClock:
         """Whether batches may have a time and authors."""
         return self._machine.time_us > 0 or self._raft.cluster_supports(ATTRIBUTION_PROTOCOL)
 
+    @property
+    def is_undecided(self) -> bool:
+        """Whether protocol 5 may be enabled without this member's knowledge.
+
+        That is so for a moment in a new cluster, on a new member and during an upgrade. Writes wait
+        meanwhile, because they would lose their authors.
+        """
+        if self.is_enabled:
+            return False
+        latest = self._raft.configuration
+        return not latest.members or latest.protocol_version >= ATTRIBUTION_PROTOCOL
+
     def suffix(self) -> bytes:
         """Return the encoded time to append to a batch, or no bytes before protocol 5."""
         return wall_suffix(self._now()) if self.is_enabled else b""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.mutants.catalog.archive import ARCHIVE
 from tests.mutants.catalog.attribution import ATTRIBUTION
 from tests.mutants.catalog.authorization import AUTHORIZATION
-from tests.mutants.catalog.backups import BACKUPS
 from tests.mutants.catalog.authors import AUTHORS
+from tests.mutants.catalog.backups import BACKUPS
 from tests.mutants.catalog.elections import ELECTIONS
 from tests.mutants.catalog.etcd import ETCD
 from tests.mutants.catalog.history import HISTORY

@@ -92,3 +92,13 @@ def test_a_follower_estimates_the_leaders_time():
     assert leader.wall_clock.leader_time_ms() == NOW_MS
     elapsed_ms = world.replicas["n2"].wall_clock.leader_time_ms() - NOW_MS
     assert elapsed_ms == pytest.approx(105 * TICK_MS, abs=6 * TICK_MS)
+
+
+@pytest.mark.parametrize("member_id", ["n1", "n2", "n3"])
+def test_a_write_that_waits_for_the_first_leader_keeps_its_author(member_id):
+    world = World()
+    replica = world.replicas[member_id]
+    replica.write(encode_put(b"k", b"v"), b"k", Client(1e9), encode_author("ann"))
+    world.elect("n1")
+    world.tick(10)
+    assert stamps(world, replica.machine.revision) == {Stamp(NOW_MS, "ann")}

@@ -27,7 +27,9 @@ from tests.security.pki import create_pki
 LONGEST = "é" * (MAX_MESSAGE_BYTES // 2)
 
 
-@pytest.fixture(scope="module", params=["--workers=0", "--workers=1"], ids=["one-process", "frontend"])
+@pytest.fixture(
+    scope="module", params=["--workers=0", "--workers=1"], ids=["one-process", "frontend"]
+)
 def workers(request):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(detours.VARIABLE, "1")  # or the main process would serve a lone client
@@ -123,7 +125,10 @@ def test_writes_that_share_a_log_entry_keep_their_own_authors(node):
 
 @pytest.mark.parametrize(
     ("method", "path", "body"),
-    [("PUT", "/kv/retry/put", b"1"), ("POST", "/txn", b'{"then":[{"put":"retry/txn","value":""}]}')],
+    [
+        ("PUT", "/kv/retry/put", b"1"),
+        ("POST", "/txn", b'{"then":[{"put":"retry/txn","value":""}]}'),
+    ],
 )
 def test_a_retry_may_have_another_address_and_message(node, method, path, body):
     for source, is_replayed in (("127.0.0.2", None), ("127.0.0.3", "true")):
@@ -188,7 +193,11 @@ def test_both_python_clients_send_messages(node):
         await finish(client.load(line, message="load"))
         await finish(client.delete_prefix(key, message="delete_prefix"))
         await finish(client.put(key, "4"))
-        for message, error in ((LONGEST + "x", ValueError), ("\udcff", ValueError), (b"", TypeError)):
+        for message, error in (
+            (LONGEST + "x", ValueError),
+            ("\udcff", ValueError),
+            (b"", TypeError),
+        ):
             with pytest.raises(error, match="message"):
                 await finish(client.put(key, "5", message=message))
         await finish(client.close())

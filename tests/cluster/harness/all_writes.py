@@ -135,7 +135,9 @@ class AllWrites:
         for root in ("/v3", "/v3beta"):  # the fast parser and Falcon
             self._send(send, ("put", key), "POST", f"{root}/kv/put", named)
             self._send(send, ("delete", key), "POST", f"{root}/kv/deleterange", named)
-            transaction = {"success": [{"request_put": named | {"lease": (lease := self._grant())}}]}
+            transaction = {
+                "success": [{"request_put": named | {"lease": (lease := self._grant())}}]
+            }
             self._send(send, ("put", key), "POST", f"{root}/kv/txn", transaction)
             self._send(send, ("expire", key), "POST", f"{root}/lease/revoke", {"ID": lease})
         held = f"{key}/{(lease := self._grant()):x}"
