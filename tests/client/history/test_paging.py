@@ -28,9 +28,9 @@ def test_empty_pages_are_skipped_and_an_error_loses_nothing():
 
 @pytest.mark.parametrize("reply", [page(cursor="x"), page(cursor=5), page(changes=[{}])])
 def test_a_page_that_is_malformed_or_never_ends_is_an_error(reply):
-    with FakeNode(reply) as node, Client(node.endpoint) as client:
-        with pytest.raises(Refused, match="not_anchor"):
-            list(client.log())
+    rejected = pytest.raises(Refused, match="not_anchor")
+    with FakeNode(reply) as node, Client(node.endpoint) as client, rejected:
+        list(client.log())
 
 
 def test_an_old_node_is_passed_over():
