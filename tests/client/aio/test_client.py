@@ -36,6 +36,8 @@ def test_both_clients_have_the_same_methods_and_signatures() -> None:
     not_coroutines = {
         "watch",
         "items",
+        "log",
+        "diff",
         "config",
         "ticks",
         "lock",
