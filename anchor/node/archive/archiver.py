@@ -92,6 +92,8 @@ class Archiver:
         }
 
     def _waiting_for(self) -> str | None:
+        if self._deps.raft.is_removed or not self._deps.machine.applied_index:
+            return "this node to join a cluster"
         if not self._can_archive:
             return "protocol 5, which is enabled once all members support it"
         if self._surveyed_at == -math.inf:
@@ -155,7 +157,9 @@ class Archiver:
         if not self._can_archive or self._clock() < self._resume_at or not self._is_survey_due():
             return False
         if self._uploader is None:
-            self._uploader = Uploader(self._deps.backups, self._deps.directory.identity.cluster_id)
+            directory = self._deps.directory
+            cluster_id, reserve_bytes = directory.identity.cluster_id, 2 * directory.reserve_bytes()
+            self._uploader = Uploader(self._deps.backups, cluster_id, directory.path, reserve_bytes)
         try:
             self._refresh(self._uploader)
             has_written = self._write(self._uploader)

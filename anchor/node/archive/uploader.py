@@ -31,11 +31,16 @@ class UploadError(Exception):
 class Uploader:
     """Accesses the location. Methods block the calling greenlet, and raise UploadError."""
 
-    def __init__(self, options: BackupOptions, cluster_id: str) -> None:
+    def __init__(
+        self, options: BackupOptions, cluster_id: str, data_directory: Path, reserve_bytes: int
+    ) -> None:
+        """Segments leave ``reserve_bytes`` free on the file system of the data directory."""
         self._settings = {
             "address": str(options.location),
             "cluster_id": cluster_id,
             "recipients": options.recipients,
+            "data_directory": str(data_directory),
+            "reserve_bytes": reserve_bytes,
         }
         self._child: ChildProcess | None = None
         self._lines: Iterator[bytes] | None = None  # None once the child was told to exit

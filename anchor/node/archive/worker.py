@@ -20,14 +20,25 @@ from typing import Any
 from anchor.storage.archive.segments import GapRecord, unpack_entries
 from anchor.storage.archive.survey import Survey, Surveyor
 from anchor.storage.archive.writer import ArchiveWriter
-from anchor.storage.locations import LocationError, open_location
+from anchor.storage.locations import LocationError, Problem, open_location
+from anchor.storage.locations.directory import DirectoryLocation
 
 
 class Service:
     """The requests that :class:`~anchor.node.archive.uploader.Uploader` documents."""
 
-    def __init__(self, address: str, cluster_id: str, recipients: list[str]) -> None:
-        location = open_location(address)
+    def __init__(
+        self,
+        address: str,
+        cluster_id: str,
+        recipients: list[str],
+        data_directory: str,
+        reserve_bytes: int,
+    ) -> None:
+        """``reserve_bytes`` must stay free on the file system of the data directory."""
+        self._location = location = open_location(address)
+        self._data_directory = Path(data_directory)
+        self._reserve_bytes = reserve_bytes
         self._surveyor = Surveyor(location, cluster_id)
         self._writer = ArchiveWriter(location, cluster_id, recipients)
 
@@ -37,6 +48,9 @@ class Service:
     def write_entries(
         self, content: bytes, first_index: int, start_revision: int, end_revision: int, digest: str
     ) -> int:
+        if self._would_use_reserve(len(content)):
+            reason = "not enough free space on the disk that also holds the node's data"
+            raise LocationError(Problem.FULL, str(self._location), reason)
         entries = list(unpack_entries(first_index, content))
         return self._writer.write_entries(
             entries, start_revision, end_revision, bytes.fromhex(digest)
@@ -49,6 +63,17 @@ class Service:
     def probe(self, _content: bytes) -> None:
         if self._surveyor.gap is not None:
             self._writer.write_gap(*self._surveyor.gap)
+
+    def _would_use_reserve(self, size_bytes: int) -> bool:
+        if not isinstance(self._location, DirectoryLocation):
+            return False
+        try:
+            is_shared = self._location.path.stat().st_dev == self._data_directory.stat().st_dev
+            disk = os.statvfs(self._data_directory)
+        except OSError:  # the write reports it
+            return False
+        free_bytes = disk.f_bavail * disk.f_frsize
+        return is_shared and disk.f_blocks > 0 and free_bytes < self._reserve_bytes + size_bytes
 
 
 def main() -> None:

@@ -30,7 +30,8 @@ def list_remote_backups(
         child = ChildProcess(Path(__file__), line, is_urgent=is_urgent)
     except OSError as error:
         return f"cannot start a process: {error.strerror or error}"
-    objects, output = [], ""
+    objects: list[StoredObject] = []
+    output = ""
     try:
         for line in child.lines(TIMEOUT_SECONDS):
             if not line.startswith(b"{"):  # unexpected output, such as a traceback
