@@ -32,6 +32,9 @@ network, and one for lock holders. At the end of a round all faults are healed, 
 9. No key may have expired early, and each must expire soon after its TTL.
 10. No node may have exited unexpectedly, or use too much memory or too many file descriptors.
 
+With ``--restore-points``, the nodes back up continuously. When a cluster is retired, a restore of
+its archive must equal the state that the cluster had at each of that many random revisions.
+
 A watcher may get ``compacted`` only after a disk was full, and then all nodes must have compacted
 those revisions.
 

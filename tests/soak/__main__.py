@@ -1,6 +1,7 @@
 """Inject faults into real clusters for hours: ``python -m tests.soak --hours 8``.
 
     python -m tests.soak --faults kill=500,power=100,partition=200,pause=200,disk=50 --clusters 2
+    python -m tests.soak --restore-points 100 --minutes 20
     python -m tests.soak --profile heavy --hours 1
 
 The run ends when the time is up or all requested faults have been injected. Ctrl-C ends it after
@@ -61,7 +62,7 @@ def main() -> int:
     # The names also seed the clients' random choices.
     names = [f"s{arguments.seed}c{number}" for number in range(1, len(schedules) + 1)]
     threads = [
-        threading.Thread(target=run, args=(name, directory, arguments.nodes, schedule, totals))
+        threading.Thread(target=run, args=(name, directory, arguments, schedule, totals))
         for name, schedule, totals in zip(names, schedules, results, strict=True)
     ]
     for thread in threads:
@@ -97,13 +98,23 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--clusters", type=int, default=1, help="number of concurrent clusters")
     parser.add_argument("--nodes", type=int, default=3, help="nodes per cluster")
+    parser.add_argument(
+        "--restore-points",
+        type=int,
+        default=0,
+        metavar="N",
+        help="back up continuously, and compare each cluster with its archive at N random points",
+    )
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**6))
     parser.add_argument("--directory", type=Path, help="where to keep evidence of failures")
     arguments = parser.parse_args()
     if arguments.profile == "heavy" and (
-        arguments.faults or arguments.clusters != 1 or arguments.nodes != 3
+        arguments.faults
+        or arguments.restore_points
+        or arguments.clusters != 1
+        or arguments.nodes != 3
     ):
-        parser.error("the heavy profile runs one cluster of three nodes, and takes no --faults")
+        parser.error("the heavy profile takes no --faults, --restore-points, --clusters or --nodes")
     return arguments
 
 
@@ -124,10 +135,17 @@ def without_impossible(wanted: dict[str, int]) -> dict[str, int]:
     return {kind: count for kind, count in wanted.items() if kind in possible}
 
 
-def run(name: str, directory: Path, nodes: int, schedule: FaultSchedule, totals: Totals) -> None:
+def run(
+    name: str,
+    directory: Path,
+    arguments: argparse.Namespace,
+    schedule: FaultSchedule,
+    totals: Totals,
+) -> None:
     """Run clusters one after another, and count any exception as a failure."""
     try:
-        soak(name, directory / name, nodes, schedule, totals)
+        points = arguments.restore_points
+        soak(name, directory / name, arguments.nodes, schedule, totals, restore_points=points)
     except Exception:  # noqa: BLE001 - an exception in a thread would go unnoticed
         traceback.print_exc()
         totals.failures += 1
@@ -154,6 +172,8 @@ def report(
         f"{sum(each.acquisitions for each in results)} lock acquisitions, "
         f"{sum(each.fenced_writes for each in results)} stale writes fenced off"
     )
+    if restores := sum(each.restores for each in results):
+        print(f"{restores} points restored from the archive and compared")
     violations, failures = (
         sum(each.violations for each in results),
         sum(each.failures for each in results),

@@ -5,12 +5,14 @@ from __future__ import annotations
 import shutil
 import time
 from collections import Counter
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from tests.soak.checks.restores import RestoreCheck, archive_flags
 from tests.soak.evidence import keep_evidence
 from tests.soak.faults.catalog import possible_lanes
-from tests.soak.hosts import Hosts
+from tests.soak.hosts import FLAGS, Hosts
 from tests.soak.rounds import Round
 
 if TYPE_CHECKING:
@@ -35,6 +37,7 @@ class Totals:
     acknowledged: int = 0
     acquisitions: int = 0  # lock acquisitions
     fenced_writes: int = 0  # writes by holders that had unknowingly lost their lock
+    restores: int = 0  # points that were restored from an archive and compared
     violations: int = 0
     failures: int = 0
     injected: Counter[str] = field(default_factory=Counter)  # by name
@@ -55,12 +58,25 @@ class Totals:
         self.kinds.update(fault.kind.name for fault in finished.injected)
 
 
-def soak(name: str, directory: Path, nodes: int, schedule: FaultSchedule, totals: Totals) -> None:
-    """Run until the schedule is done or a round fails. Keep a failure's evidence on disk."""
+def soak(
+    name: str,
+    directory: Path,
+    nodes: int,
+    schedule: FaultSchedule,
+    totals: Totals,
+    *,
+    restore_points: int = 0,
+) -> None:
+    """Run until the schedule is done or a round fails. Keep a failure's evidence on disk.
+
+    With ``restore_points``, each cluster has a continuous backup, which is checked at the end.
+    """
     number = 0
     while not schedule.is_done():
         directory.mkdir()
-        with Hosts(directory, nodes) as hosts:
+        flags = (*FLAGS, *archive_flags(directory)) if restore_points else FLAGS
+        with Hosts(directory, nodes, flags) as hosts:
+            restores = RestoreCheck(hosts, restore_points, name) if restore_points else None
             for _ in range(ROUNDS_PER_CLUSTER):
                 if schedule.is_done():
                     break
@@ -70,11 +86,18 @@ def soak(name: str, directory: Path, nodes: int, schedule: FaultSchedule, totals
                     for lane, seconds in zip(possible_lanes(), ROUND_SECONDS, strict=True)
                 ]
                 finished = Round(hosts, f"{name}/{number}", lanes)
-                finished.run()
+                with restores.sampling() if restores else nullcontext():
+                    finished.run()
                 totals.add(finished)
                 print(summary_of(finished), flush=True)
                 if finished.violations or finished.failures:
                     keep_evidence(finished, hosts)
+                    return
+            if restores:
+                totals.restores += len(restores.states)
+                if failures := restores.failures():
+                    print("\n".join(failures), flush=True)
+                    totals.failures += len(failures)
                     return
         shutil.rmtree(directory)
 

@@ -11,6 +11,7 @@ import pytest
 from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
 from tests.cluster.harness.network import unavailable_reason as no_rules
 from tests.cluster.processes import POLL_SECONDS, eventually
+from tests.soak.checks.restores import RestoreCheck, archive_flags
 from tests.soak.faults.catalog import BY_NAME, Fault, Kind, possible_lanes
 from tests.soak.faults.holder import current_holder, paused
 from tests.soak.faults.host import without_power
@@ -64,7 +65,8 @@ PACED_FLAGS = (*TIMEOUT_FLAGS, "--snapshot-entries", "150")
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     """Three hosts shared by all tests. Each test heals its faults."""
-    with Hosts(tmp_path_factory.mktemp("hosts"), flags=PACED_FLAGS) as running:
+    directory = tmp_path_factory.mktemp("hosts")
+    with Hosts(directory, flags=(*PACED_FLAGS, *archive_flags(directory))) as running:
         yield running
 
 
@@ -114,9 +116,14 @@ def test_no_lost_write_or_stale_read_with_concurrent_faults(hosts: Hosts, pace: 
         map(pace.with_bursts, schedule.draw_faults(lane, MIXED_SECONDS))
         for lane in possible_lanes()
     ]
-    finished = Round(hosts, "mixed", lanes)
-    finished.run()
+    finished, restores = Round(hosts, "mixed", lanes), RestoreCheck(hosts, 3, "mixed")
+    with restores.sampling():
+        finished.run()
     assert_passed(finished, hosts)
+    assert not restores.failures()
+    restores.states[1:] = []
+    restores.states[0][1][b"never written"] = b"", 1, 1, 1, False
+    assert "differs in 1 keys" in restores.failures()[0]
 
 
 @contextmanager
