@@ -8,8 +8,6 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
-from anchor.client.history.points import CLOCK_SKEW_MS, format_time
-from anchor.client.ticks.zones import to_datetime
 from anchor.fsm import Timeline
 from anchor.fsm.queries import ChangesQuery, DifferencesQuery, read_changes, read_differences
 from anchor.replica.errors import BeforeHistory, FutureRevision, NoTimes, ReversedRange
@@ -77,7 +75,9 @@ class ResolvedPoint(NamedTuple):
 
 def time_text(time_ms: float | None) -> str | None:
     """Format a Unix time for a response."""
-    return None if time_ms is None else format_time(to_datetime(int(time_ms)))
+    from anchor.client.history import points  # noqa: PLC0415 - slows the start
+
+    return None if time_ms is None else str(points.Point(time_us=1000 * int(time_ms)))
 
 
 class HistoryView:
@@ -149,6 +149,8 @@ class HistoryView:
         return Timeline(self._source, self._now_ms, leader_now_ms=self._leader_now_ms)
 
     def _is_ahead(self, point: Point) -> bool:
+        from anchor.client.history.points import CLOCK_SKEW_MS  # noqa: PLC0415 - slows the start
+
         return (
             point.time_ms is not None and point.time_ms > self._timeline.newest_ms + CLOCK_SKEW_MS
         )
