@@ -1,11 +1,13 @@
 """Plans at and beyond the limits of a transaction. ``TEST_SCALE=100`` undoes 100,000 keys."""
 
+import sys
 import tempfile
 import tracemalloc
 
 import pytest
 
 from anchor.api.kv.transactions import MAX_BYTES
+from anchor.cli import progress
 from anchor.cli.undo import batches, plan
 from anchor.client import Client, Key
 from anchor.fsm import MAX_OPERATIONS
@@ -60,6 +62,13 @@ def test_largest_values_are_restored_in_bounded_memory(anchor, client, app):
     assert (result.code, peak_bytes < 48 << 20) == (0, True)
     for number in range(count):
         assert client.get(f"{app}{number}") == bytes([128 + number]) * (3 << 20)
+
+
+def test_terminal_shows_a_progress_bar(anchor, client, app, monkeypatch):
+    revisions = deleted(client, app, 256)
+    monkeypatch.setattr(progress, "REDRAW_SECONDS", 0)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert "writing  [############............]  50%" in anchor("undo", revisions, "--yes").err
 
 
 def test_conflict_in_the_last_batch_is_found_before_the_first(anchor, client, app):
