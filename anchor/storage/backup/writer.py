@@ -26,6 +26,7 @@ class _StoredRecords:
     def __init__(self, state: RocksState, *, fill_cache: bool) -> None:
         self._path = state.path
         self.keys_only = False
+        self._gaps: dict[bytes, tuple[bytes, bytes | None]] = {}  # by the first byte of the keys
         options = ReadOptions() if fill_cache else rocks.scan_options()
         try:
             self._iterator = state.family().iter(options)
@@ -34,8 +35,19 @@ class _StoredRecords:
             raise translate(error, self._path) from None
 
     def get(self, key: bytes) -> bytes | None:
+        """Return a key's record, and remember the range without keys that a miss reveals.
+
+        A miss steps over RocksDB's tombstones up to the next key. After 100,000 deletions that
+        takes 10 ms, and readers of the history look up each of those keys in turn.
+        """
+        start, end = self._gaps.get(key[:1], (b"", b""))
+        if start <= key and (end is None or key < end):
+            return None
         found_key, record = next(self.iterate(key), (b"", b""))
-        return record if found_key == key else None
+        if found_key == key:
+            return record
+        self._gaps[key[:1]] = key, found_key or self._iterator.key()
+        return None
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         if self._bodies is None:

@@ -59,6 +59,8 @@ def test_readers_see_whole_records_and_no_body_is_left_behind(tmp_path, seed):
                     changes = random_changes(rng, model)
                     state.write(changes)
                     assert list(view.iterate(b"")) == before
+                    keys = [b"k%d" % rng.randrange(50) for _ in range(30)]
+                    assert view.get_many(keys) == [model.get(key) for key in keys]
                 model = {key: each for key, each in (model | changes).items() if each is not None}
                 items, start = sorted(model.items()), b"k%d" % rng.randrange(40)
                 assert list(state.iterate(b"")) == items
