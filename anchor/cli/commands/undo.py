@@ -32,6 +32,7 @@ def undo(client: Client, options: RunSubcommand) -> int:
     first, last = options.revisions
     before = max(first - 1, 1)  # revision 1 is the empty store
     prefix, subject = os.fsencode(options.prefix or ""), " ".join(("undo", *options.operands))
+    client.revision_at(last)  # so that an error names this revision, not the one before it
     changed = client.diff(prefix, from_=before, to=last, readable=True)
     title = f"Undo {show_revisions(first, last)}"
     title += f" in {_show_prefix(prefix)}" if prefix else ""

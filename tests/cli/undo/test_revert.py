@@ -80,7 +80,9 @@ def test_expiring_keys_are_skipped_and_may_change_meanwhile(anchor, client, app)
     with client.lock(app + "lock"):
         before = state(client, app)
         merged = differences(client.items(app, revision=point), client.items(app))
-        assert [each.key for each in merged if not is_skipped(each)] == [f"{app}overwritten".encode()]
+        assert [each.key for each in merged if not is_skipped(each)] == [
+            f"{app}overwritten".encode()
+        ]
         result = anchor("revert", app, "--to", point, "--yes", before_write=heartbeat)
         assert state(client, app) == before | {b"overwritten": b"1", b"renewed": b"3"}
     assert (result.code, "Skipped 4 keys with a TTL or lease." in result.out) == (0, True)
