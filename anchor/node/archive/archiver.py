@@ -158,8 +158,9 @@ class Archiver:
             return False
         if self._uploader is None:
             directory = self._deps.directory
-            cluster_id, reserve_bytes = directory.identity.cluster_id, 2 * directory.reserve_bytes()
-            self._uploader = Uploader(self._deps.backups, cluster_id, directory.path, reserve_bytes)
+            self._uploader = Uploader(
+                self._deps.backups, directory.identity.cluster_id, directory.path
+            )
         try:
             self._refresh(self._uploader)
             has_written = self._write(self._uploader)
@@ -241,7 +242,8 @@ class Archiver:
             return False
         assert self._survey is not None  # noqa: S101 - there is a head
         if cut := self._backlog.cut(self.head, uploader.segment_bytes):
-            self.uploaded_bytes += uploader.write_entries(self.head, cut)
+            reserve_bytes = 2 * self._deps.directory.reserve_bytes()
+            self.uploaded_bytes += uploader.write_entries(self.head, cut, reserve_bytes)
             self._survey = self._survey._replace(head=cut.head)
             return True
         if self._retry_seconds:

@@ -31,16 +31,12 @@ class UploadError(Exception):
 class Uploader:
     """Accesses the location. Methods block the calling greenlet, and raise UploadError."""
 
-    def __init__(
-        self, options: BackupOptions, cluster_id: str, data_directory: Path, reserve_bytes: int
-    ) -> None:
-        """Segments leave ``reserve_bytes`` free on the file system of the data directory."""
+    def __init__(self, options: BackupOptions, cluster_id: str, data_directory: Path) -> None:
         self._settings = {
             "address": str(options.location),
             "cluster_id": cluster_id,
             "recipients": options.recipients,
             "data_directory": str(data_directory),
-            "reserve_bytes": reserve_bytes,
         }
         self._child: ChildProcess | None = None
         self._lines: Iterator[bytes] | None = None  # None once the child was told to exit
@@ -51,9 +47,13 @@ class Uploader:
         result = self._call("survey", (known_index, dropped_index))
         return None if result is None else Survey(Head(*result[0]), *result[1:])
 
-    def write_entries(self, after: Head, cut: Cut) -> int:
-        """Store the entries that follow ``after``; return the stored size."""
-        arguments = after.log_index + 1, after.revision, cut.head.revision, cut.digest.hex()
+    def write_entries(self, after: Head, cut: Cut, reserve_bytes: int) -> int:
+        """Store the entries that follow ``after``; return the stored size.
+
+        ``reserve_bytes`` stay free on the file system of the data directory.
+        """
+        revisions = after.revision, cut.head.revision
+        arguments = after.log_index + 1, revisions, cut.digest.hex(), reserve_bytes
         try:
             size_bytes: int = self._call("write_entries", arguments, cut.chunks)
         except UploadError:

@@ -28,17 +28,10 @@ class Service:
     """The requests that :class:`~anchor.node.archive.uploader.Uploader` documents."""
 
     def __init__(
-        self,
-        address: str,
-        cluster_id: str,
-        recipients: list[str],
-        data_directory: str,
-        reserve_bytes: int,
+        self, address: str, cluster_id: str, recipients: list[str], data_directory: str
     ) -> None:
-        """``reserve_bytes`` must stay free on the file system of the data directory."""
         self._location = location = open_location(address)
         self._data_directory = Path(data_directory)
-        self._reserve_bytes = reserve_bytes
         self._surveyor = Surveyor(location, cluster_id)
         self._writer = ArchiveWriter(location, cluster_id, recipients)
 
@@ -46,14 +39,19 @@ class Service:
         return self._surveyor.survey(known_index, dropped_index)
 
     def write_entries(
-        self, content: bytes, first_index: int, start_revision: int, end_revision: int, digest: str
+        self,
+        content: bytes,
+        first_index: int,
+        revisions: list[int],
+        digest: str,
+        reserve_bytes: int,
     ) -> int:
-        if self._would_use_reserve(len(content)):
+        if self._lacks_space(reserve_bytes + len(content)):
             reason = "not enough free space on the disk that also holds the node's data"
             raise LocationError(Problem.FULL, str(self._location), reason)
         entries = list(unpack_entries(first_index, content))
         return self._writer.write_entries(
-            entries, start_revision, end_revision, bytes.fromhex(digest)
+            entries, revisions[0], revisions[1], bytes.fromhex(digest)
         )
 
     def write_gap(self, content: bytes, last_index: int) -> None:
@@ -64,7 +62,8 @@ class Service:
         if self._surveyor.gap is not None:
             self._writer.write_gap(*self._surveyor.gap)
 
-    def _would_use_reserve(self, size_bytes: int) -> bool:
+    def _lacks_space(self, size_bytes: int) -> bool:
+        """Return whether the location is on the data disk, and that has less space."""
         if not isinstance(self._location, DirectoryLocation):
             return False
         try:
@@ -73,7 +72,7 @@ class Service:
         except OSError:  # the write reports it
             return False
         free_bytes = disk.f_bavail * disk.f_frsize
-        return is_shared and disk.f_blocks > 0 and free_bytes < self._reserve_bytes + size_bytes
+        return is_shared and disk.f_blocks > 0 and free_bytes < size_bytes
 
 
 def main() -> None:

@@ -67,7 +67,7 @@ class DirectUploader(Uploader):
     """Calls the worker's service in this process."""
 
     def __init__(self, options, storage, clock):
-        super().__init__(options, CLUSTER, storage.path, 0)
+        super().__init__(options, CLUSTER, storage.path)
         self._service = worker.Service(**self._settings)
         self._service._surveyor._clock = clock
         self._service._surveyor._location = self._service._writer._location = storage

@@ -213,7 +213,7 @@ def test_recovered_cluster_does_not_continue_the_lost_history(tmp_path):
 
 def test_segments_leave_the_reserve_of_the_data_disk_free(one):
     (node,) = one.members
-    node.uploader._service._reserve_bytes = 1 << 60
+    node.directory.reserve_bytes = lambda: 1 << 60
     one.run(5, writes=True)
     assert "on the disk that also holds the node's data" in node.status["failure"]
     assert node.uploads == []

@@ -16,7 +16,7 @@ from tests.node.archive.harness import CLUSTER
 
 def test_process_is_replaced_when_it_hangs_or_dies(tmp_path, monkeypatch):
     location = tmp_path / "archive"
-    uploader = Uploader(BackupOptions(location), CLUSTER, tmp_path, 0)
+    uploader = Uploader(BackupOptions(location), CLUSTER, tmp_path)
     with pytest.raises(UploadError, match="create or mount it"):
         uploader.survey(0, 1)
     location.mkdir()
@@ -38,7 +38,7 @@ def test_process_is_replaced_when_it_hangs_or_dies(tmp_path, monkeypatch):
 
 
 def test_process_exits_with_the_node_even_during_a_request(tmp_path):
-    uploader = Uploader(BackupOptions(tmp_path), CLUSTER, tmp_path, 0)
+    uploader = Uploader(BackupOptions(tmp_path), CLUSTER, tmp_path)
     uploader.write_gap(5, GapRecord("a test", "node1", "now", 7))
     os.mkfifo(tmp_path / gap_name(CLUSTER, 6))
     uploader._child.send(b'{"method": "survey", "arguments": [0, 1], "content_bytes": 0}\n')

@@ -34,6 +34,7 @@ class Harness:
             raft=member.raft,
             events=member.events,
             directory=member.directory,
+            machine=SimpleNamespace(limits_grace=True),
             transport=None,
             backups=options,
             version="1.2.3",
@@ -111,7 +112,6 @@ def test_required_backup_is_taken_once_whatever_the_schedule(make_harness) -> No
     """Its name has the position, and it waits until the node has applied the entry."""
     harness = make_harness(continuous=True)
     backups = harness.backups
-    backups._assignment.is_due = lambda *_: False
     backups.require_backup(31)
     assert backups._due_job() is None
     harness.node.grow(5)

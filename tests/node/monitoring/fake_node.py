@@ -61,6 +61,14 @@ class FakeNode:
             newest=None,
             failures=BackupFailures(self.events, "backups"),
         )
+        self.archiver = SimpleNamespace(
+            is_enabled=True,
+            lag_seconds=0.0,
+            head=SimpleNamespace(revision=1),
+            failure="",
+            uploaded_bytes=0,
+            recorded_gaps=0,
+        )
         self.membership = SimpleNamespace(
             single_node=SimpleNamespace(reason=""),
             addresses=SimpleNamespace(reason=""),
