@@ -1,4 +1,4 @@
-"""``GET /kv/{key}?…``: reads a key ``at`` a point or ``revision``, or ``wait``s for it to change."""
+"""``GET /kv/{key}?…``: reads a key at a past point, or ``wait``s for it to change."""
 
 from __future__ import annotations
 

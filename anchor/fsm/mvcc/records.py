@@ -16,6 +16,7 @@ Since protocol 5, both kinds end with their time and authors (:mod:`anchor.fsm.m
 from __future__ import annotations
 
 import struct
+from array import array
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.fsm.commands import SESSION_ID_BYTES
@@ -36,6 +37,7 @@ _TOMBSTONE_HEAD = struct.Struct(">cI")  # the prefix, the size of the stored key
 _FORMAT_OF_REVOCATION = 2  # the header is followed by a session ID
 _STAMPED, _STAMPED_REVOCATION = 3, 4  # like formats 1 and 2, with a trailer
 _REVOCATIONS = _FORMAT_OF_REVOCATION, _STAMPED_REVOCATION
+_IS_LITTLE_ENDIAN = struct.pack("=H", 1)[0] == 1
 _LOWEST_BIT = bytes(number % 2 for number in range(256))
 _NUMBERS_PER_CHANGE = 3  # 4-byte numbers per change: see ``encode_changes``
 
@@ -212,7 +214,9 @@ def decode_layout(
     keys_at = _HEADER.size + 4 * _NUMBERS_PER_CHANGE * count
     if len(record) < keys_at:
         raise MalformedStateError(f"a record of {count} changes is truncated")
-    numbers = struct.unpack_from(f">{_NUMBERS_PER_CHANGE * count}I", record, _HEADER.size)
+    numbers = array("I", record[_HEADER.size : keys_at])  # creates no object for each number
+    if _IS_LITTLE_ENDIAN:  # pragma: no branch - true on all supported platforms
+        numbers.byteswap()
     return first, keys_at, numbers[:count], numbers[count : 2 * count], numbers[2 * count :]
 
 

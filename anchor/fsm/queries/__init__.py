@@ -13,7 +13,7 @@ each key's *chain* backwards: a record names the revision that wrote it, that re
 record before, and tombstones bridge the times when the key did not exist. The other *scans* the
 history records in order. Chains are fast for a few keys, and a scan for a short range of revisions
 or for keys that change often. Which case applies is not known in advance, so both take turns until
-one has the answer (``HistorySource.race``). That costs at most twice as much as the better one.
+one has the answer (``HistorySource.race``). That costs a small multiple of the better one.
 
 Either way passes more changes than a page holds. The nearest are kept for the following pages
 (:class:`WindowCache`), so that paging does not repeat the search each time.

@@ -71,11 +71,10 @@ def read_changes(source: HistorySource, query: ChangesQuery) -> Page[LoggedChang
             if size_bytes >= windows.PAGE_BYTES:
                 return Page(changes, following(position) if query.descending else position)
             revision, stored_key = position
-            is_deletion, previous = source.change(stored_key, revision)
+            is_deletion, previous, stamp = source.change(stored_key, revision)
             kind = "put"
             if is_deletion:
                 kind = "expire" if previous and has_expired(previous) else "delete"
-            stamp = source.record_of(revision).stamp(revision, previous)
             record = None
             if not query.with_values:
                 previous = None
@@ -94,6 +93,8 @@ def _replacements(
     """Return the revision of the next change to the key of each of some consecutive changes."""
     ordered = sorted(batch)
     last_revisions = {stored_key: revision for revision, stored_key in ordered}
+    if source.record_of(ordered[0][0]).session and ordered[0][0] == ordered[-1][0]:
+        return {}  # The end of a session writes no values.
     later = next_changes(source, selection, last_revisions, ordered[-1][0])
     replaced_at = {}
     for revision, stored_key in reversed(ordered):
@@ -146,10 +147,10 @@ def _scan(source: HistorySource, selection: Selection, window: Window) -> Search
                 window.add((record.last, stored_key))
                 yield
         elif record is not None:
-            for step in record.steps(window.low[0], window.high[0]):
-                for position in [each for each in step if each[1] in selection]:
+            for step in selection.changes_in(record, window.low[0], window.high[0]):
+                for position in step:
                     window.add(position)
-                source.charge(len(step) // 2)
+                source.charge(len(step))
                 yield
         if window.has_enough or source.is_overdue:
             window.end_at(bound)

@@ -127,10 +127,10 @@ def _scan(
                 window.add((0, stored_key))
                 yield
         elif selection.may_be_in(stored):
-            for step in source.decode(key, stored).steps(query.old + 1, query.new):
-                for stored_key in [each for _, each in step if each in selection]:
+            for step in selection.changes_in(source.decode(key, stored), query.old + 1, query.new):
+                for _, stored_key in step:
                     window.add((0, stored_key))
-                source.charge(len(step) // 2)
+                source.charge(len(step))
                 yield
         if last >= query.new:
             break

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from heapq import merge
-from itertools import groupby, takewhile
+from itertools import groupby, repeat, takewhile
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
@@ -18,10 +18,12 @@ from anchor.fsm.transaction import prefix_end
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from anchor.fsm.queries.record import HistoryRecord
     from anchor.fsm.queries.source import HistorySource
+    from anchor.fsm.queries.window import Position
     from anchor.fsm.transaction import KeyRange
 
-_MAX_SEARCHED_PREFIXES = 8  # With more, decoding a record is faster than searching it for each.
+_MAX_SEARCHED_BYTES = 8 << 10  # In a larger record, it is faster to search only the keys.
 _REVISION_BYTES = 8
 
 
@@ -34,25 +36,27 @@ class Selection:
             for start, end in key_ranges
         ]
         self._bounds = [bound for stored_range in self._ranges for bound in stored_range]
-        self._prefixes = {_shared_prefix(*stored_range) for stored_range in self._ranges}
-
-    def __contains__(self, stored_key: bytes) -> bool:
-        return bisect_right(self._bounds, stored_key) % 2 == 1
+        bounds = self._bounds or [KEY_PREFIX, KEY_PREFIX]
+        self._prefix = _shared_prefix(bounds[0], bounds[-1])
 
     def may_be_in(self, record: bytes) -> bool:
         """Return False if a history record certainly lists none of the keys."""
-        prefixes = self._prefixes
-        return len(prefixes) > _MAX_SEARCHED_PREFIXES or any(map(record.__contains__, prefixes))
+        return len(record) > _MAX_SEARCHED_BYTES or self._prefix in record
+
+    def changes_in(self, record: HistoryRecord, first: int, last: int) -> Iterator[list[Position]]:
+        """Yield a record's changes of the keys in a range of revisions, a few at a time."""
+        bounds = self._bounds
+        for step in record.steps(first, last, self._prefix):
+            yield [change for change in step if bisect_right(bounds, change[1]) % 2]
 
     def last_changes(self, source: HistorySource, start: bytes) -> Iterator[tuple[bytes, int]]:
         """Yield the present and the deleted keys from ``start`` on, with their last revisions."""
         for first, end in self._ranges_from(start):
-            streams = [_present_keys(source, first, end)]
-            for head in source.tombstone_heads:
-                streams.append(_deleted_keys(source, head, first, end))
+            streams = [_deleted_keys(source, head, first, end) for head in source.tombstone_heads]
+            streams.append(_present_keys(source, first, end))
             for session, revision in source.unpurged_sessions:
                 keys = _attached_keys(source, session, first, end)
-                streams.append(_with_revision(keys, revision))
+                streams.append(zip(keys, repeat(revision)))
             for stored_key, changes in groupby(merge(*streams), itemgetter(0)):
                 yield stored_key, max(changes)[1]
 
@@ -69,10 +73,6 @@ def _shared_prefix(start: bytes, end: bytes) -> bytes:
     """Return the longest prefix of ``start`` that all keys up to ``end`` have."""
     longest = range(len(start), len(KEY_PREFIX) - 1, -1)
     return next(start[:size] for size in longest if end <= prefix_end(start[:size]))
-
-
-def _with_revision(keys: Iterator[bytes], revision: int) -> Iterator[tuple[bytes, int]]:
-    return ((stored_key, revision) for stored_key in keys)
 
 
 def _present_keys(source: HistorySource, start: bytes, end: bytes) -> Iterator[tuple[bytes, int]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 
 from anchor.fsm.encoding.records import (
     APPLIED_KEY,
@@ -31,6 +31,7 @@ from anchor.fsm.transaction import prefix_end
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator
 
+    from anchor.fsm.attribution import Stamp
     from anchor.fsm.mvcc.revocations import ReadableStore
 
 _T = TypeVar("_T")
@@ -41,14 +42,29 @@ Search: TypeAlias = "Generator[None, None, _T]"
 MAX_CACHED_RECORDS, MAX_CACHE_BYTES = 32, 8 << 20
 """The limits of the cached history records. A single larger one may exceed the size limit."""
 
+MAX_KEPT_CHANGES_BYTES = 4 << 20
+"""The changes that a search has read are kept up to this size, for the page to use."""
+
+CHAIN_SHARE = 3
+"""Chains get this many times the work of a scan, because queries of a few keys are interactive."""
+
 MAX_BATCH_RECORDS, MAX_BATCH_BYTES = 256, 256 << 10
 """The most that an iteration reads ahead."""
 
 # Costs in microseconds. Only their rough proportions matter.
-SEEK_COST, RECORD_COST, BYTES_PER_COST = 12, 2, 2000
-TURN_COST = 200
+SEEK_COST, RECORD_COST, BYTES_PER_COST = 15, 2, 4000
+CHANGE_COST, TURN_COST = 10, 200
 
+_CHANGE_BYTES = 500  # of the Python objects
 _TOMBSTONE_HEAD_BYTES = len(tombstone_prefix(b""))
+
+
+class KeyChange(NamedTuple):
+    """A change as stored: with the record that it replaced, but not the one that it wrote."""
+
+    is_deletion: bool
+    previous: bytes | None
+    stamp: Stamp
 
 
 class HistorySource:
@@ -78,7 +94,8 @@ class HistorySource:
         applied = decode_applied(store.get(APPLIED_KEY) or b"")
         self.revision, self.compacted = applied.revision, applied.compacted
         self._records: list[HistoryRecord] = []
-        self._cached_bytes = 0
+        self._changes: dict[tuple[int, bytes], KeyChange] = {}
+        self._cached_bytes = self._changes_bytes = 0
 
     def charge(self, cost: int) -> None:
         """Account for work that was done, and pause if it is time."""
@@ -87,20 +104,19 @@ class HistorySource:
             self._pause_at = self.cost + TURN_COST
             self.is_overdue = self._pause()
 
-    def race(self, *searches: Search[_T]) -> _T:
-        """Advance searches at equal cost, and return the result of the first to finish."""
-        costs = [0] * len(searches)
+    def race(self, scan: Search[_T], chains: Search[_T]) -> _T:
+        """Advance two searches in turns, and return the result of the first to finish."""
+        lead = 0  # how much more than their share the chains have cost
         while True:
-            turn = costs.index(min(costs))
-            began = self.cost
+            search, began = scan if lead >= 0 else chains, self.cost
             try:
                 while self.cost < began + TURN_COST:
-                    next(searches[turn])
+                    next(search)
                     self.charge(1)
             except StopIteration as stop:
                 result: _T = stop.value
                 return result
-            costs[turn] += self.cost - began
+            lead += (self.cost - began) * (-CHAIN_SHARE if search is scan else 1)
 
     # ----------------------------------------------------------------- the store
 
@@ -133,7 +149,7 @@ class HistorySource:
 
     @cached_property
     def tombstone_heads(self) -> list[bytes]:
-        """The prefixes of the tombstones, which sort by the length of their keys: one per length."""
+        """One prefix of tombstones for each key length, by which they sort first."""
         heads: list[bytes] = []
         while found := self.first(TOMBSTONE_PREFIX, prefix_end(heads[-1]) if heads else b""):
             heads.append(found[0][:_TOMBSTONE_HEAD_BYTES])
@@ -195,15 +211,24 @@ class HistorySource:
 
     # ----------------------------------------------------------------- the chain of a key
 
-    def change(self, stored_key: bytes, revision: int) -> tuple[bool, bytes | None]:
-        """Return whether a change deleted its key, and the key's record before it."""
+    def change(self, stored_key: bytes, revision: int) -> KeyChange:
+        """Return a key's change at a revision. Raises MalformedStateError."""
+        if known := self._changes.get((revision, stored_key)):
+            return known
         record = self.record_of(revision)
-        if not record.session:
-            return record.change(stored_key, revision)
-        previous = self.get(purged_key(revision, stored_key))
-        if previous is None:
-            raise MalformedStateError(f"a change of revision {revision} is missing")
-        return True, previous
+        if record.session:
+            is_deletion, previous = True, self.get(purged_key(revision, stored_key))
+            if previous is None:
+                raise MalformedStateError(f"a change of revision {revision} is missing")
+        else:
+            is_deletion, previous = record.change(stored_key, revision)
+        change = KeyChange(is_deletion, previous, record.stamp(revision, previous))
+        size_bytes = _CHANGE_BYTES + len(previous or b"") + len(change.stamp.message)
+        if self._changes_bytes + size_bytes <= MAX_KEPT_CHANGES_BYTES:
+            self._changes_bytes += size_bytes
+            self._changes[revision, stored_key] = change
+        self.charge(CHANGE_COST)
+        return change
 
     def last_change(self, stored_key: bytes) -> int:
         """Return the revision of a key's last change, or 0 if none is retained."""
@@ -211,7 +236,7 @@ class HistorySource:
 
     def change_before(self, stored_key: bytes, revision: int) -> int:
         """Return the revision of the change that precedes a key's change, or 0 as above."""
-        return self._written_at(stored_key, self.change(stored_key, revision)[1], revision)
+        return self._written_at(stored_key, self.change(stored_key, revision).previous, revision)
 
     def _written_at(self, stored_key: bytes, record: bytes | None, before: int) -> int:
         if record is not None:

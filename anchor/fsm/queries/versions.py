@@ -9,12 +9,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding.records import HISTORY_PREFIX
-from anchor.fsm.mvcc.records import history_key, revoked_session
+from anchor.fsm.mvcc.records import history_key, last_revision_of, revoked_session
 from anchor.fsm.mvcc.revocations import purged_key
 
 if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
     from anchor.fsm.queries.selection import Selection
     from anchor.fsm.queries.source import HistorySource, Search
+    from anchor.fsm.queries.window import Position
 
 
 def next_changes(
@@ -31,7 +34,7 @@ def next_changes(
 
 def record_before(source: HistorySource, stored_key: bytes, revision: int | None) -> bytes | None:
     """Return the record that a key's change replaced, or for None its current record."""
-    return source.get(stored_key) if revision is None else source.change(stored_key, revision)[1]
+    return source.get(stored_key) if revision is None else source.change(stored_key, revision).previous
 
 
 def _follow(
@@ -54,24 +57,26 @@ def _scan(
     found: dict[bytes, int],
     start: int,
 ) -> Search[None]:
-    def note(revision: int, stored_key: bytes) -> None:
-        if revision > pending.get(stored_key, revision):
-            found[stored_key] = revision
-            del pending[stored_key]
-
-    for key, stored in source.iterate(HISTORY_PREFIX, history_key(start)):
+    for step in _changes_from(source, selection, pending, start):
+        for revision, stored_key in step:
+            if revision > pending.get(stored_key, revision):
+                found[stored_key] = revision
+                del pending[stored_key]
         if not pending:
             return
-        if revoked_session(stored):
-            revision = source.decode(key, stored).last
-            for stored_key in [*pending]:
-                if source.get(purged_key(revision, stored_key)) is not None:
-                    note(revision, stored_key)
-                yield
-        elif selection.may_be_in(stored):
-            record = source.decode(key, stored)
-            for step in record.steps(start, record.last):
-                for change in [each for each in step if each[1] in pending]:
-                    note(*change)
-                yield
         yield
+
+
+def _changes_from(
+    source: HistorySource, selection: Selection, keys: Collection[bytes], start: int
+) -> Iterator[list[Position]]:
+    """Yield the changes from a revision on in short steps, at least those of ``keys``."""
+    for key, stored in source.iterate(HISTORY_PREFIX, history_key(start)):
+        last = last_revision_of(key)
+        if revoked_session(stored):
+            for stored_key in [*keys]:
+                is_deleted = source.get(purged_key(last, stored_key)) is not None
+                yield [(last, stored_key)] if is_deleted else []
+        elif selection.may_be_in(stored):
+            yield from selection.changes_in(source.decode(key, stored), start, last)
+        yield []

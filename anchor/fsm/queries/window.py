@@ -92,7 +92,7 @@ class Window:
 
 
 class WindowCache:
-    """The latest windows that hold more than one page. The history is immutable, and so are they."""
+    """The latest windows with more than one page. The history is immutable, so they stay valid."""
 
     def __init__(self) -> None:
         self._windows: list[tuple[Hashable, Window]] = []

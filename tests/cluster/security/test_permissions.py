@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from datetime import UTC, datetime
+from itertools import cycle
 from typing import TYPE_CHECKING
 
 import pytest
@@ -194,3 +197,38 @@ def test_replaced_member_receives_permissions_in_its_snapshot(cluster: Cluster) 
     assert request_as(wiped, token, "GET", "/kv/app/1") == 200
     assert request_as(wiped, token, "GET", "/kv/k") == 403
     assert request_as(wiped, "wrong", "GET", "/kv/app/1") == 401
+
+
+def test_the_history_is_paged_across_nodes_and_limited_to_readable_keys(cluster):
+    first = cluster.nodes[0]
+    token = new_token(first, "historian", "past/")["token"]
+    headers = {"Authorization": f"Bearer {token}"}
+
+    def get(node, target):
+        status, _, body = node.request("GET", target, None, headers)
+        assert status == 200, body
+        return json.loads(body)
+
+    since = get(first, "/revision")["revision"]
+    assert request_as(first, token, "PUT", "/kv/past/flag", "1") == 200
+    between = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    assert first.request("PUT", "/kv/hidden", b"2")[0] == 200
+    session = json.loads(first.request("POST", "/sessions", b"{}")[2])["session"]
+    lines = [json.dumps({"key": f"past/{n}", "value": "", "session": session}) for n in range(1200)]
+    ndjson = {"Content-Type": "application/x-ndjson"}
+    assert first.request("POST", "/kv", "\n".join(lines).encode(), ndjson)[0] == 200
+    assert first.request("DELETE", f"/sessions/{session}")[0] == 200
+    assert request_as(first, token, "DELETE", "/kv/past/flag") == 200
+
+    changes, after, nodes = [], "", cycle(cluster.nodes)
+    while after is not None:
+        page = get(next(nodes), f"/history?since={since}&readable=true&limit=500&after={after}")
+        changes, after = changes + page["changes"], page["next"]
+    assert Counter(each["type"] for each in changes) == {"put": 1201, "expire": 1200, "delete": 1}
+    assert changes[0]["author"] == changes[-1]["author"] == "historian"
+    for node in cluster.nodes:
+        assert len(get(node, "/history?key=past/flag&since=1h")["changes"]) == 2
+        assert get(node, f"/kv/past/flag?at={between}") == 1
+        (difference,) = get(node, f"/diff?prefix=past/&from={between}")["differences"]
+        assert (difference["type"], difference["old"]["value"]) == ("removed", "1")
+        assert request_as(node, token, "GET", "/history?prefix=pas") == 403

@@ -49,6 +49,8 @@ class CountingStore(DictStore):
 
 
 class History:
+    """A state machine whose wall clock starts at ``START_SECONDS`` and follows ``clock_ms``."""
+
     def __init__(self):
         self.store = DictStore()
         self.machine = StateMachine(self.store)

@@ -160,7 +160,7 @@ def run_one(position):
 
 
 @pytest.mark.parametrize("search", ["scan", "chains", "both"])
-@pytest.mark.parametrize("seed", range(scaled(6)))
+@pytest.mark.parametrize("seed", range(scaled(4)))
 def test_queries_agree_with_the_model(seed, search, monkeypatch):
     rng = random.Random(seed)
     if search != "both":

@@ -1,0 +1,68 @@
+"""Callers see only the history of keys that they may read."""
+
+import json
+
+import pytest
+
+from anchor.security.access_policy import NO_CALLER, current_caller
+from anchor.security.permissions import Permissions, prefix_range
+from tests.api.auth.secured_app import SecuredApp
+
+TARGETS = ["/history?values=true", "/history?order=desc", "/diff?from=1"]
+
+
+@pytest.fixture(autouse=True)
+def _without_caller():
+    yield
+    current_caller.set(NO_CALLER)
+
+
+def app_with(hidden_keys):
+    app = SecuredApp()
+    for value in "12":
+        puts = [{"put": key, "value": value} for key in ("app/a", *hidden_keys, "app/z")]
+        assert app.request("admin", "POST", "/txn", json.dumps({"then": puts})).status_code == 200
+    return app
+
+
+def all_pages(app, user, target):
+    pages = [app.request(user, "GET", target).json]
+    while pages[-1]["next"] is not None:
+        pages.append(app.request(user, "GET", f"{target}&after={pages[-1]['next']}").json)
+    return pages
+
+
+@pytest.mark.parametrize("target", TARGETS)
+def test_no_page_or_cursor_depends_on_the_keys_that_are_hidden(target):
+    target += "&readable=true&limit=1"
+    plain, with_secrets = app_with([]), app_with(["a", "app0", "secret"])
+    pages = all_pages(with_secrets, "reader", target)
+    assert pages == all_pages(plain, "reader", target)
+    assert len(pages) >= 3
+    assert all(page["restricted"] for page in pages)
+    assert "secret" in json.dumps(all_pages(with_secrets, "admin", target))
+    assert not with_secrets.request("reader", "GET", f"{target}&prefix=app/").json["restricted"]
+
+
+@pytest.mark.parametrize("target", TARGETS)
+def test_another_users_cursor_grants_nothing(target):
+    app = app_with(["a", "secret"])
+    target += "&after=" + app.request("admin", "GET", f"{target}&limit=1").json["next"]
+    assert app.request("reader", "GET", target).status_code == 403
+    assert '"key"' not in app.request("sender", "GET", f"{target}&readable=true").text
+
+
+@pytest.mark.parametrize("target", TARGETS)
+@pytest.mark.parametrize(("selection", "status"), [("prefix=app/", 403), ("readable=true", 200)])
+def test_a_permission_that_is_revoked_during_the_read_applies_to_it(target, selection, status):
+    app = app_with([])
+
+    def revoke(_key):
+        app.store.before = lambda _key: None
+        app.grant("reader", Permissions((prefix_range(b"app/z"),)))
+
+    app.store.before = revoke
+    response = app.request("reader", "GET", f"{target}&{selection}")
+    assert response.status_code == status
+    assert "app/a" not in response.text
+    assert ("app/z" in response.text) == (status == 200)
