@@ -29,7 +29,9 @@ def change(number, count):
     app_every = count // 200
     if number % app_every == 1:
         key = f"app/{number // app_every % 20}"
-        return {"delete": key} if number // app_every % 7 == 6 else {"key": key, "value": str(number)}
+        return (
+            {"delete": key} if number // app_every % 7 == 6 else {"key": key, "value": str(number)}
+        )
     if number % 100 == 0:
         return {"key": "hot", "value": str(number)}
     key = f"other/{number * 7919 % (count // 5)}"
@@ -68,6 +70,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--changes", type=int, default=1_000_000)
     parser.add_argument("--batch", type=int, default=10_000, help="changes per import request")
+    parser.add_argument("--runs", type=int, default=3)
     options = parser.parse_args()
     count = options.changes
     with (
@@ -77,7 +80,9 @@ def main():
         node = cluster.leader()
         load(node, [change(number, count) for number in range(count)], options.batch)
         session = json.loads(call(node, "POST", "/sessions", b'{"ttl_seconds":600}'))["session"]
-        leased = [{"key": f"lease/{n}", "value": "", "session": session} for n in range(count // 10)]
+        leased = [
+            {"key": f"lease/{n}", "value": "", "session": session} for n in range(count // 10)
+        ]
         load(node, leased, 10_000)
         call(node, "DELETE", f"/sessions/{session}")
         call(node, "GET", "/kv?prefix=none", None, {"Accept": NDJSON["Content-Type"]})  # the purge
@@ -94,19 +99,22 @@ def main():
             (f"/diff?key=hot&from={middle}", True),
             ("/history?key=hot&order=desc&limit=20", False),
             ("/history?key=hot", False),
-            ("/history?key=hot&values=true", True),
+            ("/history?key=hot", True),
             (f"/history?since={middle}&until={middle + 10}&values=true", True),
             (f"/diff?from={middle}&to={middle + 10}", True),
             ("/history?prefix=other/&values=true", False),
             (f"/diff?prefix=other/&from={middle}", False),
-            (f"/history?since={end - 1}&values=true", True),
+            (f"/history?since={end - 1}&values=true", False),
         ):
-            runs = [read(node, target, all_pages=all_pages) for _ in range(3)]
+            runs = [read(node, target, all_pages=all_pages) for _ in range(options.runs)]
             first_ms = 1000 * runs[0][1]
             median_ms = 1000 * statistics.median(seconds for _, seconds in runs)
             wait_ms = 1000 * longest_wait(node, target, all_pages=all_pages)
             label = target if all_pages else f"{target} (one page)"
-            print(f"{label:62} {runs[0][0]:7} {first_ms:9.1f} {median_ms:9.1f} {wait_ms:8.1f}")
+            print(
+                f"{label:62} {runs[0][0]:7} {first_ms:9.1f} {median_ms:9.1f} {wait_ms:8.1f}",
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

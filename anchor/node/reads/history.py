@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-PAGE_SECONDS = 0.5
+PAGE_SECONDS = 1.0
 """After this long, a search ends its page with what it has found."""
 
 

@@ -66,7 +66,11 @@ def test_a_change_has_its_time_author_and_optionally_both_values(served):
     assert full.items() >= {**change, "value": "on", "version": 2}.items()
     assert full["previous"].items() >= {"value": "off", "mod_revision": 2}.items()
     _, binary = served.get("/history?since=4&values=true").json["changes"]
-    assert (binary["type"], binary["key"], binary["key_encoding"]) == ("delete", "YXBwL/8=", "base64")
+    assert (binary["type"], binary["key"], binary["key_encoding"]) == (
+        "delete",
+        "YXBwL/8=",
+        "base64",
+    )
     assert binary["previous"]["ends"] == {"ttl_seconds": 3600}
     assert "value" not in binary
 
@@ -89,8 +93,16 @@ def test_keys_and_points_select_changes(served, query, revisions):
 
 def test_a_diff_has_both_sides(served):
     changed, added = served.get("/diff?prefix=app/&from=2&to=4").json["differences"]
-    assert (changed["type"], changed["old"]["value"], changed["new"]["value"]) == ("changed", "off", "on")
-    assert (added["type"], added["old"], added["new"]["ends"]) == ("added", None, {"ttl_seconds": 3600})
+    assert (changed["type"], changed["old"]["value"], changed["new"]["value"]) == (
+        "changed",
+        "off",
+        "on",
+    )
+    assert (added["type"], added["old"], added["new"]["ends"]) == (
+        "added",
+        None,
+        {"ttl_seconds": 3600},
+    )
     (removed,) = served.get("/diff?from=2").json["differences"]
     assert (removed["type"], removed["key"], removed["new"]) == ("removed", "app/flag", None)
     page = served.get("/diff?from=2020-01-01T00:00Z").json

@@ -152,7 +152,9 @@ def test_the_oldest_revision_has_its_changes_and_time_while_its_record_is_stored
 
 def test_missing_changes_are_reported():
     history = History()
-    history.apply(OpenSession(9000, 1, 10, 1), Write(b"a", b"", lifetime=Lifetime(session=session_id(1))))
+    history.apply(
+        OpenSession(9000, 1, 10, 1), Write(b"a", b"", lifetime=Lifetime(session=session_id(1)))
+    )
     with purging_all_sessions():
         end = history.apply(CloseSession(1))
     source = HistorySource(history.view())

@@ -179,4 +179,34 @@ HISTORY = (
             "::test_nothing_is_proposed_while_the_last_proposal_is_pending"
         ),
     ),
+    Mutant(
+        "history-keeps-revoked-permission",
+        "a query of the history returns keys whose permission was revoked while it waited",
+        "api/auth/authorized_history.py",
+        "used, allowed = allowed, _allowed_ranges(authorizer, request)",
+        "used = allowed",
+        Tested(
+            "tests/api/history/test_permissions.py"
+            "::test_a_permission_that_is_revoked_during_the_read_applies_to_it"
+        ),
+    ),
+    Mutant(
+        "log-omits-deleted-keys",
+        "the log of a prefix omits the keys that no longer exist",
+        "fsm/queries/selection.py",
+        "for head in source.tombstone_heads]",
+        "for head in source.tombstone_heads[1:]]",
+        Tested("tests/fsm/queries/test_model.py::test_queries_agree_with_the_model"),
+    ),
+    Mutant(
+        "log-pages-over-a-compaction",
+        "a page of the log continues silently after changes that were compacted",
+        "node/reads/history.py",
+        "self._check(unread, oldest)",
+        "self._check(unread, 0)",
+        Tested(
+            "tests/api/history/test_routes.py"
+            "::test_a_compaction_fails_only_the_pages_that_would_miss_changes"
+        ),
+    ),
 )
