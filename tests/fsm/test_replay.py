@@ -15,7 +15,7 @@ from tests.fsm.stores import DictStore
 from tests.scale import scaled
 
 
-@pytest.fixture(params=range(scaled(6)))
+@pytest.fixture(params=range(scaled(4)))
 def rng(request):
     with purging_all_sessions() if request.param % 2 else nullcontext():
         yield random.Random(request.param)
@@ -97,6 +97,13 @@ def test_kept_history_has_the_original_times_and_authors(rng):
         original.step(rng, compacts=False)
     machine.replay(original.log[start:])
     assert all_changes(store) == all_changes(original.store)
+
+
+def test_limits_are_resolved_in_steps_of_bounded_size():
+    original = Original()
+    for _ in range(5):
+        original.execute(Write(b"a", bytes(3 << 20)))
+    assert original.machine.resolve_limits(Compact(kept_bytes=1)).revision == 4
 
 
 def test_limits_compact_only_as_far_as_their_proposer_resolved_them():

@@ -16,6 +16,7 @@ from tests.mutants.catalog.ownership import OWNERSHIP
 from tests.mutants.catalog.parsers import PARSERS
 from tests.mutants.catalog.points import POINTS
 from tests.mutants.catalog.reads import READS
+from tests.mutants.catalog.replay import REPLAY
 from tests.mutants.catalog.replication import REPLICATION
 from tests.mutants.catalog.stale_directories import STALE_DIRECTORIES
 from tests.mutants.catalog.state import STATE
@@ -39,6 +40,7 @@ ALL = (
     *LOCKS,
     *TICKS,
     *UNDO,
+    *REPLAY,
     *ETCD,
     *STORAGE,
     *ARCHIVE,

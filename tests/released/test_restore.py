@@ -71,3 +71,21 @@ def test_watchers_are_notified_of_a_restore_from_a_backup_without_revisions(
             for revision in known:
                 check_watch_fails(client, revision)
             known.append(newest)
+
+
+def test_a_directory_of_released_backups_is_restored(
+    tmp_path: Path, sources: Path, node: NodeProcess
+) -> None:
+    location, endpoint = tmp_path / "backups", f"127.0.0.1:{node.http_port}"
+    location.mkdir()
+    for day in "12":
+        assert node.request("PUT", "/kv/k", day.encode())[0] == 200
+        file = location / f"anchor-{node.status()['cluster_id'][:8]}-2025010{day}T000000Z-n.backup"
+        run_snapshot(sources, "save", file, "--endpoints", endpoint)
+    node.stop()
+    assert b"All of it was verified" in run_snapshot(None, "info", location)
+    node.directory = tmp_path / "new"
+    flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
+    run_snapshot(None, "restore", location, *flags, "--dir", node.directory)
+    start(node, None, NEWEST_PROTOCOL)
+    assert node.request("GET", "/kv/k")[2] == b"2"

@@ -52,15 +52,7 @@ def _run(plan: RunSnapshot) -> int:
     os.umask(0o077)  # a backup is as sensitive as a data directory
     subject = f"snapshot {plan.action}"
     try:
-        if plan.source is not None:
-            _save(plan.file, plan.source)
-        elif plan.archive is not None:
-            from anchor.cli.archive import snapshot  # noqa: PLC0415 - only needed for an archive
-
-            return snapshot.run(plan, plan.archive)
-        else:
-            with open_input(str(plan.file)) as stream:
-                _read(stream, plan)
+        return _dispatch(plan)
     except NoLeader as error:
         hint = "--consistency stale works without a leader"
         return fail(subject, f"no leader: {error}; {hint}", NO_LEADER)
@@ -75,6 +67,18 @@ def _run(plan: RunSnapshot) -> int:
     except OSError as error:
         prefix = f"{error.filename}: " if error.filename else ""
         return fail(subject, f"{prefix}{error.strerror or error}", ERROR)
+
+
+def _dispatch(plan: RunSnapshot) -> int:
+    if plan.source is not None:
+        _save(plan.file, plan.source)
+    elif plan.archive is not None:
+        from anchor.cli.archive import snapshot  # noqa: PLC0415 - only needed for an archive
+
+        return snapshot.run(plan, plan.archive)
+    else:
+        with open_input(str(plan.file)) as stream:
+            _read(stream, plan)
     return OK
 
 

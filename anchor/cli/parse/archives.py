@@ -42,7 +42,7 @@ def with_location(
     misplaced = [name for name in ("to", "cluster-id") if name in flags.options]
     if not _is_archive(location, is_expected=bool(misplaced)):
         problems += [
-            f"--{name}: {printable(operand, 80)} is a single backup; give the location that holds it"
+            f"--{name}: {printable(operand, 80)} is one backup; give the location that holds it"
             for name in misplaced
         ]
         return plan

@@ -127,7 +127,7 @@ class Archive:
                 if segment is None or segment.name != name:
                     segment = self._last_segment = decode_segment(name, self._content(name))
                 if not segment.cluster_id.startswith(cluster_id or name.cluster):
-                    raise SegmentError(f"{name}: it is from cluster {segment.cluster_id}")  # noqa: TRY301
+                    raise SegmentError(f"{name}: it is from cluster {segment.cluster_id}")
         except UnusableError:
             return None
         self.intact.add(name)

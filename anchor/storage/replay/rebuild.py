@@ -69,30 +69,27 @@ def state_at(archive: Archive, target: Target = LATEST) -> Iterator[ScratchState
     """Yield the state at a point. Raises ArchiveError, which says what can be reached instead."""
     catalog = archive.choose(target)
     goal = goal_of(archive, catalog, target)
-    backups = _singles_for(catalog, target, goal)
-    is_single = bool(backups)
-    if not is_single:
-        if goal is None:
-            raise outside(archive, target)
-        backups = [each for each in reversed(catalog.bases) if goal.allows(each)]
+    singles = _singles_for(catalog, target, goal)
+    bases = [each for each in reversed(catalog.bases) if goal is not None and goal.allows(each)]
+    backups = singles or bases
     if not backups:
         raise outside(archive, target)
-    stop = Goal(0) if is_single or goal is None else goal
-    with replayed(archive, catalog, backups, stop) as state:
+    goal = Goal(0) if singles or goal is None else goal
+    with replayed(archive, catalog, backups, goal) as state:
         if state is None:
             raise without_backup(archive, catalog, target, backups)
-        if is_single:
-            if state.backup != backups[0]:
-                problem = archive.unusable[backups[0].name]
-                raise refusal(archive, target, f"{problem}; {reachable(state.mark)}")
-            if target.time_us not in (None, state.mark.time_ms * 1000):
-                archive.warn(f"{target} has no segments, so the backup of {state.mark} is used")
-        elif not stop.is_reached(state):
-            raise unreachable(archive, catalog, target, state)
-        elif state.machine.revision > stop.revision:  # the revisions jumped over it
-            raise outside(archive, target)
-        for newer in backups[: backups.index(state.backup)]:
-            archive.warn(f"{archive.unusable[newer.name]}; an older backup is used")
+        skipped = [archive.unusable[each.name] for each in backups[: backups.index(state.backup)]]
+        if not singles:
+            if not goal.is_reached(state):
+                raise unreachable(archive, catalog, target, state)
+            if state.machine.revision > goal.revision:  # the revisions jumped over it
+                raise outside(archive, target)
+        elif skipped:
+            raise refusal(archive, target, f"{skipped[0]}; {reachable(state.mark)}")
+        elif target.time_us not in (None, state.mark.time_ms * 1000):
+            archive.warn(f"no segment covers {target}, so the backup of {state.mark} is used")
+        for problem in skipped:
+            archive.warn(f"{problem}; an older backup is used")
         yield state
 
 

@@ -16,6 +16,8 @@ from tests.fsm.random_log import START_SECONDS, Original, backup_records
 
 
 class Archived(Original):
+    """A cluster that writes backups and segments when the test says so."""
+
     def __init__(self, path, cluster_id="a" * 32, recipients=(), seconds=START_SECONDS, store=None):
         super().__init__(store, seconds)
         self.path, self.cluster_id, self.recipients = path, cluster_id, recipients

@@ -1,3 +1,5 @@
+"""An archive and a temporary directory for each test."""
+
 import tempfile
 
 import pytest

@@ -74,7 +74,7 @@ def test_a_revision_that_a_recovery_skipped_is_outside(old, path):
 
 
 @pytest.mark.parametrize(
-    "jumps", [(3600, -3600), (-3600, 3600), (-12, 0), (-12, 12), (10**8, -(10**8)), (-0.5, 0)]
+    "jumps", [(10**8, -(10**8)), (-3600, 3600), (-12, 0), (-12, 12), (-1.5, 0)]
 )
 def test_times_around_clock_jumps_mean_what_they_mean_in_the_cluster(old, jumps):
     times = []

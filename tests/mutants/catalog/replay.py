@@ -1,0 +1,48 @@
+"""Faults in restoring from an archive."""
+
+from tests.mutants.mutant import Mutant, Tested
+
+_TESTS = "tests/storage/replay/"
+
+REPLAY = (
+    Mutant(
+        "limits-decide-the-compaction",
+        "the compaction revision depends on history that a backup omits",
+        "fsm/apply/history.py",
+        "if last > self.compacted and context.grace.is_limited:",
+        "if False:",
+        Tested(
+            "tests/fsm/test_replay.py::test_backup_and_replay_give_the_original_state_and_digest"
+        ),
+    ),
+    Mutant(
+        "replay-ignores-the-digest",
+        "a segment with other entries and a valid checksum is restored",
+        "storage/replay/rebuild.py",
+        "if digest == segment.digest:",
+        "if True:",
+        Tested(
+            _TESTS
+            + "test_damage.py::test_restore_refuses_before_writing_and_names_the_latest_point"
+        ),
+    ),
+    Mutant(
+        "gap-revives-tokens",
+        "a token that was revoked during a gap is valid after a restore",
+        "storage/replay/tokens.py",
+        "for backup in _later_backups(catalog, state):",
+        "for backup in ():",
+        Tested(_TESTS + "test_restore.py::test_tokens_that_were_revoked_later_stay_revoked"),
+    ),
+    Mutant(
+        "restore-reuses-revisions",
+        "with a clock that is behind, a restored cluster repeats archived revisions",
+        "storage/backup/force_new_cluster.py",
+        "if used_revision:",
+        "if False:",
+        Tested(
+            _TESTS + "test_restore.py"
+            "::test_revisions_stay_above_all_old_ones_although_the_clock_is_behind"
+        ),
+    ),
+)
