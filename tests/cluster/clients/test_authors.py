@@ -25,6 +25,7 @@ from tests.ports import free_ports
 from tests.security.pki import create_pki
 
 LONGEST = "é" * (MAX_MESSAGE_BYTES // 2)
+SECRET = "hunter2"  # noqa: S105 - of a test user
 
 
 @pytest.fixture(
@@ -61,7 +62,7 @@ def check_all_writes(node, caller, prefix, author):
 
 
 def test_without_authentication_the_author_is_the_address(node):
-    check_all_writes(node, Caller(node, token="ignored"), "all/", "127.0.0.1")
+    check_all_writes(node, Caller(node, token=SECRET), "all/", "127.0.0.1")
 
 
 def test_an_ipv6_client_is_named_by_its_address(tmp_path, workers):
@@ -95,9 +96,9 @@ def test_with_authentication_the_author_is_the_user(tmp_path, workers, mode):
         new_token(node, "bob", "bob/")
         check_all_writes(node, Caller(node, pki, user="bob"), "bob/", "bob")
         with Caller(node, pki, token=node.token) as admin:
-            admin.grpc("user_add", pb.AuthUserAddRequest(name="cy", password="secret"))
+            admin.grpc("user_add", pb.AuthUserAddRequest(name="cy", password=SECRET))
             admin.grpc("user_grant_role", pb.AuthUserGrantRoleRequest(user="cy", role="root"))
-            login = admin.grpc("authenticate", pb.AuthenticateRequest(name="cy", password="secret"))
+            login = admin.grpc("authenticate", pb.AuthenticateRequest(name="cy", password=SECRET))
         token = pb.AuthenticateResponse.FromString(login).token
         check_all_writes(node, Caller(node, pki, token=token), "cy/", "cy")
 
