@@ -173,9 +173,10 @@ def _records(
             bound = record.first, b""
             yield bound, record
         return
-    for key, stored in source.iterate(HISTORY_PREFIX, history_key(window.low[0])):
+    bound = window.low
+    for key, stored in source.iterate(HISTORY_PREFIX, history_key(bound[0])):
+        if bound >= window.high:
+            return
         bound = last_revision_of(key) + 1, b""
         is_relevant = selection.may_be_in(stored) or revoked_session(stored)
         yield bound, source.decode(key, stored) if is_relevant else None
-        if bound >= window.high:
-            return

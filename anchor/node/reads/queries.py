@@ -148,7 +148,8 @@ class Queries(BlockingCalls):
         self, point: Point | None, consistency: Consistency, timeout_seconds: float
     ) -> ResolvedPoint:
         """Return the revision of a point in history, or the current one."""
-        with self._history(point and point.revision, consistency, timeout_seconds) as history:
+        revision = None if point is None else point.revision
+        with self._history(revision, consistency, timeout_seconds) as history:
             return history.resolve(point)
 
     def history_changes(

@@ -24,6 +24,7 @@ from anchor.fsm import (
 )
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
+from anchor.node.reads.history import HistoryRequest
 from anchor.node.requests.blocking import execute
 from anchor.node.requests.request import Read, Write
 from anchor.replica.errors import Forbidden, PermissionsChanged
@@ -41,6 +42,7 @@ KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE
 KEY_RANGE = PREFIX, b"app0"
 
 
+HISTORY = HistoryRequest((KEY_RANGE,))
 KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
     "read": lambda store: store.read(KEY, NEWEST, 1.0),
     "submit": lambda store: execute(store, Read(KEY, NEWEST, 1.0)),
@@ -58,6 +60,8 @@ KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
     "entries": lambda store: store.entries(PREFIX, NEWEST, 1.0),
     "backup": lambda store: store.backup(NEWEST, 1.0),
     "first_key_of_session": lambda store: store.first_key_of_session(bytes(16), KEY),
+    "history_changes": lambda store: store.history_changes(HISTORY, NEWEST, 1.0),
+    "history_differences": lambda store: store.history_differences(HISTORY, NEWEST, 1.0),
     "defragment": lambda store: store.defragment(),
     "write": lambda store: store.write(encode_put(KEY, b"x"), KEY, 1.0),
     "write_all": lambda store: store.write_all([encode_put(KEY, b"x")], 1.0),
@@ -91,6 +95,7 @@ UNRESTRICTED = {
     "member_id",
     "can_read",
     "would_compact",
+    "resolve_point",
     "revision",
     "seconds_left",
     "session",

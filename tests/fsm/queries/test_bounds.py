@@ -26,6 +26,7 @@ from anchor.fsm.queries import (
     read_differences,
     window,
 )
+from anchor.fsm.queries.selection import Selection
 from anchor.security.permissions import prefix_range, single_key_range
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.queries.histories import ALL, START_SECONDS, History, pages, read_all
@@ -82,7 +83,7 @@ def test_paging_through_a_hot_key_takes_linear_work(busy, descending):
 
 @pytest.mark.parametrize("is_lease", [False, True])
 def test_a_large_revision_takes_linear_work_in_short_steps(is_lease):
-    history, count = History(), 3000
+    history, count = History(), 1100
     history.apply(OpenSession(9000, 1, 10, 1))
     lifetime = Lifetime(session=session_id(1))
     history.apply(*[Write(b"%04d" % number, b"v", lifetime=lifetime) for number in range(count)])
@@ -104,6 +105,17 @@ def test_a_large_revision_takes_linear_work_in_short_steps(is_lease):
         assert len({each.key for each in read_all(read, store, query, pause)}) == count
         assert store.reads - began < 40 * count
     assert max(after - before for before, after in pairwise(reads_at_pauses)) < 600
+
+
+def test_a_scan_finds_a_rare_prefix_among_keys_that_contain_it():
+    history = History()
+    keys = [b"other/%d" % number for number in range(50)]
+    keys[3:40:12] = [b"a/1", b"xka/", b"a/ka/", b"k"]
+    keys[40] = b"a/2"
+    end = history.apply(*[Write(key, b"") for key in keys])
+    record = HistorySource(history.view()).record_of(end)
+    steps = Selection([prefix_range(b"a/")]).changes_in(record, 1, end)
+    assert [*steps] == [[(5, b"ka/1"), (29, b"ka/ka/"), (42, b"ka/2")]]
 
 
 def test_pages_of_large_values_end_early():

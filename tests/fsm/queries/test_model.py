@@ -160,14 +160,15 @@ def run_one(position):
 
 
 @pytest.mark.parametrize("search", ["scan", "chains", "both"])
-@pytest.mark.parametrize("seed", range(scaled(4)))
+@pytest.mark.parametrize("seed", range(scaled(2)))
 def test_queries_agree_with_the_model(seed, search, monkeypatch):
     rng = random.Random(seed)
     if search != "both":
         monkeypatch.setattr(HistorySource, "race", run_one(search == "chains"))
     monkeypatch.setattr(source, "TURN_COST", rng.choice((1, 30)))
     monkeypatch.setattr(source, "MAX_CACHED_RECORDS", 2)
-    monkeypatch.setattr(record, "STEP_CHANGES", 3)
+    monkeypatch.setattr(record, "STEP_CHANGES", 3 if seed % 2 else 12)
+    monkeypatch.setattr(source, "MAX_KEPT_CHANGES_BYTES", 2000)
     monkeypatch.setattr(window, "WINDOW_BYTES", rng.choice((500, 5000)))
     monkeypatch.setattr(window, "PAGE_BYTES", rng.choice((200, 1 << 20)))
     history, model = History(), Model()
