@@ -49,6 +49,7 @@ The files
 ``admin/``           membership, users, health, metrics, events and backups
 ``auth/``            authentication, authorization and the audit log
 ``frontend/``        frontend processes
+``history/``         the log, the diff and points in history
 ``http/``            request parsing and response encoding
 ``ipc/``             messages and connection hand-offs between processes
 ``kv/``              keys, listings, transactions, locks and watches
@@ -64,7 +65,7 @@ The routes
 ``GET``, ``HEAD /kv/{key}``                200 with the value, raw or as JSON; 304, 404, 412
 ``PUT``, ``POST /kv/{key}``                200 ``OK``; the body is the value; 412
 ``DELETE /kv/{key}``                       200 ``OK``, even if the key did not exist; 412
-``GET /kv/{key}?…``                        the key at a revision, or after its next change
+``GET /kv/{key}?…``                        the key at a past point, or after its next change
 ``GET``, ``HEAD /kv``                      200, a page of keys as JSON
 ``GET /kv``, accepting NDJSON              200, a stream of keys and values
 ``POST /kv``                               200, JSON; imports the NDJSON body
@@ -73,6 +74,8 @@ The routes
 ``POST /txn``                              200, JSON
 ``POST /compact``                          200, JSON
 ``GET``, ``HEAD /watch``                   200, a stream of changes
+``GET``, ``HEAD /history``, ``/diff``      200, a page of changes or of differences as JSON
+``GET``, ``HEAD /revision``                200, JSON
 ``POST /sessions``                         201, JSON
 ``POST /sessions/{session}/keepalive``     200, JSON; 404, 410
 ``DELETE /sessions/{session}``             200 ``OK``, even if it has expired; 404
