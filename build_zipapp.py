@@ -78,14 +78,20 @@ UNWANTED_TREES = (
     "gunicorn/asgi",
     "greenlet/tests",
     "include",
+    "packaging/licenses",  # a module that parses licence names
     "obstore/auth",  # needs the cloud providers' own libraries
     "zope/interface/common/tests",
     "zope/interface/tests",
 )
-# … gevent's unused alternative backends, and wcwidth's optional tables for rare characters, …
+# … gevent's unused alternative backends, wcwidth's optional extension and its tables for rare
+# characters, and all of packaging that Gunicorn does not need to compare versions, …
 UNWANTED_FILES = (
     "gevent/libev/_corecffi*",
     "gevent/resolver/cares*",
+    "obstore/fsspec.py",
+    "packaging/_[empr]*.py",
+    "packaging/[!_v]*.py",
+    "wcwidth/_wcwidth_c.*",
     "wcwidth/table_grapheme_overrides/_known_*",
 )
 # … sources of compiled extensions, …

@@ -42,6 +42,8 @@ UNNEEDED = {
     "cryptography",
     "http.server",
     "multiprocessing",
+    "obstore",
+    "pyrage",
     "unittest",
 }
 # Modules that only the worker may import. RocksDB's threads would not survive the fork.

@@ -190,6 +190,7 @@ An etcd snapshot keeps its revisions, leases, users and roles. info and restore
 accept a member's db file, which has no hash, only with --skip-hash-check.
 
 LOCATION is the directory or s3://BUCKET/PREFIX of --backup-to ('help archive').
+A single backup in S3 is s3://BUCKET/PREFIX/NAME.backup.
 {points}
 
 Options for save

@@ -170,7 +170,7 @@ def load_credentials(settings: Settings) -> Credentials | None:
 def check_backup_location(settings: Settings, environ: Mapping[str, str]) -> None:
     """Check the variables that configure S3. The storage itself may be down, and is not asked."""
     if isinstance(settings.backup_to, str):
-        from anchor.storage.locations.s3_config import S3Config  # noqa: PLC0415 - loads RocksDB
+        from anchor.security.s3_config import S3Config  # noqa: PLC0415 - rarely needed
 
         try:
             S3Config.from_environment(environ)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -13,10 +14,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.packaging.smoke import SmokeError, check_cluster, logs
+from tests.cluster.processes import eventually
+from tests.packaging.smoke import SmokeError, check_cluster, logs, start
+from tests.ports import free_ports
+from tests.storage.locations.keys import new_identity
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+    from tests.seaweedfs import Prefix
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
@@ -50,6 +56,22 @@ def serve(*program: str | Path, directory: Path, cwd: Path | None = None) -> Non
         except SmokeError as error:
             error.add_note(logs(directory))
             raise
+
+
+def back_up_to_s3(*program: str | Path, s3: Prefix, directory: Path) -> None:
+    """Check that the program writes an encrypted backup over HTTPS, and reads it."""
+    key, (port, http_port) = directory / "age.key", free_ports(2)
+    command = ["env", "-u", "PYTHONPATH", f"AWS_ENDPOINT_URL={s3.server.tls_endpoint}"]
+    command += [f"AWS_CA_BUNDLE={s3.server.ca_file}", f"XDG_CACHE_HOME={directory}"]
+    command += map(str, program)
+    flags = ["--id=node1", f"--port={port}", f"--http-port={http_port}", f"--dir={directory}/s3"]
+    flags += [f"--backup-to={s3.address}", f"--backup-recipient={new_identity(key)}"]
+    with ExitStack() as cleanup:
+        cleanup.callback(lambda: print(logs(directory)))
+        log = start([*command, *flags], directory, "backups", cleanup, directory).log
+        pattern = re.compile(r"backed up .*? to (s3://\S+\.age)")
+        made = eventually("a backup exists", lambda: pattern.search(log.read_text()), 300)
+    run(*command, "snapshot", "info", made[1], f"--identity={key}")
 
 
 @pytest.fixture(scope="session")

@@ -27,7 +27,7 @@ from packaging.version import Version
 from anchor.etcd import etcd_pb2 as pb
 from anchor.settings import VERSION
 from tests.packaging import smoke
-from tests.packaging.conftest import PYTHON, ROOT, copy_checkout, run
+from tests.packaging.conftest import PYTHON, ROOT, back_up_to_s3, copy_checkout, run
 from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
 from tests.tiers import UNSUPPORTED
 from tests.tui.pty_terminal import Terminal
@@ -152,7 +152,7 @@ def test_the_source_distribution_of_the_client_gives_the_same_wheel(tmp_path):
 @pytest.mark.skipif(
     sys.version_info >= (3, 14), reason=f"{UNSUPPORTED}the oldest gevent needs an older Python"
 )
-def test_both_distributions_work_with_the_oldest_dependencies(tmp_path):
+def test_both_distributions_work_with_the_oldest_dependencies(tmp_path, s3):
     """They are installed from a git URL, as lines in the requirements of an application."""
     copy_checkout(tmp_path / "checkout")
     git = ("git", "-C", tmp_path / "checkout")
@@ -172,6 +172,7 @@ def test_both_distributions_work_with_the_oldest_dependencies(tmp_path):
     new.shell("anchor help backups")  # the manual is installed, too
     assert "anchor_cluster" in new.shell("python3 -m pytest -q --fixtures tools/py.py")
     check_secure_cluster(new)
+    back_up_to_s3(new.directory / "venv/bin/anchor", s3=s3, directory=tmp_path)
     # These depend most on the version of Gunicorn, and use this environment's other packages.
     sockets = "tests/api/net/test_sockets.py -k 'malformed or continue or truncated or pipelined'"
     new.shell(

@@ -14,7 +14,8 @@ import pytest
 
 import build_zipapp
 from tests.conda import require_package
-from tests.packaging.conftest import ROOT, build, serve
+from tests.packaging.conftest import ROOT, back_up_to_s3, build, serve
+from tests.packaging.test_build import MAX_SIZE_BYTES
 from tests.rotation import share_of_this_commit
 
 SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
@@ -39,10 +40,12 @@ def find_python(version: str) -> Path:
 
 @pytest.mark.long
 @pytest.mark.parametrize("version", BUILT)
-def test_a_file_built_with_any_supported_python_serves(version: str, tmp_path: Path) -> None:
+def test_a_file_built_with_any_supported_python_serves(version: str, tmp_path: Path, s3) -> None:
     python = find_python(version)
     build(ROOT, tmp_path / "anchor.pyz", python)
     serve(python, tmp_path / "anchor.pyz", directory=tmp_path)
+    back_up_to_s3(python, tmp_path / "anchor.pyz", s3=s3, directory=tmp_path)
+    assert (tmp_path / "anchor.pyz").stat().st_size <= MAX_SIZE_BYTES
 
 
 @pytest.mark.parametrize("version", OLD)

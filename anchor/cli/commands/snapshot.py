@@ -13,13 +13,14 @@ import sys
 import uuid
 from typing import TYPE_CHECKING
 
+from anchor.cli.archive.single_backup import open_backup
 from anchor.cli.commands import etcd_snapshot
 from anchor.cli.commands.dispatch import connect
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, USAGE, describe_error, table
 from anchor.cli.progress import Progress, format_size
-from anchor.cli.streams import file_size, is_standard_output, open_input, open_output
+from anchor.cli.streams import file_size, is_standard_output, open_output
 from anchor.client import ClientError, NoLeader, Unreachable
 from anchor.client.connections import Request
 from anchor.client.download import open_download
@@ -77,12 +78,12 @@ def _dispatch(plan: RunSnapshot) -> int:
 
         return snapshot.run(plan, plan.archive)
     else:
-        with open_input(str(plan.file)) as stream:
+        with open_backup(plan.file, plan.identity) as stream:
             _read(stream, plan)
     return OK
 
 
-def _save(file: Path, connection: RunSubcommand) -> None:
+def _save(file: Path | str, connection: RunSubcommand) -> None:
     """Download a backup. The file appears only if the backup is complete and valid."""
     request = Request("GET", "/snapshot", headers={"X-Consistency": connection.consistency})
     with (
@@ -141,7 +142,7 @@ def _read(stream: BinaryIO, plan: RunSnapshot) -> None:
 
 
 def _describe(
-    read: Callable[[int], bytes], size_bytes: int | None, file: Path, *, as_json: bool
+    read: Callable[[int], bytes], size_bytes: int | None, file: Path | str, *, as_json: bool
 ) -> None:
     key_count = 0
     with Progress("checking", size_bytes) as progress:
@@ -179,7 +180,7 @@ def _describe(
 def _restore(
     read: Callable[[int], bytes],
     size_bytes: int | None,
-    file: Path,
+    file: Path | str,
     settings: Settings,
     member: InitialMember,
 ) -> None:

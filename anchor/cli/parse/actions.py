@@ -120,7 +120,8 @@ class RunSnapshot:
     """Run ``snapshot save``, ``info`` or ``restore`` (the ``action``) on ``file``."""
 
     action: str
-    file: Path
+    file: Path | str
+    """A string is an ``s3://`` address."""
     source: RunSubcommand | None = None
     """The connection options for ``save``."""
     settings: Settings | None = None

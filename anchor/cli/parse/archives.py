@@ -45,7 +45,7 @@ def with_location(
             f"--{name}: {printable(operand, 80)} is one backup; give the location that holds it"
             for name in misplaced
         ]
-        return plan
+        return replace(plan, file=location)
     point, notes = sources.get("to"), point_notes(sources, RESTORE_OPTIONS)
     return replace(plan, archive=archive_in(sources, location), point=point, notes=notes)
 

@@ -31,6 +31,7 @@ from anchor.cli.parse.file_names import looks_like_prefix
 from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.points import unquoted_times
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, merge_sources
+from anchor.settings import S3_SCHEME
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -109,7 +110,9 @@ def _snapshot(
     if len(operands) != 1 and not flags.unknown:
         problems.append(f"snapshot {action}: usage: snapshot {action} FILE")
         problems += unquoted_times(arguments, RESTORE_OPTIONS)
-    if action == "save" and operands and operands[0] and looks_like_prefix(operands[0]):
+    if action == "save" and operands and operands[0].startswith(S3_SCHEME):
+        problems.append("snapshot save: cannot write to S3; start the nodes with --backup-to")
+    elif action == "save" and operands and operands[0] and looks_like_prefix(operands[0]):
         name = printable(operands[0], 80)
         problems.append(f"snapshot save: {name} is not a file name; name the backup's file")
     try:

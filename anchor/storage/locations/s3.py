@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any
 from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
+from anchor.security.s3_config import S3Config
 from anchor.settings import S3_SCHEME
 from anchor.storage.locations import s3_errors
 from anchor.storage.locations.interface import CHUNK_BYTES, LocationError, Problem, StoredObject
-from anchor.storage.locations.s3_config import S3Config
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator

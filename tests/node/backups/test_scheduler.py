@@ -114,7 +114,7 @@ def test_required_backup_is_taken_once_whatever_the_schedule(make_harness) -> No
     backups = harness.backups
     backups.require_backup(31)
     assert backups._due_job() is None
-    harness.node.grow(5)
+    harness.node.grow(35)
     harness.run_until(lambda: backups.newest is not None)
     assert backups.newest.position.index == 35
     assert backups._due_job() is None

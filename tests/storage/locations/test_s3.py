@@ -8,8 +8,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
+from anchor.security.s3_config import S3Config
 from anchor.storage.locations import LocationError, Problem, open_location
-from anchor.storage.locations.s3_config import S3Config
 from tests.seaweedfs import READER, WRITER, use_environment
 
 
