@@ -62,6 +62,7 @@ class Archiver:
         self._obsolete_index = 0  # the archive reaches this entry of a history before a recovery
         self._retry_seconds = 0.0  # not 0 from an error until the next successful write
         self._is_unreachable = True  # until the first survey
+        self._initial_index = deps.directory.log.last_index()
         self._final_index = 0  # the last applied entry when the shutdown began
         self._finishing, self._finished = Event(), Event()
 
@@ -205,7 +206,9 @@ class Archiver:
         entry_age_seconds = self._backlog.entry_age_seconds(self.head)
         if entry_age_seconds >= 0 and self._finishing.is_set():
             return math.inf
-        return max(self._change_age_seconds - CHANGE_SECONDS, entry_age_seconds - QUIET_SECONDS)
+        # Changes from before a restart have waited already, for an unknown time.
+        wait_seconds = CHANGE_SECONDS if self.head.log_index >= self._initial_index else 0.0
+        return max(self._change_age_seconds - wait_seconds, entry_age_seconds - QUIET_SECONDS)
 
     def _is_survey_due(self) -> bool:
         if self._overdue_seconds >= min(self._turns.delay_seconds, SURVEY_SECONDS):

@@ -18,6 +18,7 @@ from anchor.node.backups.launcher import BackupError, BackupLauncher
 from anchor.node.backups.remote_listing import list_remote_backups
 from anchor.node.backups.retention import MAX_CLOCK_SKEW_SECONDS
 from anchor.node.backups.task import Task
+from anchor.settings import ARCHIVE_PROTOCOL
 from anchor.storage import DiskFullError
 from anchor.storage.locations.backups import backup_name
 from anchor.storage.snapshots.store import STATE
@@ -125,7 +126,7 @@ class BackupScheduler:
         """Return the job that this node should run now, if any."""
         newest = self.newest
         # The first backup of an archive must follow its start, so the archiver asks for that one.
-        awaits_archive = self.options.continuous and self._deps.machine.limits_grace and not newest
+        awaits_archive = self.options.continuous and self._deps.raft.cluster_supports(ARCHIVE_PROTOCOL) and not newest
         is_scheduled = self._assignment.is_due(self._listing, time.time()) and not awaits_archive
         if is_scheduled or self._is_required():
             return self._take_backup

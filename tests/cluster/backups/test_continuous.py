@@ -72,6 +72,11 @@ def test_archive_is_complete_through_failovers_restarts_and_compactions(tmp_path
 
             first.start()  # it may get a snapshot, and lack entries that the others have
             cluster.wait_until_healthy()
+            first.pause()  # its connections stay open
+            cluster.leader()
+            eventually("a write succeeds", lambda: second.request("PUT", "/kv/a")[0] == http.client.OK)
+            await_archived(third)
+            first.resume()
             cluster.kill_all()
             for node in cluster.nodes:
                 node.start()

@@ -97,7 +97,7 @@ def test_restart_continues_the_archive_in_bounded_segments(one):
     first_index = node.first_index
     node.compact()  # before the node knows what is archived
     assert node.first_index == first_index
-    one.run(3)
+    one.run(0.2)
     assert one.is_archived_after()
     segments = node.storage.segments()
     assert max(len(segment.entries) for segment in segments[1:]) < 15
