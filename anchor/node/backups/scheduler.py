@@ -126,7 +126,11 @@ class BackupScheduler:
         """Return the job that this node should run now, if any."""
         newest = self.newest
         # The first backup of an archive must follow its start, so the archiver asks for that one.
-        awaits_archive = self.options.continuous and self._deps.raft.cluster_supports(ARCHIVE_PROTOCOL) and not newest
+        awaits_archive = (
+            self.options.continuous
+            and self._deps.raft.cluster_supports(ARCHIVE_PROTOCOL)
+            and not newest
+        )
         is_scheduled = self._assignment.is_due(self._listing, time.time()) and not awaits_archive
         if is_scheduled or self._is_required():
             return self._take_backup

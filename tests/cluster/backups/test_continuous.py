@@ -74,7 +74,9 @@ def test_archive_is_complete_through_failovers_restarts_and_compactions(tmp_path
             cluster.wait_until_healthy()
             first.pause()  # its connections stay open
             cluster.leader()
-            eventually("a write succeeds", lambda: second.request("PUT", "/kv/a")[0] == http.client.OK)
+            eventually(
+                "a write succeeds", lambda: second.request("PUT", "/kv/a")[0] == http.client.OK
+            )
             await_archived(third)
             first.resume()
             cluster.kill_all()

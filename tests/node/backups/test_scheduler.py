@@ -34,7 +34,6 @@ class Harness:
             raft=member.raft,
             events=member.events,
             directory=member.directory,
-            machine=SimpleNamespace(limits_grace=True),
             transport=None,
             backups=options,
             version="1.2.3",
@@ -111,6 +110,7 @@ def test_first_backup_is_immediate_and_a_restart_triggers_no_other(
 def test_required_backup_is_taken_once_whatever_the_schedule(make_harness) -> None:
     """Its name has the position, and it waits until the node has applied the entry."""
     harness = make_harness(continuous=True)
+    harness.node.raft.cluster_supports = lambda _protocol: True
     backups = harness.backups
     backups.require_backup(31)
     assert backups._due_job() is None
