@@ -104,6 +104,9 @@ def test_compaction_is_immediate_but_trimming_is_incremental(
     member.put(b"k")
     member.execute(Compact(kept_bytes=1))
     assert member.history_record_count() == 1  # the newest changes are never removed
+    member.put(b"k", b"k")
+    member.execute(Compact(kept_bytes=1))
+    assert member.machine.compacted == member.machine.revision - 1
 
 
 def test_all_history_records_are_removed_once_history_is_disabled() -> None:

@@ -56,7 +56,10 @@ HISTORY = (
         "fsm/apply/history.py",
         "            self.trimmed = last\n            self.compacted = max(self.compacted, last)",
         "            self.trimmed = last",
-        Simulated(plans.WATCHES, "wrong historical read"),
+        Tested(
+            "tests/fsm/mvcc/test_history.py"
+            "::test_compaction_is_immediate_but_trimming_is_incremental"
+        ),
     ),
     Mutant(
         "tombstones-ignored",
