@@ -1,6 +1,6 @@
 """``python -m tests.benchmarks.replay``: the time and memory of a restore from an archive.
 
-Each case archives a million puts of 100 bytes, and runs ``snapshot restore`` as a process.
+Each case archives a million puts of 100 bytes to different keys, and runs ``snapshot restore``.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from anchor.storage.state.bulk import BulkState
 from tests.storage.replay.archives import Archived
 
 VALUE_BYTES = 100
-CASES = ((1, 100_000), (1, 0), (100, 0))  # changes per entry, and keys (0: each change has its own)
+CHANGES_PER_ENTRY = 1, 100
 
 
-def build(path: Path, changes: int, per_entry: int, keys: int) -> None:
+def build(path: Path, changes: int, per_entry: int) -> None:
     """Write an archive with a segment for every 2 s of 2,000 entries a second, or every 4 MiB."""
     rng = random.Random(0)
     with closing(BulkState(path / "state")) as store:
         old = Archived(path / "archive", store=store)
         old.backup()
         for first in range(0, changes, per_entry):
-            numbers = (rng.randrange(keys or 10**12) for _ in range(per_entry))
+            numbers = (rng.randrange(10**12) for _ in range(per_entry))
             writes = [Write(b"key/%012d" % each, rng.randbytes(VALUE_BYTES)) for each in numbers]
             old.execute(*writes, after_ms=first // per_entry % 2, origin=(1, first + 1))
             is_full = len(old.log) >= min(4000, SEGMENT_BYTES // (per_entry * (VALUE_BYTES + 25)))
@@ -59,13 +59,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--changes", type=int, default=1_000_000)
     changes = parser.parse_args().changes
-    for per_entry, keys in CASES:
+    for per_entry in CHANGES_PER_ENTRY:
         with tempfile.TemporaryDirectory() as directory:
             with ProcessPoolExecutor(1) as pool:  # a child's peak memory starts at its parent's
-                pool.submit(build, Path(directory), changes, per_entry, keys).result()
+                pool.submit(build, Path(directory), changes, per_entry).result()
             seconds, cpu_seconds, megabytes = restore(Path(directory))
         print(
-            f"{changes} changes to {keys or changes} keys, {per_entry} per entry: "
+            f"{changes} changes, {per_entry} per entry: "
             f"{seconds:.1f} s, {cpu_seconds:.1f} s of CPU, {megabytes:.0f} MB",
             flush=True,
         )

@@ -27,9 +27,9 @@ def old(tmp_path):
 
 
 @pytest.fixture
-def anchor(old, tmp_path):
+def anchor(old):
     def run_there(command, code=0):
-        done = run(*command.split(), cwd=tmp_path)
+        done = run(*command.split(), cwd=old.path.parent)
         assert done.returncode == code, done.stderr
         assert b"Traceback" not in done.stderr
         return done.stdout.decode(), done.stderr.decode()
