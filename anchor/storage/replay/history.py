@@ -53,7 +53,7 @@ def read_log(
         with replayed(archive, catalog, backups, stop, keeps_history=True) as state:
             if state is None:
                 raise without_backup(archive, catalog, until, backups)
-            if missing or state.backup != backups[0]:
+            if (missing or state.backup != backups[0]) and state.first_revision > 1:
                 missing = missing or "the changes"
                 archive.warn(f"{missing} up to {mark_of(state.backup)} cannot be read")
             first = max(state.first_revision, min(state.machine.revision, stop.revision))

@@ -42,6 +42,8 @@ def keep_revoked(archive: Archive, catalog: Catalog, state: ScratchState) -> int
         except UnusableError as error:
             archive.warn(f"tokens that were revoked later may be valid again: {error}")
             continue
+        if last_index < index:  # only the time in its name is later
+            continue
         entered = {TOKEN + name[len(ENTERED) :] for name in later if name.startswith(ENTERED)}
         revoked = ({name for name in names if name.startswith(TOKEN)} | entered) - later
         index = last_index + 1

@@ -45,9 +45,11 @@ def test_the_log_says_what_it_lacks(old):
     assert values == [2, 3, 5, 6]
     assert "after revision 3 (2023-11-14T22:13:23.000Z) up to revision 4 " in warnings
     assert log(old, at(3.5))[0] == [5, 6]
-    values, warnings = log(old, at(-50), at(2))
-    assert (values, "up to revision 1 " in warnings) == ([2], True)
+    assert log(old, at(-50), at(2)) == ([2], "")
     values, warnings = log(old, at(50))
     assert (values, "the archive ends with revision 6 " in warnings) == ([], True)
     with pytest.raises(ArchiveError, match="outside the archive"):
         log(old, None, at(-50))
+    old.first_backup.unlink()
+    values, warnings = log(old, Target(2))
+    assert (values, "since revision 2 up to revision 4 " in warnings) == ([5, 6], True)
