@@ -15,7 +15,7 @@ from tests.fsm.queries.histories import History
 
 
 def problem(response):
-    return response.status_code, response.json["code"]
+    return response.status_code, response.json.get("code")
 
 
 class Served:
