@@ -1,4 +1,4 @@
-"""Presents one backup that is encrypted or in S3 as a stream, for ``snapshot info`` and ``restore``."""
+"""Opens one backup that may be encrypted or in S3, for ``snapshot info`` and ``restore``."""
 
 from __future__ import annotations
 
