@@ -4,7 +4,7 @@ import http.client
 import socket
 from urllib.parse import urlsplit
 
-from anchor.fsm import decode_batch
+from anchor.fsm import Write, decode_batch
 from anchor.raft import EntryKind
 from anchor.storage.archive.segment_names import parse_segment_name
 from anchor.storage.archive.segments import decode_segment
@@ -44,7 +44,9 @@ def keys_after_newest_backup(address, identities=()):
             content = b"".join(age.decrypt(location.read(str(name)), identities))
             for entry in decode_segment(name, content).entries:
                 if entry.kind is EntryKind.COMMAND:
-                    keys.update(write[0].decode() for write in decode_batch(entry.payload).writes)
+                    batch = decode_batch(entry.payload)
+                    later = [each for each in batch.others if isinstance(each, Write)]
+                    keys.update(write[0].decode() for write in (*batch.writes, *later))
     return keys
 
 
@@ -89,6 +91,9 @@ def test_archive_is_complete_through_failovers_restarts_and_compactions(tmp_path
         assert b"\nanchor_archive_lag_seconds " in first.request("GET", "/metrics")[2]
         assert len([*open_location(location).list("gaps/")]) == 1
         assert keys_after_newest_backup(location) >= {*writers.acknowledged, "last"}
+        cluster.kill_all()
+        verified = run_cli("snapshot", "info", location)
+        assert verified.returncode == 0, verified.stderr
 
 
 def test_outage_of_s3_is_reported_once_and_a_gap_is_closed(tmp_path, s3, monkeypatch):
