@@ -57,8 +57,8 @@ def main(root: Path) -> None:
     copy_python(root)
     copy_libraries(root)
     copy_time_zones(root)
-    copy(CA_CERTIFICATES, root)
     write_programs(root, f"/{packages.relative_to(root)}")
+    copy(CA_CERTIFICATES, root)
     # A volume mounted on /data inherits its owner and mode.
     for directory, mode in (("data", 0o700), ("tmp", 0o1777)):
         (root / directory).mkdir()
