@@ -36,6 +36,12 @@ if TYPE_CHECKING:
 MIN_SEPARATED_BYTES = 8 << 10
 """A smaller record costs about as much to read as a second record costs to write."""
 
+MAX_STEPPED_KEYS = 16
+"""After this many keys with small records, the next body is found with a seek.
+
+Each of them may have had a body, and one step reads all deleted bodies while it holds the GIL.
+"""
+
 FIRST_PROTOCOL = 5
 BODY_PREFIX = b"\x00"
 AFTER_BODIES = b"\x01"
@@ -76,17 +82,18 @@ def with_headers(items: Items) -> Items:
 
 def with_bodies(items: Items, bodies: RdictIter, path: Path) -> Items:
     """Replace each stub with its body. ``bodies`` must see the same state as ``items``."""
-    is_positioned = False
+    passed = MAX_STEPPED_KEYS  # the keys without a stub since the last body
     for item in items:
         if item[1][:1] != STUB_MARK or not is_stub(*item):
+            passed += 1
             yield item
             continue
         body_key = BODY_PREFIX + item[0]
-        if is_positioned:  # A seek loads a block from every level, and a step only one.
+        is_near, passed = passed < MAX_STEPPED_KEYS, 0
+        if is_near:  # A seek loads a block from every level, and a step only one.
             bodies.next()
-        if not is_positioned or bodies.key() != body_key:
+        if not is_near or bodies.key() != body_key:
             bodies.seek(body_key)
-            is_positioned = True
             if bodies.key() != body_key:
                 rocks.check_status(bodies, path)
                 raise missing_body(path, item[0])

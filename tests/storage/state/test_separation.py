@@ -3,6 +3,7 @@
 import random
 from contextlib import closing
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,7 +12,7 @@ from anchor.fsm.encoding.records import CONFIGURATION_KEY, MAX_HEADER_BYTES, enc
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState
 from anchor.storage.backup.writer import StateView
-from anchor.storage.state.separation import BODY_PREFIX, MIN_SEPARATED_BYTES
+from anchor.storage.state.separation import BODY_PREFIX, MIN_SEPARATED_BYTES, with_bodies
 from tests.storage.builders import configuration
 
 LARGE = b"\x02" + b"v" * MIN_SEPARATED_BYTES
@@ -92,3 +93,14 @@ def test_only_reads_of_values_notice_a_missing_body(state):
     for read in (lambda: state.get(b"ka"), lambda: next(state.iterate(b"k"))):
         with pytest.raises(CorruptionError, match="the value of the key b'a' is missing"):
             read()
+
+
+def test_a_scan_does_not_step_over_the_bodies_of_many_keys_that_became_small(state):
+    keys = [b"k%03d" % number for number in range(100)]
+    state.write(with_protocol(5))
+    state.write(dict.fromkeys(keys, LARGE))
+    state.write(dict.fromkeys(keys[2:-1], b"\x02small"))
+    bodies = Mock(wraps=state.family().iter())
+    items = with_bodies(state.family().items(from_key=b"k"), bodies, state.path)
+    assert [key for key, record in items if record == LARGE] == [*keys[:2], keys[-1]]
+    assert bodies.next.call_count == 1
