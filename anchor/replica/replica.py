@@ -141,6 +141,7 @@ class Replica:
         self.clock = LeaderClock(raft, machine, tick_ms)
         self.wall_clock = WallClock(raft, machine, self.clock, wall_clock)
         self.auto_compactor = AutoCompactor(raft, machine, history, wall_clock)
+        self._tick_ms = tick_ms
         self._log = log
         self._host = host
         self._origin = origin
@@ -177,6 +178,7 @@ class Replica:
             self._outpaced_ticks += elapsed_ticks
         rejects_writes = self.back_pressure.is_full or self.raft.rejects_proposals
         self.clock.tick(elapsed_ticks, rejects_writes=rejects_writes)
+        self.wall_clock.advance(elapsed_ticks * self._tick_ms)
         self.raft.tick(elapsed_ticks)
 
     def sweep(self, now: float) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm import wall_suffix
+from anchor.fsm.mvcc.clock_runs import MAX_ADVANCE_US
 from anchor.raft import Role
 
 if TYPE_CHECKING:
@@ -31,6 +32,20 @@ class WallClock:
         self._machine = machine
         self._clock = clock
         self._now = now
+        self._replayed_index = raft.last_log_index  # Entries up to it are of an unknown age.
+        self._has_replayed = False
+        self._seen_us = machine.time_us
+        self._since_seen_ms: float | None = None  # None unless this member saw that time arrive
+
+    def advance(self, elapsed_ms: float) -> None:
+        """Measure the time since the last change. Unlike the logical clock, this never stops."""
+        machine = self._machine
+        if machine.time_us != self._seen_us:
+            self._seen_us = machine.time_us
+            self._since_seen_ms = 0.0 if self._has_replayed else None
+        if self._since_seen_ms is not None:
+            self._since_seen_ms += elapsed_ms
+        self._has_replayed = machine.applied_index >= self._replayed_index
 
     @property
     def is_enabled(self) -> bool:
@@ -64,8 +79,16 @@ class WallClock:
         return self._raft.role is Role.LEADER and self.is_enabled
 
     def leader_time_ms(self) -> float:
-        """Return the time on the leader's clock. A follower's estimate may be too early."""
+        """Estimate the present on the clock that dated the last change.
+
+        The leader's own clock is only the second choice: if it was corrected since that change, the
+        change would seem to be older than it is.
+        """
         machine = self._machine
+        is_new = machine.time_us != self._seen_us and self._has_replayed
+        since_ms = 0.0 if is_new else self._since_seen_ms
+        if since_ms is not None:  # The margin allows for the time that the entry took to arrive.
+            return (machine.time_us + MAX_ADVANCE_US) / 1000 + since_ms
         if self._raft.role is Role.LEADER:
             return self._now() * 1000
         return machine.time_us / 1000 + self._clock.estimated_ms() - machine.time_clock_ms

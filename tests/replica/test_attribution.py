@@ -15,10 +15,12 @@ from anchor.fsm import (
 )
 from anchor.fsm.attribution import decode_authors
 from anchor.replica.errors import Overloaded
+from anchor.replica.wall_clock import WallClock
 from anchor.replica.writes import WriteQueue
 from tests.replica.replicas import TICK_MS, WALL_CLOCK_SECONDS, Client, World
 
 NOW_MS = int(WALL_CLOCK_SECONDS * 1000)
+HOUR_MS = 3_600_000
 
 
 def write(world, member_id, author):
@@ -83,15 +85,64 @@ def test_the_log_has_no_time_or_author_until_protocol_5_is_enabled():
     assert stamps(world, new) == {Stamp(NOW_MS, "bob")}
 
 
-def test_a_follower_estimates_the_leaders_time():
+def set_clocks(world, offset_ms):
+    for replica in world.replicas.values():
+        replica.wall_clock._now = lambda: (NOW_MS + offset_ms) / 1000
+
+
+def revisions_at(world, offset_ms):
+    """Return the revisions that the members find for a time."""
+    return {
+        Timeline(world.stores[name], 0, leader_now_ms=each.wall_clock.leader_time_ms()).revision_at(
+            NOW_MS + offset_ms
+        )
+        for name, each in world.replicas.items()
+    }
+
+
+def test_a_change_under_a_clock_that_was_behind_does_not_hide_earlier_states():
+    world = World()
+    world.elect("n1")
+    first = write(world, "n2", "ann")
+    set_clocks(world, 2000)
+    write(world, "n2", "ann")
+    set_clocks(world, -HOUR_MS)
+    write(world, "n2", "ann")
+    set_clocks(world, 3000)
+    assert revisions_at(world, 1000) == {first}
+    world.elect("n3")
+    assert revisions_at(world, 1000) == {first}
+
+
+def test_a_repeated_time_means_its_second_occurrence_even_after_an_idle_leader_is_replaced():
+    world = World()
+    world.elect("n1")
+    write(world, "n2", "ann")
+    for replica in world.replicas.values():
+        replica.wall_clock.advance(HOUR_MS)
+    world.replicas["n1"].clock._now_ms += HOUR_MS
+    set_clocks(world, HOUR_MS)
+    ahead = write(world, "n2", "ann")
+    set_clocks(world, 0)
+    corrected = write(world, "n2", "ann")
+    assert revisions_at(world, 60_000) == {ahead - 1}
+    for replica in world.replicas.values():
+        replica.wall_clock.advance(60_000)
+    world.elect("n3")
+    assert revisions_at(world, 60_000) == {corrected}
+
+
+def test_after_a_restart_the_age_of_the_last_change_is_estimated():
     world = World()
     leader = world.elect("n1")
     write(world, "n2", "ann")
-    world.replicas["n2"].wall_clock._now = lambda: 0.0
     world.tick(100)
-    assert leader.wall_clock.leader_time_ms() == NOW_MS
-    elapsed_ms = world.replicas["n2"].wall_clock.leader_time_ms() - NOW_MS
-    assert elapsed_ms == pytest.approx(105 * TICK_MS, abs=6 * TICK_MS)
+    restarted = [
+        WallClock(each.raft, each.machine, each.clock, lambda: WALL_CLOCK_SECONDS + 60)
+        for each in (leader, world.replicas["n2"])
+    ]
+    assert restarted[0].leader_time_ms() == NOW_MS + 60_000
+    assert restarted[1].leader_time_ms() - NOW_MS == pytest.approx(105 * TICK_MS, abs=6 * TICK_MS)
 
 
 @pytest.mark.parametrize("member_id", ["n1", "n2", "n3"])

@@ -22,6 +22,17 @@ ATTRIBUTION = (
         Tested(_STAMPS + "test_one_jump_does_not_distort_other_times"),
     ),
     Mutant(
+        "corrected-clock-hides-history",
+        "after a change under a clock that was behind, earlier times give the current state",
+        "replica/wall_clock.py",
+        "if since_ms is not None:",
+        "if False:",
+        Tested(
+            "tests/replica/test_attribution.py"
+            "::test_a_change_under_a_clock_that_was_behind_does_not_hide_earlier_states"
+        ),
+    ),
+    Mutant(
         "authors-before-protocol-5",
         "batches have authors while a member cannot decode them",
         "replica/writes.py",
