@@ -117,12 +117,12 @@ class HistoryView:
         """Return a page of differences."""
         source, cursor = self._source, request.cursor
         if cursor is None:
-            # Changes without a time may have been made before the point.
-            first = min(source.compacted + 1, source.revision)
-            has_times = first == source.compacted or source.time_of(first) is not None
-            old, new = self._range(
-                request, source.compacted, may_clamp=source.is_complete and has_times
+            # Only a new store is known to have been empty before its first time. A restored one had
+            # other states, and changes without a time may have been made before the point.
+            was_empty = source.compacted == 1 and (
+                source.revision == 1 or source.time_of(2) is not None
             )
+            old, new = self._range(request, source.compacted, may_clamp=was_empty)
         else:
             old, new = (self._check(each, source.compacted) for each in cursor[:2])
         position = cursor and cursor.position

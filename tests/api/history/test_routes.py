@@ -191,6 +191,7 @@ def test_a_restored_cluster_lists_everything_since_before_its_start(served):
     served.apply(Write(b"a", b"1"))
     assert served.revisions("since=2020-01-01T00:00Z") == served.revisions("") == [start + 1]
     assert problem(served.get("/kv/a?at=2020-01-01T00:00Z")) == (410, "compacted")
+    assert problem(served.get("/diff?from=2020-01-01T00:00Z")) == (410, "compacted")
 
 
 def test_revisions_from_before_the_upgrade_have_no_time():
