@@ -198,6 +198,9 @@ class BackupScheduler:
         """Take a backup, apply retention and run the post-backup command. Raises BackupError."""
         options = self.options
         started_at, now = time.monotonic(), datetime.now(UTC)
+        # Entries from before protocol 5 cannot be replayed exactly, so no segment may continue an
+        # earlier backup. Its name therefore has no position.
+        is_base = options.continuous and self._deps.machine.limits_grace
         try:
             held = self._snapshots.take()
         except DiskFullError as error:
@@ -215,7 +218,7 @@ class BackupScheduler:
                 created=now.strftime("%Y-%m-%dT%H:%M:%SZ"),
                 version=self._deps.version,
                 recipients=options.recipients,
-                time_ms=math.ceil(time.time() * 1000) if options.continuous else 0,
+                time_ms=math.ceil(time.time() * 1000) if is_base else 0,
                 data_directory=str(self._deps.directory.path),
                 reserve_bytes=2 * self._space.reserve_bytes,
                 leftovers=self._listing.leftovers,

@@ -34,6 +34,7 @@ class Harness:
             raft=member.raft,
             events=member.events,
             directory=member.directory,
+            machine=SimpleNamespace(limits_grace=True),
             transport=None,
             backups=options,
             version="1.2.3",
@@ -118,6 +119,14 @@ def test_required_backup_is_taken_once_whatever_the_schedule(make_harness) -> No
     harness.run_until(lambda: backups.newest is not None)
     assert backups.newest.position.index == 35
     assert backups._due_job() is None
+
+
+def test_backup_during_a_rolling_upgrade_does_not_start_the_archive(make_harness) -> None:
+    harness = make_harness(continuous=True)
+    harness.node.raft.cluster_supports = lambda _protocol: False
+    harness._deps.machine.limits_grace = False
+    harness.run_until(lambda: harness.backups.newest is not None)
+    assert harness.backups.newest.position is None
 
 
 @pytest.mark.system
