@@ -53,7 +53,7 @@ class Archiver:
         self._is_caught_up = is_caught_up
         self._clock = clock
         self._backlog = Backlog(deps.machine, deps.directory.log, clock)
-        self._turns = Turns(deps.raft, deps.transport, clock)
+        self._turns = Turns(deps.raft, deps.transport, is_caught_up, clock)
         self._uploader: Uploader | None = None
         self._survey: Survey | None = None  # None if the location has no archive, or is unknown
         self._surveyed_at = self._resume_at = -math.inf
@@ -178,8 +178,7 @@ class Archiver:
             self._resume_at = self._clock() + SURVEY_SECONDS
         has_caught_up = self._can_continue and self._change_age_seconds < TARGET_SECONDS
         if self.failure and has_caught_up and not self._retry_seconds:
-            self.failure = ""
-            self._emit(f"continuous backup to {self._deps.backups.location} has caught up")
+            self._recover()
         return has_written
 
     @property
@@ -299,6 +298,14 @@ class Archiver:
         self.failure = f"continuous backup to {self._deps.backups.location} is behind: {reason}"
         if is_first:
             self._emit(self.failure, logging.WARNING)
+
+    def _recover(self) -> None:
+        """End a failure, unless the uploaded entries cannot be restored yet."""
+        if self._incomplete_since is not None:
+            self._fail("the uploads work again, but no full backup precedes them yet")
+        else:
+            self.failure = ""
+            self._emit(f"continuous backup to {self._deps.backups.location} has caught up")
 
     def _emit(self, message: str, level: int = logging.INFO) -> None:
         self._deps.events.emit("snapshot", message, level, archived_index=self.head.log_index)

@@ -3,6 +3,9 @@
 The first live voter in name order acts as soon as something is due. Every other node waits a little
 longer, by its rank, and starts to wait again whenever it sees the archive advance. The longest wait
 leaves about 3 of the promised 10 seconds for the upload itself.
+
+A node that is behind the leader waits longest. It would otherwise keep advancing the archive with
+old entries, and the nodes that have the new ones would never step in.
 """
 
 from __future__ import annotations
@@ -28,10 +31,15 @@ class Turns:
     """This node's turn among the members that it can reach."""
 
     def __init__(
-        self, raft: Raft, transport: Transport, clock: Callable[[], float] = time.monotonic
+        self,
+        raft: Raft,
+        transport: Transport,
+        is_caught_up: Callable[[], bool],
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._raft = raft
         self._transport = transport
+        self._is_caught_up = is_caught_up
         self._clock = clock
         self._waiting_since = clock()
         self._gap_seen_at: float | None = None
@@ -43,6 +51,8 @@ class Turns:
     @property
     def delay_seconds(self) -> float:
         """How long this node leaves overdue work to the others."""
+        if not self._is_caught_up():
+            return DELAYS_SECONDS[-1]
         raft = self._raft
         voters = raft.configuration.voters
         earlier = (voter for voter in voters if voter < raft.id or raft.id not in voters)

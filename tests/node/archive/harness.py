@@ -87,6 +87,7 @@ class Member:
     def __init__(self, cluster, node_id, directory, path):
         self.cluster, self.directory, self.storage = cluster, directory, Storage(path)
         self.is_running = self.is_connected = self.takes_backups = True
+        self.is_slow = False  # if so, the test applies the entries
         self.events, self.warnings = Events(), []
         self.events.emit = self._emit
         self.messages = []
@@ -114,9 +115,12 @@ class Member:
             transport=SimpleNamespace(connected=self.cluster.is_connected),
         )
         clock = self.cluster.clock
-        self.archiver = Archiver(deps, self._require_backup, lambda: self.is_connected, clock)
+        self.archiver = Archiver(deps, self._require_backup, self._is_caught_up, clock)
         self.uploader = self.archiver._uploader = DirectUploader(options, self.storage, clock)
         self.snapshots.archived_index = self.archiver.held_index
+
+    def _is_caught_up(self):
+        return self.is_connected and not self.is_slow
 
     def _require_backup(self, index):
         if index and self.takes_backups and not self.storage.failing:
@@ -180,7 +184,7 @@ class Cluster(ExitStack):
         entry = Entry(self.index, 1, EntryKind.COMMAND, content + clock_suffix(self.index))
         self.entries[self.index] = entry
         for member in self.members:
-            if member.is_running and member.is_connected:
+            if member.is_running and member.is_connected and not member.is_slow:
                 member.apply(entry)
                 self.states[self.index] = member.machine.revision, member.machine.digest
 

@@ -61,6 +61,15 @@ def test_another_node_steps_in_within_the_promised_time(three, fault):
     assert len(first.warnings) == ("storage" in fault)  # although the archive advances
 
 
+def test_first_voter_that_falls_behind_does_not_delay_the_archive(three):
+    first, second, _ = three.members
+    first.is_slow = True
+    for _ in range(70):
+        three.run(0.4, writes=True)
+        first.apply(three.entries[first.raft.last_applied + 1])
+        assert second.status["lag_seconds"] < 7
+
+
 def test_separate_directories_each_get_a_whole_archive(tmp_path):
     with Cluster(tmp_path, 3, is_shared=False) as cluster:
         cluster.start()

@@ -85,6 +85,8 @@ def test_log_is_held_within_a_bound_and_a_backup_closes_the_gap(one, monkeypatch
     assert node.storage.gap_reasons()[1:] == ["the log no longer had the entries"]
     assert node.status["waiting_for"] == "a full backup"
     assert node.status["lag_seconds"] > 10
+    assert "no full backup precedes them" in node.status["failure"]
+    assert not any("has caught up" in message for message in node.messages)
     assert node.archiver.recorded_gaps == 1
     node.restart()  # the location alone shows that a backup is missing
     node.takes_backups = True
