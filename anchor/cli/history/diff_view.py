@@ -42,7 +42,7 @@ def value_lines(before: Entry | None, after: Entry | None) -> Iterator[Line]:
     if old == new:
         yield [("\\ the value is unchanged", Style.FAINT)]
         return
-    old_lines, new_lines = _split(old), _split(new)
+    old_lines, new_lines = _split(old, new), _split(new, old)
     if not (_is_text(old) and _is_text(new)):  # a summary matches no line of the other side
         yield from _edit_lines(old_lines, new_lines, highlights=False)
         return
@@ -73,14 +73,17 @@ def _is_text(value: bytes | None) -> bool:
         return False
 
 
-def _split(value: bytes | None) -> list[str]:
-    """Return the lines of a text, or one line that describes a binary value."""
+def _split(value: bytes | None, other: bytes | None) -> list[str]:
+    """Return the lines of a text, or one line that shows where a binary value leaves ``other``."""
     if value is None:
         return []
     if _is_text(value):
         return value.decode().removesuffix("\n").split("\n")
-    start = value[:_MAX_HEX_BYTES].hex() + ("..." if len(value) > _MAX_HEX_BYTES else "")
-    return [f"(binary, {counted(len(value), 'byte')}: {start})"]
+    start = _common_length(value, other or b"") // _MAX_HEX_BYTES * _MAX_HEX_BYTES
+    end = start + _MAX_HEX_BYTES
+    digits = value[start:end].hex() + ("..." if end < len(value) else "")
+    position = f", from offset {start}" if start else ""
+    return [f"(binary, {counted(len(value), 'byte')}{position}: {digits or 'end'})"]
 
 
 def _hunk_lines(
@@ -130,6 +133,6 @@ def _changed_part(line: str, other: str) -> tuple[int, int]:
     return (start, len(line) - end) if 2 * (start + end) >= max(len(line), len(other)) else (0, 0)
 
 
-def _common_length(one: str, other: str) -> int:
+def _common_length(one: Sequence[object], other: Sequence[object]) -> int:
     unequal = (at for at, (a, b) in enumerate(zip(one, other, strict=False)) if a != b)
     return next(unequal, min(len(one), len(other)))

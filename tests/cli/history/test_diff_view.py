@@ -31,7 +31,20 @@ def shown(old, new):
         (b"a\n", b"b", ["-a", "+b", "\\ the final newline was removed"]),
         (b"a\r\n", b"a\n", ["-a\r", "+a"]),
         (b"\xff", b"text", ["-(binary, 1 byte: ff)", "+text"]),
-        (bytes(30), bytes(29) + b"x", [f"{s}(binary, 30 bytes: {'00' * 24}...)" for s in "-+"]),
+        (None, bytes(30), [f"+(binary, 30 bytes: {'00' * 24}...)"]),
+        (
+            bytes(50),
+            bytes(49) + b"x",
+            [
+                "-(binary, 50 bytes, from offset 48: 0000)",
+                "+(binary, 50 bytes, from offset 48: 0078)",
+            ],
+        ),
+        (
+            bytes(24),
+            bytes(25),
+            ["-(binary, 24 bytes, from offset 24: end)", "+(binary, 25 bytes, from offset 24: 00)"],
+        ),
     ],
 )
 def test_short_values(old, new, expected):
