@@ -56,7 +56,8 @@ def undo(client: Client, options: RunSubcommand) -> int:
         if changed.restricted and not (plan or plan.skipped):
             return fail(subject, "found no change to a key that you may read", ERROR)
         checker = UndoChecker(client, plan, last, wording.message)
-        checker.advance()
+        with Progress("checking") as progress:
+            checker.advance(on_progress=progress.add)
         return carry_out(client, options, plan, checker, wording)
 
 

@@ -12,16 +12,17 @@ from anchor.cli.undo.plan import State
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.cli.undo.plan import Plan
+    from anchor.cli.undo.plan import Plan, Step
     from anchor.client import Client
-    from anchor.client.history.blocking import History
     from anchor.client.history.changes import HistoryChange
 
-    Query = Callable[..., History[HistoryChange]]
+    OnProgress = Callable[[int], None]
 
 MAX_REMEMBERED_CHANGES = 1000
 _MAX_SINGLE_KEY_QUERIES = 16
 """So few keys are looked up one by one, because their common prefix may have many changes."""
+_CHANGES_PER_QUERY = 20
+"""Reading about this many changes of a prefix takes as long as the query for one key."""
 
 
 class Conflict(NamedTuple):
@@ -41,18 +42,22 @@ class Checker(ABC):
         self.revision = revision
         self._client = client
         self._plan = plan
-        self._changes: dict[bytes, HistoryChange] = {}
+        self._changes: dict[bytes, HistoryChange | None] = {}
 
-    def advance(self, revision: int | None = None) -> None:
-        """Check the history up to a revision, by default the current one. Raises ClientError."""
-        if revision is not None and revision <= self.revision:
-            return
-        for query in self._queries():
-            changes = query(since=self.revision, until=revision, values=True)
-            revision = changes.to_revision
-            for change in changes:
-                self._check(change)
-        self.revision = revision or self.revision
+    def advance(
+        self, revision: int | None = None, on_progress: OnProgress = lambda _: None
+    ) -> None:
+        """Check the history up to a revision, by default the current one. Raises ClientError.
+
+        ``on_progress`` gets the sizes of the keys that are checked.
+        """
+        if revision is None or revision > self.revision:
+            self.revision = self._check_until(revision, on_progress)
+
+    def add_conflict(self, step: Step) -> None:
+        """Record that a key was changed, although the history no longer shows how."""
+        self._plan.states[step.number] = State.CONFLICT
+        self._changes[step.key] = None
 
     @abstractmethod
     def has_conflicts(self) -> bool:
@@ -63,11 +68,8 @@ class Checker(ABC):
         """Yield the conflicts in key order."""
 
     @abstractmethod
-    def _queries(self) -> list[Query]:
-        """Return the calls of ``log`` that cover the keys to check, each key once."""
-
-    @abstractmethod
-    def _check(self, change: HistoryChange) -> None: ...
+    def _check_until(self, until: int | None, on_progress: OnProgress) -> int:
+        """Check the changes after ``revision``, and return the last revision that was covered."""
 
     def _remember(self, change: HistoryChange) -> None:
         if len(self._changes) < MAX_REMEMBERED_CHANGES or change.key in self._changes:
@@ -86,9 +88,11 @@ class UndoChecker(Checker):
         self._message = message
         self._has_work = False  # whether the first check left anything to write
 
-    def advance(self, revision: int | None = None) -> None:
+    def advance(
+        self, revision: int | None = None, on_progress: OnProgress = lambda _: None
+    ) -> None:
         """Check the history up to a revision, by default the current one. Raises ClientError."""
-        super().advance(revision)
+        super().advance(revision, on_progress)
         self._has_work = self._has_work or State.PENDING in self._plan.states
 
     def has_conflicts(self) -> bool:
@@ -104,11 +108,30 @@ class UndoChecker(Checker):
         """If nothing is left to write, the undo was complete, and later changes are conflicts."""
         return (State.CONFLICT,) if self._has_work else (State.CONFLICT, State.SUPERSEDED)
 
-    def _queries(self) -> list[Query]:
-        plan, log = self._plan, self._client.log
+    def _check_until(self, until: int | None, on_progress: OnProgress) -> int:
+        """Read the log of the keys' common prefix, until a query for each key is cheaper.
+
+        The prefix may be empty, and its log then has every change in the cluster.
+        """
+        plan, since, log = self._plan, self.revision, partial(self._client.log, values=True)
         if len(plan) > _MAX_SINGLE_KEY_QUERIES:
-            return [partial(log, plan.common_prefix(), readable=True)]
-        return [partial(log, key=plan.key(number)) for number in range(len(plan))]
+            changes = log(plan.common_prefix(), since=since, until=until, readable=True)
+            until = changes.to_revision
+            for count, change in enumerate(changes):
+                if change.revision > since and count > _CHANGES_PER_QUERY * len(plan):
+                    break
+                since = change.revision
+                self._check(change)
+                on_progress(len(change.key))
+            else:
+                return until
+        for key in map(plan.key, range(len(plan))):
+            changes = log(key=key, since=since, until=until)
+            until = changes.to_revision
+            for change in changes:
+                self._check(change)
+            on_progress(len(key))
+        return until or since
 
     def _check(self, change: HistoryChange) -> None:
         if (step := self._plan.find(change.key)) is None:
@@ -142,12 +165,14 @@ class RevertChecker(Checker):
         """Yield the first ``MAX_REMEMBERED_CHANGES`` conflicts in key order."""
         return (Conflict(key, self._changes[key]) for key in sorted(self._changes))
 
-    def _queries(self) -> list[Query]:
-        return [partial(self._client.log, self.guarded_prefix)]
-
-    def _check(self, change: HistoryChange) -> None:
-        if _alters_permanent_key(change) or self._plan.find(change.key) is not None:
-            self._remember(change)
+    def _check_until(self, until: int | None, on_progress: OnProgress) -> int:
+        prefix = self.guarded_prefix
+        changes = self._client.log(prefix, since=self.revision, until=until, values=True)
+        for change in changes:
+            if _alters_permanent_key(change) or self._plan.find(change.key) is not None:
+                self._remember(change)
+            on_progress(len(change.key))
+        return changes.to_revision
 
 
 def _alters_permanent_key(change: HistoryChange) -> bool:

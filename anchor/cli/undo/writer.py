@@ -131,8 +131,25 @@ class Writer:
 
     def _may_retry(self, batch: Sequence[Step]) -> bool:
         """Find out why a condition failed, and return whether the next attempt would differ."""
-        self._checker.advance()
+        try:
+            self._checker.advance()
+        except Compacted:
+            if self._find_changed_keys(batch):
+                return False
+            raise
         if self._guarded_attempts:
             self._guarded_attempts -= 1
             return True
-        return any(self._plan.states[step.number] != State.PENDING for step in batch)
+        if any(self._plan.states[step.number] != State.PENDING for step in batch):
+            return True
+        if not self._checker.has_conflicts():  # the change was in a part that was compacted
+            self._find_changed_keys(batch)
+        return False
+
+    def _find_changed_keys(self, batch: Sequence[Step]) -> bool:
+        """Record the conflicts of a batch without the history, and return whether it has any."""
+        for step in batch:
+            entry = self._client.entry(step.key)
+            if step.mod_index != (0 if entry is None else entry.mod_index):
+                self._checker.add_conflict(step)
+        return self._checker.has_conflicts()

@@ -130,6 +130,38 @@ def test_run_outlasts_the_compaction_of_its_history(anchor, client, app):
     assert len(state(client, app)) == 300
 
 
+@pytest.mark.parametrize("batch", [1, 2])
+@pytest.mark.parametrize("command", ["undo", "revert"])
+def test_conflict_is_named_after_its_change_was_compacted(anchor, client, app, command, batch):
+    point = load(client, app, 260)
+    last = client.delete_prefix(app).revision
+    words = [last] if command == "undo" else [app, "--to", point]
+
+    def interfere():
+        client.put(app + "000259", "later")
+        client.administer("POST", "/compact", {"revision": client.put("other", "1").revision})
+
+    result = anchor(command, *words, "--yes", before_write=at_batch(batch, interfere))
+    assert (result.code, f"conflict: {app}000259  was changed" in result.err) == (4, True)
+    assert client.get(app + "000259") == b"later"
+
+
+def test_undo_does_not_read_all_changes_to_neighboring_keys(anchor, client, app, monkeypatch):
+    keys = [f"{app}{letter}" for letter in "abcdefghijklmnopq"]
+    mistake = client.txn(then=[Key(key).put("new") for key in keys]).revision
+    client.put(keys[0], "early")
+    load(client, app + "busy/", 1100)
+    client.put(keys[-1], "late")
+    searched, find = [], plan.Plan.find
+    monkeypatch.setattr(
+        plan.Plan, "find", lambda self, key: searched.append(key) or find(self, key)
+    )
+    result = anchor("undo", mistake, "--yes")
+    named = [line.split()[1] for line in result.err.splitlines() if line.startswith("conflict:")]
+    assert (result.code, named) == (4, [keys[0], keys[-1]])
+    assert len(searched) < 400
+
+
 def test_unusable_temporary_directory_is_reported(anchor, client, app, monkeypatch, tmp_path):
     revisions = deleted(client, app, 10)
     monkeypatch.setattr(plan, "MEMORY_BYTES", 100)
