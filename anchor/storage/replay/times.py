@@ -50,7 +50,12 @@ def find_entry(archive: Archive, catalog: Catalog, time_us: int) -> Found | None
     search = _Search(archive, catalog, time_us, reads_jumps=len(stretches) > 1)
     results = [each for stretch in stretches for each in search.runs_of(stretch)]
     position = find_run([run for run, _ in results], time_us)
-    return None if position is None else results[position][1]
+    found = None if position is None else results[position][1]
+    if found is None or not found.is_exact:  # A damaged segment makes a backup start a period.
+        for backup in reversed(catalog.bases):
+            if mark_of(backup).time_ms * 1000 == time_us:
+                return Found(index_of(backup))
+    return found
 
 
 def _stretches(catalog: Catalog) -> list[list[_Piece]]:

@@ -106,6 +106,17 @@ def test_a_gap_separates_two_periods(old, path):
             value_at(path, target)
 
 
+def test_the_time_at_which_the_archive_resumes_after_damage_can_be_restored(old, path):
+    old.put(2)
+    old.seconds += 0.5
+    old.backup()
+    old.put(3)
+    alter(old.segment())
+    with pytest.raises(ArchiveError, match=r"resumes with revision 2 \(\S+:22\.500Z"):
+        value_at(path, at(2))
+    assert value_at(path, at(2.5)) == 2
+
+
 def test_ordinary_backups_are_points_without_segments(path):
     old, backups = Archived(path), []
     for value in (2, 3, 4):
