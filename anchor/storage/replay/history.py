@@ -64,7 +64,12 @@ def read_log(
             last = min(state.machine.revision, end.revision)
             yield from _changes(state, ChangesQuery((keys,), first, last, with_values=with_values))
             reached = state.machine.applied_index
-            if end.is_reached(state) or reached >= catalog.last_index:
+            if end.is_reached(state):
+                if since is not None and until == LATEST and (since.revision or 0) > last:
+                    raise outside(archive, since)
+                return
+            if reached >= catalog.last_index:
+                archive.warn(f"the archive ends with {catalog.span().last}")
                 return
             archive.warn(obstacle(archive, catalog, reached))
             missing = f"the changes after {state.mark}"

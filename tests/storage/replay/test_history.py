@@ -28,6 +28,15 @@ def test_the_log_spans_backups_and_compactions(old):
     assert log(old, Target(5), Target(2)) == ([], "")
 
 
+def test_the_log_reports_a_revision_after_the_archive(old):
+    old.fill((2, 3))
+    assert log(old, Target(3)) == log(old, Target(3), Target(3)) == ([], "")
+    with pytest.raises(ArchiveError, match=r"revision 4 is outside .* to revision 3 "):
+        log(old, Target(4))
+    values, warnings = log(old, None, Target(4))
+    assert (values, "the archive ends with revision 3 " in warnings) == ([2, 3], True)
+
+
 def test_the_log_continues_after_a_recovery(old):
     old.put(2)
     old.execute(BumpRevision(5000))
