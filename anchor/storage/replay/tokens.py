@@ -4,23 +4,29 @@ A token never comes back, and removing a user deletes its tokens. A token is the
 later backup lacks it, or if a later entry deletes it. The newest backup stands for everything
 before it, gaps included, so only the segments after that backup are read.
 
+Clusters that were restored from this one have the same tokens, so their revocations count too. Such
+a cluster also lacks the tokens that were created after the point that it was restored to, so there
+a token counts as revoked only if the archive shows that the cluster once had it.
+
 An entry counts even if its compare-and-swap failed, because the node then repeats it.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from itertools import chain, takewhile
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from anchor.fsm import ACCESS_PREFIX, MalformedPayloadError, SetAccess, decode_batch
 from anchor.fsm.encoding.records import encode_access
 from anchor.raft import EntryKind
-from anchor.security.users import ENTERED, TOKEN
+from anchor.security.users import ENTERED, TOKEN, TOKEN_ID_DIGITS
 from anchor.storage.replay.archive import UnusableError
 from anchor.storage.replay.catalog import index_of, mark_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from anchor.raft import Entry
     from anchor.storage.locations.backups import FullBackup
@@ -51,9 +57,9 @@ def keep_revoked(archive: Archive, catalog: Catalog, state: ScratchState) -> int
     if index == state.header.last_included_index:
         index += 1
     revoked.update(_deleted_tokens(archive, catalog, index, warns=True))
-    # Clusters that were restored from this one have the same tokens.
     for successor in archive.all_catalogs[archive.all_catalogs.index(catalog) + 1 :]:
         revoked.update(_deleted_tokens(archive, successor, 1, warns=False))
+        revoked |= _lost_in_successor(archive, successor, names - revoked)
     changes: dict[bytes, bytes | None] = {}
     for name in revoked:
         changes[ACCESS_PREFIX + name] = None
@@ -72,6 +78,29 @@ def _later_backups(catalog: Catalog, state: ScratchState) -> list[FullBackup]:
         newer = [each for each in singles if each.started_at > bases[-1].started_at]
         return [*singles[: len(singles) - len(newer)], *bases, *newer][::-1]
     return singles[::-1]
+
+
+def _lost_in_successor(archive: Archive, successor: Catalog, names: set[bytes]) -> set[bytes]:
+    """Return the tokens that a later cluster's backups show as revoked, and warn about others."""
+    backups = sorted([*successor.singles, *successor.bases], key=attrgetter("started_at"))
+    newest = next(_readable_names(archive, reversed(backups)), set())
+    if not any(name.startswith((TOKEN, ENTERED)) for name in names & newest):
+        return set()  # an unrelated cluster
+    absent = {name for name in names - newest if name.startswith(TOKEN)}
+    revoked = absent & next(_readable_names(archive, backups), set())
+    if doubtful := sorted(absent - revoked):
+        listed = ", ".join(name[len(TOKEN) :][:TOKEN_ID_DIGITS].decode() for name in doubtful)
+        archive.warn(
+            f"the later cluster {successor.cluster} revoked or never had these tokens, which are "
+            f"valid again: {listed}; check 'token list'"
+        )
+    return revoked
+
+
+def _readable_names(archive: Archive, backups: Iterable[FullBackup]) -> Iterator[set[bytes]]:
+    for backup in backups:
+        with suppress(UnusableError):
+            yield _access_names(archive, backup)[0]
 
 
 def _access_names(archive: Archive, backup: FullBackup) -> tuple[set[bytes], int]:

@@ -70,6 +70,22 @@ def test_tokens_that_were_revoked_later_stay_revoked(old, restore, revoked_in):
     assert not [each for each in restore.warnings if "token" in each]
 
 
+@pytest.mark.parametrize("case", ["gap", "retention", "unrelated"])
+def test_revocations_count_that_only_the_backups_of_a_successor_show(old, restore, case):
+    old.set_access(token_01=b"{}", token_02=b"{}")
+    old.segment()
+    new = Archived(old.path, "b" * 32, seconds=START_SECONDS + 100)
+    new.set_access(token_01=b"{}", **{"token_03" if case == "unrelated" else "token_02": b"{}"})
+    first_backup = new.backup()
+    new.set_access(token_01=b"")
+    new.gap()
+    new.backup()
+    if case == "retention":
+        first_backup.unlink()
+    assert (b"token/01" in restore(old.now())) == (case != "gap")
+    assert any("valid again: 01; " in each for each in restore.warnings) == (case == "retention")
+
+
 def test_a_revocation_in_the_rest_of_a_cut_entry_counts(old, restore):
     old.set_access(user_ann=b"{}", token_01=b"{}")
     old.execute(Write(b"a", b""), Write(b"b", b""), SetAccess(1, ((b"token/01", b""),)))
