@@ -8,6 +8,7 @@
     restore_archive(archive, Target(time_us=...), directory, member)
 
 ``catalog`` knows what the names in a location say, and ``archive`` reads and verifies the objects.
+``read_ahead`` hides the latency of S3.
 ``times`` finds the entry for a time. ``rebuild`` chooses the objects and replays them into a
 temporary database (``scratch``). ``restore``, ``history`` and ``verify`` build on that.
 

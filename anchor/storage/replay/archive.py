@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from contextlib import closing, contextmanager
 from io import BytesIO
+from itertools import islice
 from typing import TYPE_CHECKING
 
+from anchor.settings import S3_SCHEME
 from anchor.storage.archive.segments import MAX_SEGMENT_BYTES, SegmentError, decode_segment
 from anchor.storage.backup.file_format import BackupError
 from anchor.storage.backup.reader import BackupReader
@@ -18,6 +20,7 @@ from anchor.storage.replay.catalog import (
     list_catalogs,
     named,
 )
+from anchor.storage.replay.read_ahead import MAX_OBJECT_BYTES, MAX_OBJECTS, ReadAhead
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
@@ -58,6 +61,8 @@ class Archive:
         self.intact: set[SegmentName] = set()  # the segments whose checksums were right
         self.warnings: list[str] = []
         self._last_segment: Segment | None = None
+        self._source = ReadAhead(location)
+        self._is_remote = str(location).startswith(S3_SCHEME)
         if not self.all_catalogs:
             raise ArchiveError(
                 f"{location}: holds no backups named anchor-CLUSTER-TIME-NODE.backup; give the "
@@ -114,6 +119,8 @@ class Archive:
         """Return an intact segment that has this entry, or None."""
         for name in catalog.segments_with(index):
             if (segment := self.read_segment(name, cluster_id)) is not None:
+                if self._is_remote and _is_small(segment):
+                    self._source.expect(map(str, islice(catalog.following(name), MAX_OBJECTS)))
                 return segment
         return None
 
@@ -144,7 +151,7 @@ class Archive:
 
     def _chunks(self, name: str) -> Generator[bytes]:
         with (
-            closing(self.location.read(name)) as stored,
+            closing(self._source.read(name)) as stored,
             closing(age.decrypt(stored, self.identities)) as chunks,
         ):
             for chunk in chunks:
@@ -170,6 +177,10 @@ class Archive:
             return
         self.unusable[name] = problem
         raise UnusableError(problem)
+
+
+def _is_small(segment: Segment) -> bool:
+    return sum(entry.size_bytes for entry in segment.entries) < MAX_OBJECT_BYTES
 
 
 def _reader_of(chunks: Iterator[bytes]) -> Callable[[int], bytes]:

@@ -128,6 +128,12 @@ class Catalog:
             position += 1
         return found[::-1]
 
+    def following(self, segment: SegmentName) -> Iterator[SegmentName]:
+        """Yield the segments that a replay reads after this one, if all are intact."""
+        while found := self.segments_with(segment.last_index + 1):
+            segment = found[0]
+            yield segment
+
     def next_index(self, index: int) -> int | None:
         """Return the first entry from ``index`` on that a segment has, or None."""
         position = bisect_left(self.segments, index, key=attrgetter("last_index"))
