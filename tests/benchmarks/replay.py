@@ -13,12 +13,11 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import closing
 from pathlib import Path
 
 from anchor.fsm import Write
+from anchor.fsm.replay import ReplayMachine
 from anchor.storage.archive.segments import SEGMENT_BYTES
-from anchor.storage.state.bulk import BulkState
 from tests.storage.replay.archives import Archived
 
 VALUE_BYTES = 100
@@ -28,18 +27,18 @@ CHANGES_PER_ENTRY = 1, 100
 def build(path: Path, changes: int, per_entry: int) -> None:
     """Write an archive with a segment for every 2 s of 2,000 entries a second, or every 4 MiB."""
     rng = random.Random(0)
-    with closing(BulkState(path / "state")) as store:
-        old = Archived(path / "archive", store=store)
-        old.backup()
-        for first in range(0, changes, per_entry):
-            numbers = (rng.randrange(10**12) for _ in range(per_entry))
-            writes = [Write(b"key/%012d" % each, rng.randbytes(VALUE_BYTES)) for each in numbers]
-            old.execute(*writes, after_ms=first // per_entry % 2, origin=(1, first + 1))
-            is_full = len(old.log) >= min(4000, SEGMENT_BYTES // (per_entry * (VALUE_BYTES + 25)))
-            if is_full or first + per_entry >= changes:
-                old.segment()
-                old.log.clear()
-                old.cut = old.position()
+    old = Archived(path / "archive")
+    old.backup()
+    old.machine = ReplayMachine(old.store)  # without a history, it is faster
+    for first in range(0, changes, per_entry):
+        numbers = (rng.randrange(10**12) for _ in range(per_entry))
+        writes = [Write(b"key/%012d" % each, rng.randbytes(VALUE_BYTES)) for each in numbers]
+        old.execute(*writes, after_ms=first // per_entry % 2, origin=(1, first + 1))
+        is_full = len(old.log) >= min(4000, SEGMENT_BYTES // (per_entry * (VALUE_BYTES + 25)))
+        if is_full or first + per_entry >= changes:
+            old.segment()
+            old.log.clear()
+            old.cut = old.position()
 
 
 def restore(path: Path) -> tuple[float, float, float]:
