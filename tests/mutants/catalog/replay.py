@@ -23,7 +23,8 @@ REPLAY = (
         "if True:",
         Tested(
             _TESTS
-            + "test_damage.py::test_restore_refuses_before_writing_and_names_the_latest_point"
+            + "test_damage.py::test_restore_refuses_before_writing_and_names_the_latest_point",
+            "DID NOT RAISE",
         ),
     ),
     Mutant(
