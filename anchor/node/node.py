@@ -211,6 +211,7 @@ class Node(Queries):
             deps, self.backup_scheduler.require_backup, lambda: is_caught_up(self.health())
         )
         self.snapshots.archived_index = self._archiver.held_index
+        self.backup_scheduler.is_outage_logged = lambda: bool(self._archiver.failure)
         self._view = NodeView(
             self.raft,
             self.replica,

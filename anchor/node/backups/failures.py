@@ -29,28 +29,32 @@ class BackupFailures:
         self._events = events
         self._location = location
         self._clock = clock
-        self.current: dict[str, str] = {}  # the logged message, by step
-        self._reasons: dict[str, str] = {}
+        self.current: dict[str, str] = {}  # the message, by step
+        self._logged_reasons: dict[str, str] = {}
         self.failed_at = dict.fromkeys(STEPS, 0.0)  # Unix time of each step's last failure
 
-    def record_failure(self, step: str, reason: str, output: str = "") -> None:
+    def record_failure(
+        self, step: str, reason: str, output: str = "", *, is_silent: bool = False
+    ) -> None:
         """Record a failure. It is logged again only if ``reason`` changes; ``output`` may vary."""
         self.failed_at[step] = self._clock()
-        if step not in self.current or self._reasons[step] != reason:
-            self._reasons[step] = reason
+        if self._logged_reasons.get(step) != reason:
             details = f"{reason}: {output}" if output else reason
             message = _MESSAGES[step].format(location=self._location, reason=details)
             self.current[step] = message
-            self._events.emit("snapshot", message, logging.WARNING, backup_step=step)
+            if not is_silent:
+                self._logged_reasons[step] = reason
+                self._events.emit("snapshot", message, logging.WARNING, backup_step=step)
 
     def record_success(self, step: str) -> bool:
-        """Clear the step's failure; return whether there was one."""
-        return self.current.pop(step, None) is not None
+        """Clear the step's failure; return whether one was logged."""
+        self.current.pop(step, None)
+        return self._logged_reasons.pop(step, None) is not None
 
     def clear(self) -> None:
         """Clear backup and command failures, because this node has nothing left to retry."""
         for step in ("backup", "command"):
-            self.current.pop(step, None)
+            self.record_success(step)
 
     def __str__(self) -> str:
         """Return all current failures on one line, or an empty string."""

@@ -54,6 +54,7 @@ class BackupScheduler:
     ) -> None:
         self.options = options = deps.backups
         self.failures = BackupFailures(deps.events, options.description)
+        self.is_outage_logged: Callable[[], bool] = lambda: False  # by continuous backup
         self._snapshots = snapshots
         self._space = space
         self._deps = deps
@@ -161,7 +162,7 @@ class BackupScheduler:
         if isinstance(listing, str):
             if isinstance(location, str):
                 self._retry_at = max(self._retry_at, self._next_listing_at)
-            self.failures.record_failure("folder", listing)
+            self.failures.record_failure("folder", listing, is_silent=self.is_outage_logged())
             return False
         self._store_listing(listing)
         if self.failures.record_success("folder"):

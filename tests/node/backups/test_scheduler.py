@@ -121,6 +121,24 @@ def test_required_backup_is_taken_once_whatever_the_schedule(make_harness) -> No
     assert backups._due_job() is None
 
 
+def test_outage_that_continuous_backup_has_logged_is_not_logged_again(make_harness) -> None:
+    harness = make_harness(continuous=True)
+    backups = harness.backups
+    backups.is_outage_logged = lambda: True
+    harness.directory.rmdir()
+    assert not backups._refresh_listing()
+    assert "create or mount it" in str(backups.failures)
+    harness.directory.mkdir()
+    assert backups._refresh_listing()
+    assert (str(backups.failures), harness.messages) == ("", [])
+
+    harness.directory.rmdir()
+    backups._refresh_listing()
+    backups.is_outage_logged = lambda: False  # the uploads work again, but the listing does not
+    backups._refresh_listing()
+    assert harness.messages == [str(backups.failures)]
+
+
 def test_backup_during_a_rolling_upgrade_does_not_start_the_archive(make_harness) -> None:
     harness = make_harness(continuous=True)
     harness.node.raft.cluster_supports = lambda _protocol: False
