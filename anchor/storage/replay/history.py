@@ -35,6 +35,13 @@ def read_log(
 
     Any part of that range which the archive lacks is skipped, with a warning.
     """
+    if since is not None and any(
+        first is not None and last is not None and first > last
+        for first, last in zip(since, until, strict=True)
+    ):
+        raise ArchiveError(
+            f"the range starts at {since}, after its end at {until}; give the earlier point first"
+        )
     catalog = archive.choose(since if since is not None and until == LATEST else until)
     if not catalog.bases:
         raise ArchiveError(

@@ -25,7 +25,9 @@ def test_the_log_spans_backups_and_compactions(old):
     assert log(old, at(2), at(4)) == ([3, 4, 5, 6], "")
     assert log(old, at(4), Target(8)) == ([7], "")
     assert log(old, Target(2), at(3)) == ([3], "")
-    assert log(old, Target(5), Target(2)) == ([], "")
+    for since, until in (Target(5), Target(2)), (at(4), at(2)):
+        with pytest.raises(ArchiveError, match="give the earlier point first"):
+            log(old, since, until)
 
 
 def test_the_log_reports_a_revision_after_the_archive(old):
