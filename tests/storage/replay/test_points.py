@@ -5,11 +5,17 @@ import random
 import pytest
 
 from anchor.fsm import BumpRevision, Write
+from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.fsm.mvcc.timeline import Timeline
 from anchor.storage.replay import Archive, ArchiveError, Target, state_at
 from tests.fsm.random_log import KEYS, START_SECONDS, backup_records
 from tests.scale import scaled
 from tests.storage.replay.archives import Archived, alter, at, value_at
+
+
+def content(state):
+    """Omit the log position: an election's entry has no time, so it may be included or not."""
+    return state.machine.revision, {**backup_records(state.store), APPLIED_KEY: None}
 
 
 @pytest.mark.parametrize("seed", range(scaled(1)))
@@ -18,7 +24,7 @@ def test_random_points_have_the_state_of_the_cluster(old, seed):
     for step in range(150):
         before = old.machine.revision
         old.step(rng, compacts=False)
-        by_time[old.now()] = backup_records(old.store)
+        by_time[old.now()] = content(old)
         for revision in range(before + 1, old.machine.revision + 1):
             by_revision[revision] = [old.machine.get_as_of(key, revision) for key in KEYS]
         if rng.random() < 0.15 or step == 149:
@@ -29,7 +35,7 @@ def test_random_points_have_the_state_of_the_cluster(old, seed):
     archive = Archive(old.location)
     for target in rng.sample(sorted(by_time)[:-1], 10):
         with state_at(archive, Target(time_us=target.time_us + rng.choice((0, 99_999)))) as state:
-            assert backup_records(state.store) == by_time[target]
+            assert content(state) == by_time[target]
     for revision in rng.sample(sorted(by_revision), 10):
         with state_at(archive, Target(revision)) as state:
             found = [state.machine.get(key) for key in KEYS]
