@@ -35,13 +35,7 @@ def read_log(
 
     Any part of that range which the archive lacks is skipped, with a warning.
     """
-    if since is not None and any(
-        first is not None and last is not None and first > last
-        for first, last in zip(since, until, strict=True)
-    ):
-        raise ArchiveError(
-            f"the range starts at {since}, after its end at {until}; give the earlier point first"
-        )
+    _check_order(since, until)
     catalog = archive.choose(since if since is not None and until == LATEST else until)
     if not catalog.bases:
         raise ArchiveError(
@@ -83,6 +77,16 @@ def read_log(
         backups, later = [], [each for each in catalog.bases if index_of(each) > reached]
         later = [each for each in later if end.allows(each)]
     archive.warn(f"{missing} cannot be read")
+
+
+def _check_order(since: Target | None, until: Target) -> None:
+    if since is not None and any(
+        first is not None and last is not None and first > last
+        for first, last in zip(since, until, strict=True)
+    ):
+        raise ArchiveError(
+            f"the range starts at {since}, after its end at {until}; give the earlier point first"
+        )
 
 
 def _nearest(archive: Archive, catalog: Catalog, target: Target) -> Goal:
