@@ -76,7 +76,7 @@ revision ever names two changes (``mvcc/revision_bump.py``). While disk space is
 appends :func:`no_history_suffix` to its batches, and no history is kept.
 
 Since protocol 5, a batch names the authors of its commands (``attribution.py``), and the leader
-appends :func:`wall_suffix`. The history keeps both: see ``HistoryEntry.stamp_of``, and
+appends :func:`wall_suffix`. The history keeps both: see ``queries/``, and
 :class:`Timeline` for the revision at a time. Neither affects how a command is executed.
 
 Authorization data

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from anchor.fsm.queries import ChangesQuery, HistorySource, read_changes
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
@@ -56,3 +58,9 @@ def _end_of(prefix: bytes) -> bytes:
     """Return the first key after all that start with ``prefix``."""
     begin = prefix.rstrip(b"\xff")
     return begin[:-1] + bytes((begin[-1] + 1,)) if begin else _AFTER_ALL
+
+
+def stamp_of(store, revision):
+    """Return the time, author and message of a revision, as a query of the history does."""
+    query = ChangesQuery(((b"", None),), revision - 1, revision, limit=1)
+    return read_changes(HistorySource(store), query).items[0].stamp

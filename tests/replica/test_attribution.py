@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from anchor.fsm import (
-    HistoryReader,
     Stamp,
     Timeline,
     decode_author,
@@ -17,6 +16,7 @@ from anchor.fsm.attribution import decode_authors
 from anchor.replica.errors import Overloaded
 from anchor.replica.wall_clock import WallClock
 from anchor.replica.writes import WriteQueue
+from tests.fsm.stores import stamp_of
 from tests.replica.replicas import TICK_MS, WALL_CLOCK_SECONDS, Client, World
 
 NOW_MS = int(WALL_CLOCK_SECONDS * 1000)
@@ -31,8 +31,7 @@ def write(world, member_id, author):
 
 
 def stamps(world, revision):
-    entries = [HistoryReader(each).entry_after(revision - 1) for each in world.stores.values()]
-    return {entry.stamp_of(revision) for entry in entries}
+    return {stamp_of(store, revision) for store in world.stores.values()}
 
 
 def test_authors_stay_with_commands_that_are_requeued_or_left_by_others():

@@ -6,9 +6,10 @@ Each write's message is its key, which shows whether authors stay with their com
 import random
 from itertools import takewhile
 
-from anchor.fsm import HistoryReader, Stamp, Timeline, Write, decode_author, encode_author
+from anchor.fsm import Stamp, Timeline, Write, decode_author, encode_author
 from anchor.fsm.attribution import decode_authors
 from anchor.fsm.encoding.records import APPLIED_KEY, encode_applied
+from tests.fsm.stores import stamp_of
 from tests.raft.invariants import require
 
 SECOND_US = 1_000_000
@@ -64,7 +65,7 @@ class StampModel:
             return
         revision = self._rng.randint(machine.compacted + 1, machine.revision)
         store = AppliedView(machine)
-        actual = HistoryReader(store).entry_after(revision - 1).stamp_of(revision)
+        actual = stamp_of(store, revision)
         expected = self.stamps.get(revision, Stamp())
         require(actual == expected, "wrong stamp", node_id, revision, actual, expected)
         if expected.time_ms is None:

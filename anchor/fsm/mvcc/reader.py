@@ -18,14 +18,7 @@ from itertools import groupby, repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from anchor.fsm.attribution import Stamp
-from anchor.fsm.encoding.records import (
-    APPLIED_KEY,
-    HISTORY_PREFIX,
-    decode_applied,
-    expiry_of,
-    unpack_header,
-)
+from anchor.fsm.encoding.records import APPLIED_KEY, HISTORY_PREFIX, decode_applied, unpack_header
 from anchor.fsm.errors import MalformedStateError
 from anchor.fsm.mvcc.read_ahead import ReadAhead
 from anchor.fsm.mvcc.records import (
@@ -35,13 +28,11 @@ from anchor.fsm.mvcc.records import (
     last_revision_of,
     next_change,
     revoked_session,
-    stamp_trailer,
     tombstone_key,
     tombstone_prefix,
     tombstone_revision,
 )
 from anchor.fsm.mvcc.revoked_changes import RevokedChanges
-from anchor.fsm.mvcc.stamps import Stamps
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -72,17 +63,7 @@ class HistoryEntry:
     a large session, its changes are in ``revoked`` instead of ``changes``.
     """
 
-    __slots__ = (
-        "_by_key",
-        "_stamps",
-        "_trailer",
-        "changes",
-        "first",
-        "last",
-        "revoked",
-        "since",
-        "size_bytes",
-    )
+    __slots__ = ("_by_key", "changes", "first", "last", "revoked", "since", "size_bytes")
 
     def __init__(self, since: int, last: int, record: bytes, store: ReadableStore) -> None:
         session = revoked_session(record)
@@ -92,8 +73,6 @@ class HistoryEntry:
         self.changes = decode_changes(record)
         self.first = self.changes[0].revision if self.changes else last
         self.size_bytes = len(record) + _ENTRY_BYTES + _CHANGE_BYTES * len(self.changes)
-        self._trailer = stamp_trailer(record)
-        self._stamps: Stamps | None = None  # decoded on demand: watches do not need them
         self._by_key: KeyChanges = {}
         for change in self.changes:
             self._by_key.setdefault(change.stored_key, []).append(change)
@@ -104,18 +83,6 @@ class HistoryEntry:
             previous = self.revoked.previous(stored_key)
             return None if previous is None else StoredChange(self.last, stored_key, True, previous)
         return next_change(self._by_key, stored_key, revision)
-
-    def stamp_of(self, revision: int) -> Stamp:
-        """Return the time, author and message of a revision from ``first`` to ``last``."""
-        if not self._trailer:
-            return Stamp()
-        stamps = self._stamps = self._stamps or Stamps(self._trailer, self.last)
-        if not stamps.is_expiry(revision):
-            return stamps.of_command(revision)
-        if self.revoked is not None:
-            return stamps.of_expiry(self.revoked.session)
-        change = self.changes[bisect_left(self.changes, revision, key=attrgetter("revision"))]
-        return stamps.of_expiry(expiry_of(change.previous or b"").session)
 
     def has_any(self, matches: Callable[[bytes], bool]) -> bool:
         """Return whether any changed key matches."""

@@ -9,11 +9,9 @@ from anchor.fsm import (
     Compact,
     Condition,
     EntryKind,
-    HistoryReader,
     IdempotencyKey,
     KeepAlive,
     Lifetime,
-    LiveKeys,
     MalformedPayloadError,
     MalformedStateError,
     OpenSession,
@@ -42,7 +40,7 @@ from anchor.fsm.mvcc.records import decode_changes, history_key
 from anchor.fsm.mvcc.stamps import Stamps
 from tests.fsm.entries import entry
 from tests.fsm.purging import purging_all_sessions
-from tests.fsm.stores import DictStore
+from tests.fsm.stores import DictStore, stamp_of
 
 START = 1_800_000_000
 HOUR, YEAR = 3600, 365 * 86_400
@@ -76,9 +74,8 @@ class Member:
         return self.apply(*[Write(b"%d" % each, b"v") for each in range(count)], suffix=suffix)
 
     def stamps(self, after):
-        reader = HistoryReader(LiveKeys(self.store, self.machine.revocations))
         revisions = range(after + 1, self.machine.revision + 1)
-        return [reader.entry_after(each - 1).stamp_of(each) for each in revisions]
+        return [stamp_of(self.store, each) for each in revisions]
 
     def authors(self, after):
         return [stamp.author for stamp in self.stamps(after)]

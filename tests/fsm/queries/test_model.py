@@ -9,9 +9,7 @@ from anchor.fsm import (
     CloseSession,
     Compact,
     DeleteRange,
-    HistoryReader,
     Lifetime,
-    LiveKeys,
     OpenSession,
     Put,
     RevokedChanges,
@@ -19,7 +17,6 @@ from anchor.fsm import (
     Write,
     decode_value,
     has_expired,
-    load_revocations,
     no_history_suffix,
     session_id,
 )
@@ -36,6 +33,7 @@ from anchor.fsm.queries import (
 from anchor.security.permissions import contains_key, prefix_range, single_key_range
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.queries.histories import ALL, History, read_all
+from tests.fsm.stores import stamp_of
 from tests.scale import scaled
 
 KEYS = [b"a", b"a\0", b"a/1", b"a/10", b"a/2", b"a\xff", b"a\xff\xff", b"b", b"b/1", b"k", b"\xff"]
@@ -84,7 +82,6 @@ class Model:
 
     def observe(self, history):
         machine = history.machine
-        reader = HistoryReader(LiveKeys(history.store, load_revocations(history.store)))
         for _, group in machine.changes_after(self._revision, lambda _: True):
             changes = group
             if isinstance(group, RevokedChanges):
@@ -94,7 +91,7 @@ class Model:
                 ]
             for revision, key, after, before in changes:
                 kind = "put" if after else "expire" if has_expired(before) else "delete"
-                stamp = reader.entry_after(revision - 1).stamp_of(revision)
+                stamp = stamp_of(history.store, revision)
                 self.changes.append(
                     (revision, key[1:], kind, stamp, entry_of(after), entry_of(before))
                 )
