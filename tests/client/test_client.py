@@ -74,7 +74,7 @@ def test_any_key_is_percent_encoded_losslessly(key: bytes) -> None:
 
 
 def _target_of(key: bytes) -> str:
-    from anchor.client.core.operations import _path  # noqa: PLC0415 - the only use of internals
+    from anchor.client.core.operations.keys import _path  # noqa: PLC0415 - the only use of internals
 
     return _path(key)
 

@@ -286,7 +286,7 @@ RESTORE_OPTIONS = (
 # For ``log``, ``export`` and ``revert``.
 ARCHIVE_OPTIONS = (
     Option("archive", "LOCATION", backup_types.location, _CLIENT,
-           "read the past from this directory or s3://BUCKET/PREFIX, instead of from the cluster"),
+           "read history from this directory or s3://BUCKET/PREFIX, instead of from the cluster"),
     *INFO_OPTIONS,
 )  # fmt: skip
 

@@ -27,7 +27,7 @@ _DECODE_COST, _SUMMED_PER_COST = 4, 40  # in the microseconds of ``HistorySource
 
 
 class HistoryRecord:
-    """The changes from revision ``first`` to ``last``. ``charge`` is told the cost of each step.
+    """The changes from revision ``first`` to ``last``. ``charge`` receives the cost of each step.
 
     If the record is the end of a large session, it has that ``session`` and lists no changes.
     """

@@ -1,0 +1,155 @@
+"""Every API call as a coroutine. Both clients are built from these.
+
+The coroutines wait only through the ``connections`` and ``sleep`` that the client supplies.
+This module has watches and locks; ``keys.py`` and ``cluster.py`` have the other calls.
+"""
+
+from __future__ import annotations
+
+import copy
+import os
+import random
+import socket
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from anchor.client.core.arguments import (
+    check_seconds,
+    to_revision,
+)
+from anchor.client.core.elections import LeaderObserver
+from anchor.client.core.idempotent_writes import IdempotentWriter
+from anchor.client.core.lock_protocol import LockProtocol
+from anchor.client.core.lock_queue import LockQueue
+from anchor.client.core.operations.base import TIMEOUT_SECONDS, Send, given
+from anchor.client.core.operations.cluster import LEADER_STATUS_SECONDS, ClusterOperations
+from anchor.client.core.operations.keys import KeyOperations
+from anchor.client.core.retry import RetryingCaller
+from anchor.client.core.watch_resume import ResumingWatch
+from anchor.client.endpoints import Endpoints
+from anchor.client.sessions import MAX_TTL_SECONDS, TTL_SECONDS, SessionPool
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from anchor.client.connections import ConnectionPool
+    from anchor.client.core.credentials import Credentials
+    from anchor.client.errors import (
+        ClientError,
+    )
+
+__all__ = ["LEADER_STATUS_SECONDS", "TIMEOUT_SECONDS", "Operations", "Send"]
+
+W = TypeVar("W")
+
+
+class Operations(KeyOperations, ClusterOperations, Generic[W]):
+    """The API of a client. ``make_watch`` creates the client's type of watch iterator."""
+
+    def __init__(  # noqa: PLR0913 - the client's options and its I/O
+        self,
+        endpoints: tuple[str, ...],
+        *,
+        timeout: float,
+        patience: float,
+        sessions: bool,
+        sleep: Callable[[float], Awaitable[None]],
+        connections: ConnectionPool,
+        credentials: Credentials | None,
+        make_watch: Callable[[ResumingWatch], W],
+    ) -> None:
+        check_seconds(timeout, "timeout")
+        check_seconds(patience, "patience")
+        self.endpoints = endpoints
+        self.timeout = timeout
+        self.patience = patience
+        self._endpoints = Endpoints(endpoints, None if credentials is None else credentials.resolve)
+        self._make_watch = make_watch
+        self._connections = connections
+        self._caller = RetryingCaller(
+            self._endpoints,
+            self._connections,
+            random.Random(),  # noqa: S311 - jitter, not a secret
+            sleep,
+            discovers_members=sessions,
+        )
+        ttl_seconds = min(max(TTL_SECONDS, 4 * timeout), MAX_TTL_SECONDS)
+        self._sessions = SessionPool(self._caller, ttl_seconds) if sessions else None
+        self._writer = IdempotentWriter(self._caller, self._sessions)
+        self._send: Send = self._caller.call
+        self._send_write: Send = self._writer.write
+
+    async def close(self) -> None:
+        """Delete the sessions, within about a second, and close idle connections.
+
+        The client remains usable, but no longer keeps sessions or connections.
+        """
+        try:
+            if self._sessions is not None:
+                await self._sessions.close()
+        finally:
+            self._connections.close()
+
+    def watch(  # noqa: PLR0913 - the watch options and two callbacks
+        self,
+        key: str | bytes | None = None,
+        prefix: str | bytes | None = None,
+        since: int | None = None,
+        previous: bool = False,  # noqa: FBT001, FBT002 - positional use is part of the API
+        *,
+        on_lost: Callable[[ClientError], None] | None = None,
+        on_quiet: Callable[[int], None] | None = None,
+    ) -> W:
+        """Return an iterator over the changes to a key, to a prefix, or to all keys.
+
+        It yields every change after the revision ``since``; by default, every change made after
+        this call returns. With ``previous``, changes include the replaced entry. The watch fails
+        over to other nodes and retries indefinitely; ``on_lost`` is called with the error if it
+        cannot reconnect within the timeout. While nothing changes, ``on_quiet`` is called every few
+        seconds with the revision up to which all changes were delivered. Raises Compacted, now or
+        during iteration, if undelivered changes were compacted.
+        """
+        if key is not None and prefix is not None:
+            raise ValueError("watch either a key or a prefix")
+        query = given(key=key, prefix=prefix, previous="true" if previous else None)
+        if since is not None:
+            query["since"] = b"%d" % to_revision(since, "since")
+        timeouts = (self.timeout, self.patience)
+        return self._make_watch(ResumingWatch(self._caller, query, timeouts, on_lost, on_quiet))
+
+    def follow_prefix(
+        self,
+        prefix: bytes,
+        since: int,
+        on_lost: Callable[[ClientError], None],
+        on_quiet: Callable[[int], None],
+    ) -> ResumingWatch:
+        """Return a watch for use in coroutines, which has not started yet."""
+        query = {"prefix": prefix, "since": b"%d" % since}
+        return ResumingWatch(self._caller, query, (self.timeout, self.patience), on_lost, on_quiet)
+
+    def reading_through(
+        self, connections: ConnectionPool, sleep: Callable[[float], Awaitable[None]]
+    ) -> Operations[W]:
+        """Return a copy whose reads and watches use this I/O. It shares the known endpoints."""
+        rng = random.Random()  # noqa: S311 - jitter, not a secret
+        caller = RetryingCaller(self._endpoints, connections, rng, sleep, discovers_members=False)
+        reader = copy.copy(self)
+        reader._caller, reader._send = caller, caller.call  # noqa: SLF001 - of the same class
+        return reader
+
+    def lines_of(self, name: str | bytes) -> LockQueue:
+        """Return a reader for a lock's queue of holder and waiters."""
+        return LockQueue(self._caller, name, (self.timeout, self.patience))
+
+    def holding(
+        self, name: str | bytes, value: str | bytes | None, ttl: float, limit: int = 1
+    ) -> LockProtocol:
+        """Return the object that acquires and renews a lock; ``value`` identifies the holder."""
+        holder = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
+        return LockProtocol(self._caller, self.lines_of(name), holder, ttl, limit)
+
+    def observe_leader(self, name: str | bytes) -> LeaderObserver:
+        """Return an observer of a lock's successive holders."""
+        queue = self.lines_of(name)
+        changes = ResumingWatch(self._caller, {"prefix": queue.prefix}, queue.timeouts, None, None)
+        return LeaderObserver(self._caller, queue, changes)

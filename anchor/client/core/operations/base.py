@@ -1,0 +1,52 @@
+"""What all API calls share: the time budget of a call, and the way to send its requests."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, TypeAlias
+
+from anchor.client.core.arguments import (
+    check_seconds,
+    to_parameter,
+)
+from anchor.client.core.retry import RetryingCaller, TimeBudget
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from anchor.client.connections import Request, Response
+    from anchor.client.endpoints import Endpoints
+
+TIMEOUT_SECONDS = 10.0
+"""Exceeds the 5 s that a node waits for a leader, so that its error response arrives."""
+
+Send: TypeAlias = "Callable[[Request, TimeBudget], Awaitable[Response]]"
+"""Retries a request until it has a final response."""
+
+
+class BaseOperations:
+    """The base of each group of calls. ``Operations`` sets the attributes."""
+
+    endpoints: tuple[str, ...]
+    timeout: float
+    patience: float
+    _endpoints: Endpoints
+    _caller: RetryingCaller
+    _send: Send
+    _send_write: Send
+
+    async def _call(self, request: Request, timeout: float | None) -> Response:
+        return await self._send(request, self._budget(timeout))
+
+    def _budget(self, timeout: float | None) -> TimeBudget:
+        return TimeBudget.start(self._seconds(timeout), self.patience)
+
+    def _seconds(self, timeout: float | None) -> float:
+        if timeout is None:
+            return self.timeout
+        check_seconds(timeout, "timeout")
+        return timeout
+
+
+def given(**arguments: str | bytes | None) -> dict[str, bytes]:
+    """Return the optional arguments that are not None, as bytes. Raises TypeError."""
+    return {name: to_parameter(each, name) for name, each in arguments.items() if each is not None}

@@ -1,0 +1,191 @@
+"""The API calls for the status, the members and the users of a cluster."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from anchor.client.clock import clock
+from anchor.client.connections import ConnectionBroken, NotSent, Request
+from anchor.client.core.arguments import (
+    to_revision,
+)
+from anchor.client.core.log_index import LogIndex
+from anchor.client.core.members import members_in, peers_in
+from anchor.client.core.operations.base import BaseOperations
+from anchor.client.core.responses import (
+    TryAgain,
+    json_object,
+)
+from anchor.client.core.retry import MEMBERS, STATUS, TimeBudget
+from anchor.client.errors import (
+    ClientError,
+    Refused,
+    Unreachable,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from anchor.client.connections import Response
+
+LEADER_STATUS_SECONDS = 1.0
+
+_READY = Request("GET", "/readyz")
+
+
+class ClusterOperations(BaseOperations):
+    """A part of ``Operations``."""
+
+    async def status(
+        self, endpoint: str | None = None, *, timeout: float | None = None
+    ) -> dict[str, Any]:
+        """Return the status of the node at ``endpoint``, or of any node."""
+        if endpoint is None:
+            return json_object(await self._call(STATUS, timeout))
+        return await self._call_once(endpoint, STATUS, self._seconds(timeout))
+
+    async def see_that_it_works(self, endpoint: str) -> None:
+        """Raise ConnectionBroken unless the endpoint responds to a status request promptly."""
+        await self._caller.check_alive(self._endpoints.endpoint_for(endpoint))
+
+    async def why_not_ready(self, endpoint: str, *, timeout: float | None = None) -> str | None:
+        """Return why a node is not ready to serve, or None if it is ready."""
+        try:
+            endpoint = self._endpoints.endpoint_for(endpoint)
+            await self._caller.call_once(endpoint, _READY, self._seconds(timeout))
+        except (NotSent, ConnectionBroken) as error:
+            raise Unreachable(str(error)) from None
+        except TryAgain as retry:
+            return str(retry.error)
+        except Refused as rejection:
+            return str(rejection)
+        return None
+
+    async def events(self, endpoint: str, since: int = 0, *, wait: float = 0.0) -> dict[str, Any]:
+        """Return a node's events after number ``since``. Pass the result's ``next`` to continue.
+
+        With ``wait``, this long-polls for up to that many seconds until there is an event.
+        """
+        request = Request("GET", f"/events?since={since}&wait={wait:g}")
+        return await self._call_once(endpoint, request, wait + self.timeout)
+
+    async def members(self, *, timeout: float | None = None) -> list[dict[str, Any]]:
+        """List the members, as seen by the leader if it is reachable.
+
+        Each has at least ``id``, ``role`` and ``connected``. Only the leader reports
+        ``match_index`` and ``lag`` (in entries). Raises Refused (``wrong_cluster``) if every
+        responding node appears to be in the wrong cluster.
+        """
+        budget = self._budget(timeout)
+        try:
+            status = json_object(await self._send(STATUS, budget))
+        except Refused as rejection:
+            if rejection.code != "forbidden":
+                raise
+            result = json_object(await self._send(MEMBERS, budget))  # allowed for any user
+            return list(result.get("members", ()))
+        if reason := status.get("wrong_cluster"):
+            raise Refused("wrong_cluster", str(reason), 503)
+        leader = status.get("leader_id")
+        if leader and leader != status.get("node_id"):
+            status = await self._status_of_leader(leader, status, budget) or status
+        return members_in(status)
+
+    async def join(
+        self,
+        member_id: str,
+        address: str,
+        *,
+        http_address: str = "",
+        voter: bool = True,
+        timeout: float | None = None,
+    ) -> None:
+        """Add the node at a peer address to the cluster. Safe to retry."""
+        body = {"id": member_id, "addr": address, "voter": voter}
+        if http_address:
+            body["http_addr"] = http_address
+        await self._post("/join", body, timeout)
+
+    async def remove(self, member_id: str, *, timeout: float | None = None) -> None:
+        """Remove a member. Removing a node that is not a member is not an error."""
+        await self._post("/remove", {"id": member_id}, timeout)
+
+    async def promote(self, member_id: str, *, timeout: float | None = None) -> None:
+        """Promote a learner to voter. Safe to retry."""
+        await self._post(f"/members/{quote(member_id, safe='')}/promote", {}, timeout)
+
+    async def replace_members(
+        self,
+        members: Iterable[Mapping[str, Any]],
+        *,
+        force: bool = False,
+        timeout: float | None = None,
+    ) -> None:
+        """Atomically set the members; each has ``id``, ``addr`` and optionally ``voter``."""
+        await self._post("/members", {"members": list(members), "force": force}, timeout)
+
+    async def leader(self, *, timeout: float | None = None) -> dict[str, Any]:
+        """Return the leader's ``leader_id``, ``http_address`` and ``term``. Raises NoLeader."""
+        return json_object(await self._call(Request("GET", "/leader"), timeout))
+
+    async def transfer_leadership(
+        self, member_id: str = "", *, timeout: float | None = None
+    ) -> dict[str, Any]:
+        """Transfer leadership to this voter, or to any other; return the new ``leader()``."""
+        body = {"id": member_id} if member_id else {}
+        return json_object(await self._post("/leader", body, timeout))
+
+    async def administer(
+        self,
+        method: str,
+        path: str,
+        content: Mapping[str, Any] | None = None,
+        *,
+        timeout: float | None = None,
+    ) -> dict[str, Any]:
+        """Send a request to a user or token route; see the manual's security page."""
+        if content is not None and isinstance(content.get("revision"), LogIndex):
+            content = {**content, "revision": to_revision(content["revision"], "revision")}
+        body = None if content is None else json.dumps(content).encode()
+        response = await self._call(Request(method, path, body), timeout)
+        if response.status == 404:
+            raise Refused("not_found", f"{path} does not exist", 404)
+        return {} if response.body == b"OK" else json_object(response)
+
+    async def _call_once(self, endpoint: str, request: Request, seconds: float) -> dict[str, Any]:
+        """Send a request to one endpoint, without retries."""
+        try:
+            endpoint = self._endpoints.endpoint_for(endpoint)
+            return json_object(await self._caller.call_once(endpoint, request, seconds))
+        except (NotSent, ConnectionBroken) as error:
+            raise Unreachable(str(error)) from None
+        except TryAgain as retry:
+            raise retry.error from None
+
+    async def _post(self, path: str, body: Mapping[str, Any], timeout: float | None) -> Response:
+        return await self._call(Request("POST", path, json.dumps(body).encode()), timeout)
+
+    async def _status_of_leader(
+        self, leader: str, known_status: dict[str, Any], budget: TimeBudget
+    ) -> dict[str, Any] | None:
+        """Fetch the leader's status from its advertised address, or from one of the endpoints."""
+        advertised = [
+            str(peer["http_address"])
+            for peer in peers_in(known_status)
+            if peer.get("id") == leader and peer.get("http_address")
+        ]
+        for endpoint in dict.fromkeys((*advertised, *self.endpoints)):
+            if clock() >= budget.deadline:
+                break
+            seconds = min(budget.remaining, LEADER_STATUS_SECONDS)
+            try:
+                status = await self.status(endpoint, timeout=seconds)
+            except (ClientError, ValueError):
+                continue
+            # Another cluster may have a member with the same ID.
+            is_same_cluster = status.get("cluster_id") == known_status.get("cluster_id")
+            if status.get("node_id") == leader and is_same_cluster:
+                return status
+        return None

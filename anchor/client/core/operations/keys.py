@@ -1,0 +1,311 @@
+"""The API calls that read and write keys."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlencode
+
+from anchor.client.connections import Request
+from anchor.client.core.arguments import (
+    message_headers,
+    to_body,
+    to_bytes,
+    to_int,
+    to_parameter,
+)
+from anchor.client.core.log_index import DeletedCount, LogIndex
+from anchor.client.core.operations.base import BaseOperations, given
+from anchor.client.core.responses import (
+    json_object,
+    mod_index_of,
+    not_anchor,
+    revision_of,
+)
+from anchor.client.entries import Entry, KeyPage, entry_of, page_of, path_of
+from anchor.client.errors import (
+    CommitUnknown,
+    PreconditionFailed,
+)
+from anchor.client.history.points import to_point
+from anchor.client.history.queries import read_point
+from anchor.client.history.reader import resolve
+from anchor.client.items.reader import ItemReader
+from anchor.client.transactions import Outcome, checked_part, outcome_of, ttl_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from anchor.client.connections import Response
+    from anchor.client.history.points import Point, PointLike
+    from anchor.client.history.reader import Call
+
+
+class KeyOperations(BaseOperations):
+    """A part of ``Operations``."""
+
+    async def get(
+        self,
+        key: str | bytes,
+        *,
+        consistency: str | None = None,
+        revision: int | None = None,
+        at: PointLike | None = None,
+        timeout: float | None = None,
+    ) -> bytes | None:
+        """Return a key's value, or None if the key does not exist.
+
+        ``consistency`` is "linearizable" (the default), "lease" or "stale". ``revision`` reads the
+        value at that revision, and ``at`` at a revision, an age or a time. Both raise Compacted for
+        a point before the retained history.
+        """
+        response = await self._read(key, consistency, read_point(revision, at), timeout)
+        return None if response is None else response.body
+
+    async def entry(
+        self,
+        key: str | bytes,
+        *,
+        consistency: str | None = None,
+        revision: int | None = None,
+        at: PointLike | None = None,
+        timeout: float | None = None,
+    ) -> Entry | None:
+        """Return a key's value and metadata, or None if the key does not exist."""
+        point = read_point(revision, at)
+        response = await self._read(key, consistency, point, timeout, Accept="application/json")
+        return None if response is None else entry_of(response)
+
+    async def keys(  # noqa: PLR0913 - listing options
+        self,
+        prefix: str | bytes = b"",
+        *,
+        after: str | bytes | None = None,
+        limit: int = 1000,
+        delimiter: str | bytes = b"",
+        consistency: str | None = None,
+        revision: int | None = None,
+        at: PointLike | None = None,
+        timeout: float | None = None,
+    ) -> KeyPage:
+        """List up to ``limit`` keys that start with ``prefix`` and sort after ``after``.
+
+        Keys with a ``delimiter`` after the prefix are grouped into one entry. If the page's
+        ``next`` is not None, pass it as ``after`` to get the next page. ``revision`` or ``at``
+        lists the keys at that point; for the next page, pass this page's ``revision``.
+        """
+        parameters = {
+            **given(prefix=prefix, after=after),
+            "limit": str(limit),
+            **given(delimiter=delimiter),
+        }
+        call = self._one_read(consistency, timeout)
+        if (point := read_point(revision, at)) is not None:
+            parameters["revision"] = str(await _revision_of(point, call))
+        query = urlencode({name: value for name, value in parameters.items() if value})
+        return page_of(await call(Request("GET", f"/kv?{query}")))
+
+    def item_reader(
+        self,
+        prefix: str | bytes,
+        revision: int | None = None,
+        consistency: str | None = None,
+        timeout: float | None = None,
+        at: PointLike | None = None,
+    ) -> ItemReader:
+        """Return a reader for the entries below a prefix. ``timeout`` applies to each request."""
+        call = self.page_reads(consistency, timeout)
+        return ItemReader(call, to_bytes(prefix, "prefix"), read_point(revision, at))
+
+    async def revision_at(
+        self, point: PointLike, *, consistency: str | None = None, timeout: float | None = None
+    ) -> int:
+        """Return the revision that was current at a point: a revision, an age or a time.
+
+        Raises Compacted for a point before the retained history.
+        """
+        return await resolve(self._one_read(consistency, timeout), to_point(point, "point"))
+
+    def page_reads(self, consistency: str | None, timeout: float | None) -> Call:
+        """Return a function that sends reads, each with its own deadline."""
+        return lambda request: self._call(_with_consistency(request, consistency), timeout)
+
+    def _one_read(self, consistency: str | None, timeout: float | None) -> Call:
+        """Return a function that sends the requests of one read, within one deadline."""
+        budget = self._budget(timeout)
+        return lambda request: self._send(_with_consistency(request, consistency), budget)
+
+    async def put(
+        self,
+        key: str | bytes,
+        value: str | bytes,
+        *,
+        ttl: float | None = None,
+        message: str | None = None,
+        timeout: float | None = None,
+    ) -> LogIndex:
+        """Set a key's value and return its new ``mod_index``, which also has the ``revision``.
+
+        With ``ttl``, the key expires that many seconds after this write. ``message``, which every
+        write accepts, is recorded in the history with the change.
+        """
+        request = Request("PUT", _path(key, ttl), to_body(value, "value"), message_headers(message))
+        return await self._put(request, timeout)
+
+    async def put_if(  # noqa: PLR0913 - write options
+        self,
+        key: str | bytes,
+        value: str | bytes,
+        mod_index: int,
+        *,
+        ttl: float | None = None,
+        message: str | None = None,
+        timeout: float | None = None,
+    ) -> LogIndex:
+        """Compare-and-swap: ``put`` only if the key has this ``mod_index`` (0: does not exist).
+
+        Returns the new ``mod_index``. Raises PreconditionFailed with the current one.
+        """
+        request = Request("PUT", _path(key, ttl), to_body(value, "value"), message_headers(message))
+        if mod_index is False or to_int(mod_index, "mod_index") == 0:
+            return await self._put(request.with_headers(If_None_Match="*"), timeout)
+        return await self._put(request.with_headers(If_Match=_etag(mod_index)), timeout)
+
+    async def delete(
+        self, key: str | bytes, *, message: str | None = None, timeout: float | None = None
+    ) -> None:
+        """Delete a key. Deleting a missing key is not an error."""
+        await self._write(Request("DELETE", _path(key), None, message_headers(message)), timeout)
+
+    async def delete_if(
+        self,
+        key: str | bytes,
+        mod_index: int,
+        *,
+        message: str | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Delete a key only if it has this ``mod_index``. Raises PreconditionFailed."""
+        headers = {"If-Match": _etag(mod_index), **message_headers(message)}
+        await self._write(Request("DELETE", _path(key), None, headers), timeout)
+
+    async def delete_prefix(
+        self, prefix: str | bytes, *, message: str | None = None, timeout: float | None = None
+    ) -> DeletedCount:
+        """Delete all keys with a prefix and return their count, an ``int`` with a ``revision``.
+
+        This is not atomic: keys are deleted in batches of a few thousand, each with its own
+        ``timeout``. Readers can see a partial result, and an error leaves the remaining keys.
+        """
+        prefix = to_parameter(prefix, "prefix")
+        if not prefix:
+            raise ValueError("an empty prefix would delete all keys")
+        path = f"/kv?{urlencode({'prefix': prefix})}"
+        request = Request("DELETE", path, None, message_headers(message))
+        count = first_revision = 0
+        while True:
+            response = await self._write(request, timeout)
+            result = json_object(response)
+            deleted = result.get("deleted")
+            revision = result.get("revision", 0)
+            if not isinstance(deleted, int) or not isinstance(revision, int):
+                raise not_anchor(response)
+            count += deleted
+            first_revision = first_revision or revision
+            if result.get("next") is None:
+                total = DeletedCount(count)
+                total.first_revision, total.revision = first_revision, revision
+                return total
+
+    async def txn(
+        self,
+        if_: Iterable[Mapping[str, Any]] = (),
+        then: Iterable[Mapping[str, Any]] = (),
+        else_: Iterable[Mapping[str, Any]] = (),
+        *,
+        message: str | None = None,
+        timeout: float | None = None,
+    ) -> Outcome:
+        """Atomically run ``then`` if all conditions in ``if_`` are true, otherwise ``else_``.
+
+        Build conditions and operations with :class:`~anchor.client.transactions.Key`.
+        """
+        parts = {"if_": if_, "then": then, "else_": else_}
+        body = {name.rstrip("_"): checked_part(part, name) for name, part in parts.items()}
+        return outcome_of(await self._transact(json.dumps(body).encode(), message, timeout))
+
+    async def txn_json(
+        self, transaction: bytes, *, message: str | None = None, timeout: float | None = None
+    ) -> dict[str, Any]:
+        """Run a transaction given as the JSON body of ``POST /txn``; return the JSON response."""
+        body = to_body(transaction, "transaction")
+        return json_object(await self._transact(body, message, timeout))
+
+    async def load(
+        self, lines: bytes, *, message: str | None = None, timeout: float | None = None
+    ) -> None:
+        """Write many keys, given as JSON lines in the format of ``POST /kv``.
+
+        Lines are applied in order, not atomically. If a node reports that it stopped partway, all
+        lines are sent again, so other clients should not write these keys meanwhile. Refused
+        reports ``lines_done``. After CommitUnknown, any number of lines may have been applied, and
+        more may follow.
+        """
+        headers = {"Content-Type": "application/x-ndjson", **message_headers(message)}
+        body = to_body(lines, "lines", accepts_list=True)
+        await self._call(Request("POST", "/kv", body, headers), timeout)
+
+    async def _write(self, request: Request, timeout: float | None) -> Response:
+        response = await self._send_write(request, self._budget(timeout))
+        if response.status == 412:
+            # The response names the current revision, not that of the key's last write.
+            mod_index = mod_index_of(response)
+            raise PreconditionFailed(None if mod_index is None else LogIndex(mod_index))
+        return response
+
+    async def _transact(
+        self, transaction: bytes, message: str | None, timeout: float | None
+    ) -> Response:
+        headers = {"Content-Type": "application/json", **message_headers(message)}
+        return await self._write(Request("POST", "/txn", transaction, headers), timeout)
+
+    async def _put(self, request: Request, timeout: float | None) -> LogIndex:
+        response = await self._write(request, timeout)
+        mod_index = mod_index_of(response)
+        if mod_index is None:
+            raise CommitUnknown("the response has no ETag; is this an anchor node?")
+        return LogIndex(mod_index, revision_of(response))
+
+    async def _read(
+        self,
+        key: str | bytes,
+        consistency: str | None,
+        point: int | Point | None,
+        timeout: float | None,
+        **headers: str,
+    ) -> Response | None:
+        path, call = _path(key), self._one_read(consistency, timeout)
+        if point is not None:
+            path += f"?revision={await _revision_of(point, call)}"
+        response = await call(Request("GET", path).with_headers(**headers))
+        return None if response.status == 404 else response
+
+
+def _path(key: str | bytes, ttl_seconds: float | None = None) -> str:
+    path = path_of(key)
+    return path if ttl_seconds is None else f"{path}?ttl={ttl_text(ttl_seconds)}"
+
+
+def _with_consistency(request: Request, consistency: str | None) -> Request:
+    return request if consistency is None else request.with_headers(X_Consistency=consistency)
+
+
+async def _revision_of(point: int | Point, call: Call) -> int:
+    """Resolve a point in a request of its own, because old nodes could ignore ``at=``."""
+    return point if isinstance(point, int) else await resolve(call, point)
+
+
+def _etag(mod_index: int) -> str:
+    if to_int(mod_index, "mod_index") < 1:
+        raise ValueError("mod_index must be at least 1")
+    return f'"{mod_index}"'
