@@ -69,7 +69,8 @@ class ClusterSource:
 
     def export(self, prefix: bytes, at: Point | None) -> Iterator[bytes]:
         """Yield one node's export."""
-        revision = revision_of(self._client, at, self._consistency)
+        # Released servers export at a revision, but cannot resolve a point.
+        revision = at and (at.revision or revision_of(self._client, at, self._consistency))
         parameters = {"prefix": prefix, "revision": revision}
         query = urlencode({name: value for name, value in parameters.items() if value})
         headers = {"Accept": "application/x-ndjson", "X-Consistency": self._consistency}
