@@ -47,10 +47,10 @@ INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         for path in paths
     ),
     "48be48a": tuple(
-        Correction(
-            request,
-            "By default a node is not pinned, which the plan states as the newest protocol.",
-            f"/plan/{path}/stay_at_protocol",
+        Correction(request, reason, f"/plan/{path}/{setting}")
+        for setting, reason in (
+            ("stay_at_protocol", "An unpinned node's plan states the newest protocol."),
+            ("history_ms", "The default history is 24 hours instead of 10 minutes."),
         )
         for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
         for path in paths

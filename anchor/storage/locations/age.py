@@ -7,10 +7,10 @@ is thus consumed in the caller's thread, and only a few chunks are in memory.
 
 from __future__ import annotations
 
+import queue
 import threading
 from io import BytesIO
 from itertools import chain
-from queue import SimpleQueue
 from typing import TYPE_CHECKING
 
 from anchor.storage.errors import StorageError
@@ -99,8 +99,9 @@ class _Pipe:
 
     def __init__(self) -> None:
         self.error: str | None = None
-        self._input: SimpleQueue[bytes | None] = SimpleQueue()  # None cancels the copy
-        self._requests: SimpleQueue[list[bytes] | None] = SimpleQueue()  # None follows the last
+        # None cancels the copy, and follows the last request.
+        self._input: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+        self._requests: queue.SimpleQueue[list[bytes] | None] = queue.SimpleQueue()
         self._unread = BytesIO()
         self._written: list[bytes] = []
 
