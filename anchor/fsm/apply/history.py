@@ -10,9 +10,12 @@ the proposer turns its retention limits into a revision (:func:`resolve_limits`)
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from itertools import islice
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
+from anchor.fsm.attribution import has_several_authors
 from anchor.fsm.commands import SESSION_ID_BYTES, Compact, Status
 from anchor.fsm.encoding.records import (
     APPLIED_KEY,
@@ -57,6 +60,10 @@ if TYPE_CHECKING:
 
 # The most history records, and bytes, that one Compact command removes.
 MAX_TRIMMED_RECORDS, MAX_TRIMMED_BYTES = 1000, 4 << 20
+
+# Since protocol 5, the changes of one author's large entry, such as an import, are split into
+# records of about this many. The log of a key reads a whole record for each of its changes.
+RECORD_CHANGES = 250
 
 # Entries are large if one of them deletes this many keys, or if they process this many bytes.
 LARGE_DELETION_KEYS, LARGE_WORK_BYTES = 2000, 8 << 20
@@ -119,8 +126,8 @@ class StagedHistory:
             self.time_us, self.time_clock_ms = context.wall_us, context.clock_ms
             self.run_after = self._kv.revision
 
-    def _stamp(self, first: int, context: EntryContext) -> bytes:
-        """Advance the time for the revisions from ``first`` on; return their record's trailer."""
+    def _stamp(self, first: int, last: int, context: EntryContext) -> bytes:
+        """Advance the time for a record of these revisions, and return its trailer."""
         previous_us, clock_ms = self.time_us, context.clock_ms
         if not previous_us:
             return b""
@@ -128,7 +135,7 @@ class StagedHistory:
         self.time_us, self.time_clock_ms = time_us, clock_ms
         if has_jumped:
             self.run_after = first - 1
-        by_commands = max(0, self._kv.revision - context.commands_after)
+        by_commands = max(0, last - context.commands_after)
         times = time_us, previous_us, self.run_after
         return encode_trailer(times, by_commands, context.authors, context.idle_commands)
 
@@ -164,24 +171,38 @@ class StagedHistory:
         if not events:
             return
         kv.events = []
-        trailer = self._stamp(events[0][0], context)
         if not keep_history:
+            self._stamp(events[0][0], kv.revision, context)
             replaced_bytes = sum([len(before or b"") for _, _, _, before in events])
             self.recent.append((events, payload_bytes + replaced_bytes))
             self.work_bytes += replaced_bytes
             self.compacted = kv.revision
             return
-        record = encode_changes(context.clock_ms, self.written_bytes, events, trailer)
-        self.written_bytes += len(record) + (_RECORD_KEY_BYTES if trailer else 0)
-        self.work_bytes += len(record)
-        self.recent.append((events, payload_bytes + len(record)))
-        kv.changes[history_key(kv.revision)] = record
+        if (
+            len(events) > RECORD_CHANGES
+            and self.time_us
+            and not has_several_authors(context.authors)
+        ):
+            size_bytes = sum([self._add_record(part, context) for part in _split(events)])
+        else:
+            size_bytes = self._add_record(events, context)
+        self.work_bytes += size_bytes
+        self.recent.append((events, payload_bytes + size_bytes))
         if kv.has_deleted:
             kv.has_deleted = False
             tombstones = [tombstone_key(key, at) for at, key, after, _ in events if after is None]
             kv.changes.update(dict.fromkeys(tombstones, b""))
-            if trailer:
+            if self.time_us:
                 self.written_bytes += sum(map(len, tombstones)) + _KEY_BYTES * len(tombstones)
+
+    def _add_record(self, events: list[Change], context: EntryContext) -> int:
+        """Stage the history record of some whole revisions, and return its size."""
+        last = events[-1][0]
+        trailer = self._stamp(events[0][0], last, context)
+        record = encode_changes(context.clock_ms, self.written_bytes, events, trailer)
+        self.written_bytes += len(record) + (_RECORD_KEY_BYTES if trailer else 0)
+        self._kv.changes[history_key(last)] = record
+        return len(record)
 
     def add_revocation(self, session: bytes, size_bytes: int, context: EntryContext) -> None:
         """Delete a large session's keys, whose records have ``size_bytes``, at one revision."""
@@ -192,7 +213,7 @@ class StagedHistory:
         revision = self.revoked_at = kv.revision = kv.revision + 1
         kv.revoke(session, Revocation(revision, is_compacted=not context.keeps_history))
         context.trace.append(b"v%b %d %d " % (session, revision, size_bytes))
-        trailer = self._stamp(revision, context)
+        trailer = self._stamp(revision, revision, context)
         if context.keeps_history:
             record = encode_revocation(
                 context.clock_ms, self.written_bytes, revision, session, trailer
@@ -237,6 +258,16 @@ class StagedHistory:
         for revision, stored_key, is_deletion, _ in decode_changes(record, with_previous=False):
             if is_deletion:
                 changes[tombstone_key(stored_key, revision)] = None
+
+
+def _split(events: list[Change]) -> Iterator[list[Change]]:
+    """Yield the changes in parts of ``RECORD_CHANGES``, each extended to the end of a revision."""
+    start = 0
+    while start < len(events):
+        last = events[min(start + RECORD_CHANGES, len(events)) - 1][0]
+        end = bisect_right(events, last, start, key=itemgetter(0))
+        yield events[start:end]
+        start = end
 
 
 def _removable(

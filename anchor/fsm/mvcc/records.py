@@ -2,7 +2,8 @@
 
 A record lists the changed keys with their revisions and previous records. The value that a change
 wrote is the key's current value, or the previous record of its next change. Each value is thus
-stored once, and history adds only one record per entry, shared by all of its writes.
+stored once, and history adds only one record per entry, shared by all of its writes. A large entry
+may have several records, each with whole revisions.
 
 A tombstone is an empty record whose key gives the revision of a deletion. Without it, nothing would
 lead from a deleted key to its history.

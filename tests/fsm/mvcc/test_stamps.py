@@ -129,6 +129,23 @@ def test_commands_that_change_nothing_do_not_shift_the_authors():
     assert member.authors(before) == ["put", "second put", "txn", "delete"]
 
 
+def test_a_large_entry_of_one_author_is_split_between_revisions(monkeypatch):
+    monkeypatch.setattr("anchor.fsm.apply.history.RECORD_CHANGES", 2)
+    member = Member()
+    before = member.apply(*[Write(b"t%d" % n, b"", lifetime=Lifetime(1000)) for n in range(3)])
+    member.now, member.offset = 5, HOUR
+    txn = Transaction((), tuple(Put(b"p%d" % n, b"v") for n in range(3)), ())
+    writes = [Write(b"%d" % n, b"v") for n in range(4)]
+    last = member.apply(Write(b"missing", None), writes[0], txn, *writes[1:], authors=["ann"])
+    records = [member.store.get(history_key(each)) for each in range(before + 1, last + 1)]
+    sizes = [len(decode_changes(each)) for each in records if each]
+    assert sum(sizes) == 10
+    assert len(sizes) >= 4
+    assert member.authors(before) == ["ttl"] * (last - before - 5) + ["ann"] * 5
+    assert set(member.times(before)) == {HOUR + 5}
+    assert member.at(4, HOUR + 5) == [before, last]
+
+
 def test_a_batch_may_have_hundreds_of_authors():
     member, authors = Member(), [f"user{number}" for number in range(300)]
     member.apply(*[Write(each.encode(), b"v") for each in authors], authors=authors)
