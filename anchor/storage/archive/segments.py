@@ -59,7 +59,7 @@ class Segment:
     entries: Sequence[Entry]
 
 
-def encode_segment(segment: Segment) -> bytes:
+def encode_segment(segment: Segment, *, compress: bool = True) -> bytes:
     """Return the content of a segment, before any encryption."""
     fields = {
         "name": _plain_name(segment.name),
@@ -68,7 +68,9 @@ def encode_segment(segment: Segment) -> bytes:
     }
     header = json.dumps(fields, sort_keys=True).encode()
     preamble = _PREAMBLE.pack(MAGIC, SEGMENT_FORMAT, len(header))
-    content = preamble + header + _compress(pack_entries(segment.entries))
+    packed = pack_entries(segment.entries)
+    level = 1 if compress and not _is_random(packed) else 0
+    content = preamble + header + zlib.compress(packed, level)
     return content + sha256(content).digest()
 
 
@@ -132,11 +134,10 @@ def unpack_entries(first_index: int, packed: bytes) -> Iterator[Entry]:
         index += 1
 
 
-def _compress(packed: bytes) -> bytes:
-    """Compress quickly, and not at all if a sample shows that the data is random."""
+def _is_random(packed: bytes) -> bool:
+    """Return whether a sample shows that compression would save little."""
     sample = memoryview(packed)[len(packed) // 2 :][:_SAMPLE_BYTES]
-    is_random = len(sample) == _SAMPLE_BYTES and len(zlib.compress(sample, 1)) > 0.9 * len(sample)
-    return zlib.compress(packed, 0 if is_random else 1)
+    return len(sample) == _SAMPLE_BYTES and len(zlib.compress(sample, 1)) > 0.9 * len(sample)
 
 
 def _decompress(compressed: memoryview) -> bytes:

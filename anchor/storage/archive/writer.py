@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm import decode_batch
@@ -13,10 +14,13 @@ from anchor.storage.locations import age
 from anchor.storage.locations.backups import CLUSTER_PREFIX_LENGTH
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from anchor.storage.archive.segments import GapRecord
     from anchor.storage.locations import Location
+
+COMPRESSED_BYTES_PER_SECOND = 1 << 20
+"""Entries beyond this rate are stored uncompressed. zlib needs about 2% of a core for it."""
 
 
 class _Run(NamedTuple):
@@ -30,10 +34,18 @@ class _Run(NamedTuple):
 class ArchiveWriter:
     """Adds to the archive of one cluster. Calls block, and raise LocationError."""
 
-    def __init__(self, location: Location, cluster_id: str, recipients: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        location: Location,
+        cluster_id: str,
+        recipients: Sequence[str] = (),
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
         self._location = location
         self._cluster_id = cluster_id
         self._recipients = recipients
+        self._clock = clock
+        self._compress_at = clock()  # when the bytes compressed so far are within the rate again
 
     def write_entries(
         self, entries: Sequence[Entry], start_revision: int, end_revision: int, digest: bytes
@@ -58,10 +70,18 @@ class ArchiveWriter:
                 is_exact=is_last and bool(digest),
             )
             segment = Segment(name, self._cluster_id, digest if is_last else b"", run.entries)
-            content = encode_segment(segment)
+            content = encode_segment(segment, compress=self._may_compress(run.entries))
             self._location.create(str(name), age.encrypt([content], self._recipients))
             size_bytes += len(content)
         return size_bytes
+
+    def _may_compress(self, entries: Sequence[Entry]) -> bool:
+        now = self._clock()
+        if now < self._compress_at:
+            return False
+        size_bytes = sum(entry.size_bytes for entry in entries)
+        self._compress_at = now + size_bytes / COMPRESSED_BYTES_PER_SECOND
+        return True
 
     def write_gap(self, last_index: int, record: GapRecord) -> None:
         """Record a gap, unless it has a record already."""

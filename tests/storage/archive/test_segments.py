@@ -12,7 +12,7 @@ from anchor.raft import Entry, EntryKind
 from anchor.storage.archive import segments
 from anchor.storage.archive.segment_names import SegmentName, parse_segment_name, segments_after
 from anchor.storage.archive.segments import Segment, SegmentError, decode_segment, encode_segment
-from anchor.storage.archive.writer import ArchiveWriter
+from anchor.storage.archive.writer import COMPRESSED_BYTES_PER_SECOND, ArchiveWriter
 from anchor.storage.locations import open_location
 
 CLUSTER = "14c106c31a7f7c87030707f4439562a5"
@@ -83,6 +83,17 @@ def test_segment_is_about_as_small_as_its_compressed_entries(payload):
     content = encode_segment(segment)
     assert len(content) < len(zlib.compress(payload)) + 1000
     assert decode_segment(NAME, content) == segment
+
+
+def test_entries_beyond_the_rate_of_compression_are_stored_as_they_are(tmp_path):
+    location, payload = open_location(tmp_path), bytes(2 * COMPRESSED_BYTES_PER_SECOND)
+    writer = ArchiveWriter(location, CLUSTER, clock=iter([0, 0, 1, 2.5]).__next__)
+    entries = [Entry(index, 1, EntryKind.CONFIGURATION, payload) for index in (1, 2, 3)]
+    sizes = [writer.write_entries([entry], 1, 1, b"digest") for entry in entries]
+    assert [size > len(payload) for size in sizes] == [False, True, False]
+    names = [each.name for each in location.list()]
+    decoded = [decode_segment(parse_segment_name(n), (tmp_path / n).read_bytes()) for n in names]
+    assert [segment.entries[0] for segment in decoded] == entries
 
 
 def test_segment_ends_where_the_clock_was_set_back(tmp_path):
