@@ -9,6 +9,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from anchor.cli.config.subcommands import DIAGNOSTICS
 from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
 from anchor.client import BadCredentials, Client, CommitUnknown, NoLeader, Refused, Unreachable
@@ -40,9 +41,11 @@ _WRITTEN_BY |= {"edit": "the key", "undo": "with --dry-run", "revert": "with --d
 
 def load_handler(subcommand: str) -> Callable[[Client, RunSubcommand], int]:
     """Import and return the function that implements a subcommand."""
-    module, _, name = HANDLERS[subcommand].partition(".")
+    is_diagnostic = subcommand in DIAGNOSTICS
+    path = f"diagnostics.{subcommand}.run" if is_diagnostic else f"commands.{HANDLERS[subcommand]}"
+    module, _, name = path.rpartition(".")
     handler: Callable[[Client, RunSubcommand], int]
-    handler = getattr(import_module(f"anchor.cli.commands.{module}"), name)
+    handler = getattr(import_module(f"anchor.cli.{module}"), name)
     return handler
 
 

@@ -81,7 +81,7 @@ CONSISTENCY_ALIASES = {"l": "linearizable", "s": "stale"}
 FORMAT_FLAGS = ("-w", "--write-out")
 TABLE_COMMANDS = ("members", "status", "snapshot info")
 
-_FORMAT = "log, diff, status, members, leader and snapshot info take --json, and export prints JSON"
+_FORMAT = "log, diff, status, members and most other reports take --json, and export prints JSON"
 _RANGE = "ranges are selected with --prefix"
 
 FLAG_HINTS = {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from anchor.cli.config import diagnostic_options
 from anchor.cli.config.options import (
     ARCHIVE_OPTIONS,
     AT_OPTION,
@@ -38,6 +39,33 @@ class Subcommand:
     switches: tuple[str, ...] = ()
     options: tuple[Option, ...] = ()
 
+
+# Each is the function ``run`` of its module in anchor.cli.diagnostics, and takes --json.
+DIAGNOSTICS = {
+    "du": Subcommand(
+        "du [PREFIX]", (0, 1), "show which prefixes and keys use the space",
+        "Prints the keys and bytes of each sub-prefix, largest first, then the largest keys, and "
+        "what the history, the Raft log and snapshots take on the node. It counts only the keys "
+        "that you may read. The default --timeout is 60s (see 'help diagnostics').",
+        options=diagnostic_options.DU_OPTIONS,
+    ),
+    "top": Subcommand(
+        "top", (0, 0), "show the busiest keys, prefixes and clients",
+        options=diagnostic_options.TOP_OPTIONS,
+    ),
+    "slow": Subcommand(
+        "slow", (0, 0), "show recent slow requests and their stages",
+        options=diagnostic_options.SLOW_OPTIONS,
+    ),
+    "doctor": Subcommand(
+        "doctor", (0, 0), "check the cluster and suggest fixes",
+        options=diagnostic_options.DOCTOR_OPTIONS,
+    ),
+    "bench": Subcommand(
+        "bench", (0, 0), "run a short load test",
+        options=diagnostic_options.BENCH_OPTIONS,
+    ),
+}  # fmt: skip
 
 SUBCOMMANDS = {
     "get": Subcommand(
@@ -177,6 +205,7 @@ SUBCOMMANDS = {
         "suits scripts that start nodes.",
         options=(WAIT_OPTION,),
     ),
+    **DIAGNOSTICS,
     "members": Subcommand(
         "members", (0, 0), "list the members as the leader sees them",
         "If there is no leader, prints one node's last known list and exits with 5.",
@@ -252,6 +281,6 @@ OFFLINE_SUBCOMMANDS = {
 }  # fmt: skip
 SHELLS = ("bash", "zsh", "fish")
 
-WITH_JSON = ("log", "diff", "status", "members", "leader")
+WITH_JSON = ("log", "diff", *DIAGNOSTICS, "status", "members", "leader")
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
-WITH_CONSISTENCY = {"get", "ls", "log", "diff", "export"}
+WITH_CONSISTENCY = {"get", "ls", "log", "diff", "export", "du"}

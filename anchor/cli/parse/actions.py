@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -95,6 +95,8 @@ class RunSubcommand:
     timezone: str | None = None
     grace_ms: int | None = None
     grants: Mapping[str, object] | None = None
+    options: Mapping[str, Any] = field(default_factory=dict)
+    """The values of a diagnostic's own options that were given, by name."""
     command: tuple[str, ...] = ()
     """The command that ``watch``, ``lock``, ``elect`` or ``cron`` runs."""
     notes: tuple[str, ...] = ()

@@ -17,6 +17,7 @@ from anchor.cli.config.value_types import printable
 from anchor.cli.help import subcommand_help
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.archives import archive_in
+from anchor.cli.parse.diagnostics import diagnostic_errors, diagnostic_fields
 from anchor.cli.parse.file_names import looks_like_prefix, prefix_hint
 from anchor.cli.parse.points import point_notes, points_in, unquoted_times
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, credential_variables
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 _REQUIRE_COMMAND = frozenset({"lock", "elect", "cron"})
 _ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
 
-_WITH_PREFIX = frozenset({"ls", "log", "diff", "revert"})
+_WITH_PREFIX = frozenset({"ls", "log", "diff", "revert", "du"})
 
 _FIELDS = {name: name for name in ("endpoints", "consistency", "revision", "since", "value")}
 _FIELDS |= {f"{name}_ms": name for name in ("timeout", "wait", "ttl")}
@@ -76,11 +77,12 @@ def parse(
     problems += unquoted_times(arguments, options)
     problems += _history_errors(subcommand, operands, flags)
     problems += undo_errors(subcommand, operands[:high], flags)
+    problems += diagnostic_errors(subcommand, flags)
     if problems:
         hint = _hint(subcommand, operands, flags, program)
         return UsageErrors(tuple(dict.fromkeys(problems)), hint)
     points = points_in(sources, options)
-    fields = option_fields(sources, flags)
+    fields = diagnostic_fields(subcommand, flags) | option_fields(sources, flags)
     if "since" in points:
         del fields["since"]
     if subcommand.startswith("member "):

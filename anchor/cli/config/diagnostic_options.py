@@ -1,0 +1,32 @@
+"""The options of the diagnostics. They are flags only, and reach ``RunSubcommand.options``."""
+
+from __future__ import annotations
+
+from anchor.cli.config import value_types
+from anchor.cli.config.options import Option
+
+_GROUP = "Diagnostics"
+
+# For ``du``.
+DU_OPTIONS: tuple[Option, ...] = (
+    Option("separator", "TEXT", str, _GROUP, "what ends a sub-prefix (default /)"),
+    Option("limit", "N", value_types.integer(1, 1000), _GROUP,
+           "how many sub-prefixes and keys to list (default 20)"),
+)  # fmt: skip
+
+# For ``top``.
+TOP_OPTIONS: tuple[Option, ...] = (
+    Option("once", "", value_types.boolean, _GROUP, "print the last minute and exit", "switch"),
+)
+
+# For ``slow``.
+SLOW_OPTIONS: tuple[Option, ...] = ()
+
+# For ``doctor``.
+DOCTOR_OPTIONS: tuple[Option, ...] = (
+    Option("bundle", "FILE", value_types.directory, _GROUP,
+           "also write a support archive without values or secrets"),
+)  # fmt: skip
+
+# For ``bench``.
+BENCH_OPTIONS: tuple[Option, ...] = ()

@@ -1,0 +1,47 @@
+"""Calls the routes of the diagnostics, and decodes the keys in their documents."""
+
+from __future__ import annotations
+
+import base64
+import os
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote, urlencode
+
+from anchor.client import Refused
+from anchor.client.core.responses import PARSE_ERRORS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from anchor.client import Client
+
+
+def fetch(client: Client, route: str, **parameters: str | bytes | int | None) -> dict[str, Any]:
+    """Return the document of a route, from any endpoint. Parameters that are None are omitted.
+
+    Raises ClientError, with the code ``upgrade_in_progress`` if the nodes are too old.
+    """
+    given = {
+        name: os.fsencode(value) if isinstance(value, str) else value
+        for name, value in parameters.items()
+        if value is not None
+    }
+    query = urlencode(given, quote_via=quote)
+    return client.administer("GET", f"{route}?{query}" if query else route)
+
+
+@contextmanager
+def reading(route: str) -> Iterator[None]:
+    """Raise Refused if the block fails on a document of an unexpected shape."""
+    try:
+        yield
+    except (*PARSE_ERRORS, IndexError):
+        detail = f"unexpected response from {route}; is this the HTTP port of an anchor node?"
+        raise Refused("not_anchor", detail, 200) from None
+
+
+def bytes_of(fields: Mapping[str, Any], name: str = "key") -> bytes:
+    """Return a key or prefix, which is in base64 if the field ``NAME_encoding`` says so."""
+    text: str = fields[name]
+    return base64.b64decode(text) if fields.get(f"{name}_encoding") == "base64" else text.encode()
