@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyValue, ListQuery
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.consistency import Consistency
+    from anchor.node.diagnostics.inspection import Inspection
     from anchor.node.events import Events
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
@@ -168,6 +169,10 @@ class Store(EtcdStore, Protocol):
     @property
     def membership(self) -> Membership:
         """The cluster's members and leader."""
+
+    @property
+    def inspection(self) -> Inspection:
+        """Collects reports from all members. The route must apply the caller's permissions."""
 
     def stop(self, grace_seconds: float) -> None:
         """Transfer leadership if leading, finish the pending requests, and stop."""

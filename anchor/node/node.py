@@ -37,6 +37,7 @@ from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
 from anchor.node.batching.shared_rounds import SharedRounds
 from anchor.node.batching.wan_pipelining import IntervalPolicy, WanPipelining
 from anchor.node.bootstrap.stale_directory import StaleDirectoryMonitor
+from anchor.node.diagnostics.inspection import Inspection
 from anchor.node.diskspace.manager import DiskSpaceManager
 from anchor.node.diskspace.storage_load import DirectoryLoad
 from anchor.node.leader_probe import LeaderProbe
@@ -144,6 +145,8 @@ class Node(Queries):
         )
         self._leader_probe = LeaderProbe(deps.raft, deps.transport)
         self.membership = Membership(loop, deps)
+        self.inspection = Inspection(deps.raft, deps.transport)
+        self.inspection.register("status", lambda _parameters: self.status())
         self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
         self.snapshots = SnapshotManager(
             deps.directory,

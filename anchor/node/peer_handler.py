@@ -20,6 +20,8 @@ if TYPE_CHECKING:
         ForwardRequest,
         ForwardResponse,
         Identification,
+        InspectRequest,
+        InspectResponse,
         JoinRequest,
         JoinResponse,
         RemoveRequest,
@@ -77,3 +79,6 @@ class PeerHandler:
     def on_compare_digest(self, request: CompareDigest) -> bytes | None:
         """Return the state digest at an index to the leader, or stop if the majority's differs."""
         return self._node.membership.corruption_check.on_request(request)
+
+    def on_inspect(self, request: InspectRequest) -> InspectResponse:
+        return self._node.inspection.on_request(request)

@@ -25,7 +25,7 @@ Callbacks (:class:`TransportHandler`)
 Callbacks run in the transport's greenlets, never in the caller's and never inside ``send``.
 ``on_message``, ``on_forward``, ``on_forward_response`` and ``on_disconnected`` are on hot paths and
 must only enqueue. ``on_join``, ``on_remove`` and ``on_admin_request`` may block until their
-timeout.
+timeout, and ``on_inspect`` may yield.
 
 * ``on_message(message)`` receives messages from authenticated members that passed stateless
   validation (term range, decodable entries). If the core finds a message invalid, call
@@ -51,9 +51,10 @@ first.
 Unary calls
 ===========
 
-``identify``, ``join``, ``remove`` and ``admin_request`` (to an address) and ``compare_digest`` (to
-a member) block the calling greenlet until their timeout. They raise :class:`Unreachable`,
-:class:`CallTimeout` or :class:`CallRejected`, which are all :class:`TransportError`.
+``identify``, ``join``, ``remove`` and ``admin_request`` (to an address) and ``compare_digest`` and
+``inspect`` (to a member) block the calling greenlet until their timeout. They raise
+:class:`Unreachable`, :class:`CallTimeout` or :class:`CallRejected`, which are all
+:class:`TransportError`.
 
 Snapshots
 =========
@@ -101,8 +102,8 @@ Slow links
 One message may take longer than any timeout, so a congested connection counts as alive while bytes
 move. Transfers complete at any speed and never restart because they are slow:
 
-* pings and votes, the log, and snapshots use separate connections (``link.TrafficClass``), which
-  avoids head-of-line blocking;
+* pings and votes, the log, snapshots and diagnostic reports use separate connections
+  (``link.TrafficClass``), which avoids head-of-line blocking;
 * appends and snapshot chunks are sized to the link's throughput (``chunk_size``);
 * heartbeats bypass a congested stream (``peer``), so leader and follower stay in contact;
 * a stream whose first message is large sends a small one first, because the receiver closes streams
@@ -134,6 +135,8 @@ from anchor.transport.requests import (
     ForwardRequest,
     ForwardResponse,
     Identification,
+    InspectRequest,
+    InspectResponse,
     JoinRequest,
     JoinResponse,
     RemoveRequest,
@@ -162,6 +165,8 @@ __all__ = [
     "ForwardResponse",
     "ForwardStream",
     "Identification",
+    "InspectRequest",
+    "InspectResponse",
     "JoinRequest",
     "JoinResponse",
     "LocalMember",

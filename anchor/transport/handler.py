@@ -14,6 +14,8 @@ if TYPE_CHECKING:
         ForwardRequest,
         ForwardResponse,
         Identification,
+        InspectRequest,
+        InspectResponse,
         JoinRequest,
         JoinResponse,
         RemoveRequest,
@@ -60,3 +62,6 @@ class TransportHandler(Protocol):
 
     def on_compare_digest(self, request: CompareDigest) -> bytes | None:
         """Return the state digest at the index, or None if that is not applied or too old."""
+
+    def on_inspect(self, request: InspectRequest) -> InspectResponse:
+        """Return a diagnostic report to another member. May yield."""

@@ -394,3 +394,23 @@ class CompareDigestResponse(_message.Message):
     known: bool
     digest: bytes
     def __init__(self, header: _Optional[_Union[Header, _Mapping]] = ..., known: _Optional[bool] = ..., digest: _Optional[bytes] = ...) -> None: ...
+
+class InspectRequest(_message.Message):
+    __slots__ = ("header", "topic", "parameters")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARAMETERS_FIELD_NUMBER: _ClassVar[int]
+    header: Header
+    topic: str
+    parameters: bytes
+    def __init__(self, header: _Optional[_Union[Header, _Mapping]] = ..., topic: _Optional[str] = ..., parameters: _Optional[bytes] = ...) -> None: ...
+
+class InspectResponse(_message.Message):
+    __slots__ = ("document", "error_code", "error_detail")
+    DOCUMENT_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CODE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_DETAIL_FIELD_NUMBER: _ClassVar[int]
+    document: bytes
+    error_code: str
+    error_detail: str
+    def __init__(self, document: _Optional[bytes] = ..., error_code: _Optional[str] = ..., error_detail: _Optional[str] = ...) -> None: ...

@@ -96,6 +96,23 @@ class CompareDigest:
     held_by: tuple[int, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class InspectRequest:
+    """Requests a member's diagnostic report on a topic. ``parameters`` is a JSON object."""
+
+    topic: str
+    parameters: bytes = b"{}"
+
+
+@dataclass(frozen=True, slots=True)
+class InspectResponse:
+    """A report as a JSON object. With an ``error_code``, there is none."""
+
+    document: bytes
+    error_code: str = ""
+    error_detail: str = ""
+
+
 @dataclass(slots=True)  # not frozen, which would slow down every request
 class ForwardRequest:
     """A follower's request to the leader: batches to propose, or a ReadIndex request."""

@@ -31,6 +31,7 @@ from anchor.transport.options import LocalMember, TransportOptions
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel, to_transport_error
 from anchor.transport.outgoing.forwarding import ForwardStream
+from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.outgoing.peer import Peer
 from anchor.transport.outgoing.probe import ProbeResult, probe
 from anchor.transport.outgoing.snapshot_sender import SnapshotSender
@@ -47,6 +48,8 @@ if TYPE_CHECKING:
     from anchor.transport.peer_auth import Claim
     from anchor.transport.requests import (
         Identification,
+        InspectRequest,
+        InspectResponse,
         JoinRequest,
         JoinResponse,
         RemoveRequest,
@@ -352,21 +355,31 @@ class Transport:
         ``held_by`` lists other incarnations whose logs contain that entry. The timeout is at least
         the silence timeout.
         """
-        peer = self._peers.get(member_id)
-        if peer is None:
-            raise Unreachable(f"{member_id} is not a known member")
-        wire = codec.encode_compare_digest(
-            peer.link.header(), applied_index, majority_digest, held_by
-        )
-        address = peer.member.address
-        try:
-            channel = peer.link.channel()
-        except CallFailed:  # the link was just closed
-            raise Unreachable(f"{member_id} was removed, or this node is stopping") from None
+        header, channel = self._route_to(member_id, TrafficClass.CALLS)
+        wire = codec.encode_compare_digest(header, applied_index, majority_digest, held_by)
         response = _call_channel(
             channel, channels.COMPARE_DIGEST, wire, self._effective_timeout(timeout_seconds)
         )
-        return _decode_response(codec.decode_digest, response, address)[1]
+        return _decode_response(codec.decode_digest, response, channel.address)[1]
+
+    def inspect(
+        self, member_id: str, request: InspectRequest, timeout_seconds: float
+    ) -> InspectResponse:
+        """Request a member's diagnostic report. An older version rejects it as unimplemented."""
+        header, channel = self._route_to(member_id, TrafficClass.REPORTS)
+        wire = codec.encode_inspect(header, request)
+        response = _call_channel(channel, channels.INSPECT, wire, timeout_seconds)
+        return _decode_response(codec.decode_inspect_response, response, channel.address)
+
+    def _route_to(self, member_id: str, traffic: TrafficClass) -> tuple[codec.Header, Channel]:
+        """Return the header and the channel for a call to a member. Raises Unreachable."""
+        peer = self._peers.get(member_id)
+        if peer is None:
+            raise Unreachable(f"{member_id} is not a known member")
+        try:
+            return peer.link.header(), peer.link.channel(traffic)
+        except CallFailed:  # the link was just closed
+            raise Unreachable(f"{member_id} was removed, or this node is stopping") from None
 
     def _effective_timeout(self, timeout_seconds: float) -> float:
         """Raise a timeout to the silence timeout, which is longer on high-latency networks."""

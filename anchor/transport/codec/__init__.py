@@ -24,6 +24,12 @@ from anchor.transport.codec.header import (
     envelope,
     header,
 )
+from anchor.transport.codec.inspection import (
+    decode_inspect,
+    decode_inspect_response,
+    encode_inspect,
+    encode_inspect_response,
+)
 from anchor.transport.codec.messages import (
     decode_append,
     decode_append_response,

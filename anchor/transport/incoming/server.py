@@ -257,6 +257,15 @@ class PeerServer:
         header = self._authenticator.header_to(envelope.sender, envelope.sender_incarnation)
         return codec.encode_digest(header, self._handler.on_compare_digest(request))
 
+    def _inspect(self, wire: bytes, call: ServerCall) -> bytes:
+        header, request = codec.decode_inspect(wire)
+        envelope = verified_envelope(header, call.nodes)
+        self._authenticator.check(envelope)
+        # Raft tolerates unknown senders, but a removed member must not read key names any more.
+        if envelope.sender not in self._authenticator.members:
+            raise Rejection(Status.PERMISSION_DENIED, "", "the sender is not a member")
+        return codec.encode_inspect_response(self._handler.on_inspect(request))
+
     def _join(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_join(wire)
         self._authenticator.check_protocol(verified_envelope(header, call.nodes))
@@ -295,6 +304,7 @@ class PeerServer:
             channels.TIMEOUT_NOW: self._timeout_now,
             channels.IDENTIFY: self._identify,
             channels.COMPARE_DIGEST: self._compare_digest,
+            channels.INSPECT: self._inspect,
             channels.JOIN: self._join,
             channels.REMOVE: self._remove,
             channels.ADMIN: self._admin,

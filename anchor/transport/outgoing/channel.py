@@ -32,6 +32,7 @@ REMOVE = f"/{PEER}/Remove"
 ADMIN = f"/{PEER}/Order"
 IDENTIFY = f"/{PEER}/Identify"
 COMPARE_DIGEST = f"/{PEER}/CompareDigest"
+INSPECT = f"/{PEER}/Inspect"
 INSTALL_SNAPSHOT = f"/{PEER}/InstallSnapshot"
 FORWARD_STREAM = f"/{FORWARD}/Forward"
 

@@ -53,6 +53,7 @@ class TrafficClass(Enum):
     CALLS = "calls"  # small RPCs, such as votes and pings
     LOG = "log"  # appends, or requests forwarded to the leader
     SNAPSHOT = "snapshot"
+    REPORTS = "reports"  # diagnostics
 
 
 class Link:
