@@ -24,15 +24,22 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.fsm.encoding.records import Expiry, KeyValue
+    from anchor.fsm.transaction import KeyRange
 
 
 class ListQuery(NamedTuple):
-    """Selects the keys that start with ``prefix`` and sort after ``after``."""
+    """Selects the keys that start with ``prefix`` and sort after ``after``.
+
+    ``list_keys`` leaves the last two fields to its caller. ``contains`` is a text that each key
+    must contain. ``within`` has the ranges to list, which authorization may narrow.
+    """
 
     prefix: bytes = b""
     after: bytes = b""
     delimiter: bytes = b""
     with_values: bool = False
+    contains: bytes = b""
+    within: tuple[KeyRange, ...] | None = None
 
 
 class ListedKey(NamedTuple):
@@ -63,7 +70,7 @@ class IterableStore(Protocol):
 
 def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | CommonPrefix]:
     """Yield the matching keys and common prefixes in order. Each item costs a few µs."""
-    prefix, after, delimiter, with_values = query
+    prefix, after, delimiter, with_values, _, _ = query
     stored_prefix = KEY_PREFIX + prefix
     start: bytes | None = KEY_PREFIX + after + b"\0" if after else b""
     if after and (common := _common_prefix(after, prefix, delimiter)):

@@ -21,7 +21,6 @@ from anchor.fsm import (
     clock_suffix,
     encode_batch,
     export_entries,
-    list_keys,
     list_locks,
     revisions_suffix,
 )
@@ -32,7 +31,7 @@ from anchor.node.monitoring.histograms import Histogram
 from anchor.node.monitoring.metrics import Family, family
 from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.history import HistoryView
-from anchor.node.reads.listing import ReadPosition, page_of, page_of_locks
+from anchor.node.reads.listing import ReadPosition, page_of_locks, select_page
 from anchor.node.reads.snapshot import read_at_once
 from anchor.node.requests.request import Read, ReadGroup, Txn, Write, WriteAll
 from anchor.node.watch.fan_out import WatchHub
@@ -355,7 +354,7 @@ class FakeStore:
     ) -> KeyPage:
         self._enter("keys", query, limit, consistency, timeout_seconds)
         keys = self._keys_as_of(revision, query.prefix)
-        return page_of(list_keys(keys, query), limit, self._position(revision))
+        return select_page(keys, query, limit, self._position(revision), lambda: None)
 
     def locks(
         self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float

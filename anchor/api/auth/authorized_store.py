@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 from gevent import get_hub, spawn_raw
 
-from anchor.api.auth.authorized_history import read_history
+from anchor.api.auth.authorized_history import read_history, read_keys
 from anchor.api.auth.authorized_watches import AuthorizedWatches, delegate
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.ownership import SessionOwnership, failed_on_missing_session, uses_sessions
@@ -342,9 +342,10 @@ class AuthorizedStore(BlockingCalls):
         timeout_seconds: float,
         revision: int = 0,
     ) -> KeyPage:
-        return self._read_authorized(
-            prefix_range(query.prefix),
-            lambda: self._store.keys(query, limit, consistency, timeout_seconds, revision),
+        return read_keys(
+            self._authorizer,
+            query,
+            lambda each: self._store.keys(each, limit, consistency, timeout_seconds, revision),
         )
 
     def history_changes(

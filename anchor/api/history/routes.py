@@ -14,7 +14,7 @@ from anchor.api.history.cursors import (
 )
 from anchor.api.history.documents import change_fields, difference_fields
 from anchor.api.history.points import Points
-from anchor.api.http.query import parse_query
+from anchor.api.http.query import parse_choice, parse_query
 from anchor.api.http.responses import Problem, Response, bad_request, send
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.kv.collection import raw_query, request_consistency
@@ -69,7 +69,7 @@ class _Query:
             (self._key_range(parameters),),
             limit=parse_limit(parameters),
             cursor=decode_cursor(kind, after) if after else None,
-            readable_only=_parse_choice(parameters, "readable", b"false", b"true"),
+            readable_only=parse_choice(parameters, "readable", b"false", b"true"),
         )
 
     def _key_range(self, parameters: Mapping[str, bytes]) -> KeyRange:
@@ -91,12 +91,12 @@ class HistoryResource(_Query):
     def _read(
         self, parameters: dict[str, bytes], points: Points, consistency: Consistency
     ) -> tuple[int, bytes]:
-        descending = _parse_choice(parameters, "order", b"asc", b"desc")
+        descending = parse_choice(parameters, "order", b"asc", b"desc")
         kind = DESCENDING if descending else ASCENDING
         request = self._request(parameters, kind)._replace(
             start=points.get("since"),
             end=points.get("until"),
-            with_values=_parse_choice(parameters, "values", b"false", b"true"),
+            with_values=parse_choice(parameters, "values", b"false", b"true"),
             descending=descending,
         )
         page = self._store.history_changes(request, consistency, self._timeout)
@@ -140,14 +140,6 @@ class RevisionResource(_Query):
         found = self._store.resolve_point(points.get("at"), consistency, self._timeout)
         document = {"revision": found.revision, "time": time_text(found.time_ms), **found.available}
         return found.revision, _encode(document).encode() + b"\n"
-
-
-def _parse_choice(parameters: Mapping[str, bytes], name: str, default: bytes, other: bytes) -> bool:
-    """Return whether a parameter has the other of its two values; raises Problem."""
-    value = parameters.get(name, default)
-    if value not in {default, other}:
-        raise bad_request(f"{name} is not {other.decode()} or {default.decode()}")
-    return value == other
 
 
 def _encode_page(

@@ -28,6 +28,14 @@ def parse_duration(text: bytes, name: str) -> float:
     return float(match[1]) * _UNITS[match[2]]
 
 
+def parse_choice(parameters: dict[str, bytes], name: str, default: bytes, other: bytes) -> bool:
+    """Return whether a parameter has the other of its two values; raises Problem."""
+    value = parameters.get(name, default)
+    if value not in {default, other}:
+        raise bad_request(f"{name} is not {other.decode()} or {default.decode()}")
+    return value == other
+
+
 def parse_query(query: bytes, known: tuple[str, ...]) -> dict[str, bytes]:
     """Parse a form-encoded query, in which a plus is a space; raises Problem."""
     parameters: dict[str, bytes] = {}

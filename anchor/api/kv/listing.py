@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING
 
 from anchor.api.history.points import Points
 from anchor.api.http.key_json import bytes_to_text
-from anchor.api.http.query import parse_query
+from anchor.api.http.query import parse_choice, parse_query
 from anchor.api.http.responses import Response, bad_request
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.kv.ttl import describe_current_expiry, describe_expiry
 from anchor.fsm import ListedKey, ListQuery
+from anchor.security.permissions import prefix_range
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -26,7 +27,9 @@ if TYPE_CHECKING:
     from anchor.node.reads.listing import KeyPage, LockPage
 
 MAX_PAGE_SIZE = 1000
-_PARAMETERS = ("prefix", "after", "limit", "delimiter", "revision", "at", "values")
+_PARAMETERS = (
+    "prefix", "after", "limit", "delimiter", "revision", "at", "values", "contains", "readable",
+)  # fmt: skip
 _LIMIT = re.compile(rb"[1-9][0-9]{0,3}")
 
 
@@ -40,15 +43,11 @@ class Listing:
     def __call__(self, query: bytes, consistency: Consistency) -> Response:
         """Return one page; raises Problem or NodeError."""
         parameters = parse_query(query, _PARAMETERS)
-        prefix, after = parameters.get("prefix", b""), parameters.get("after", b"")
-        if parameters.get("values", b"false") not in {b"true", b"false"}:
-            raise bad_request("values is not true or false")
-        with_values = parameters.get("values") == b"true"
-        keys = ListQuery(prefix, after, parameters.get("delimiter", b""), with_values)
+        keys = _parse_selection(parameters)
         limit = parse_limit(parameters)
         points = Points(parameters)
         revision = points.revision(self._store, consistency, self._timeout)
-        if with_values:  # The client needs this page's revision to read the next one.
+        if keys.with_values:  # The client needs this page's revision to read the next one.
             require_revisions(self._store, self._timeout)
         page = self._store.keys(keys, limit, consistency, self._timeout, revision)
         describe_expiry_of = (
@@ -59,6 +58,18 @@ class Listing:
         entries = [_encode_entry(listed, describe_expiry_of) for listed in page.keys]
         response = page_response("entries", f"[{', '.join(entries)}]", page)
         return response._replace(headers=response.headers + points.header)
+
+
+def _parse_selection(parameters: dict[str, bytes]) -> ListQuery:
+    prefix, after, delimiter, contains = (
+        parameters.get(name, b"") for name in ("prefix", "after", "delimiter", "contains")
+    )
+    if contains and delimiter:
+        raise bad_request("give either contains or delimiter, not both")
+    with_values = parse_choice(parameters, "values", b"false", b"true")
+    readable_only = parse_choice(parameters, "readable", b"false", b"true")
+    within = (prefix_range(prefix),) if readable_only else None
+    return ListQuery(prefix, after, delimiter, with_values, contains, within)
 
 
 def _encode_entry(

@@ -7,6 +7,7 @@
 - ``{"key", "prefix": true, "version": 0}`` must hold for all keys with the prefix. If there are
   none, it is evaluated for a missing key.
 - ``{"put", "value"}`` writes a key, which expires if ``ttl`` or ``session`` is given.
+  With ``"keep_ttl": true``, the key must exist and keeps its TTL or session.
 - ``{"delete"}`` deletes a key, or all keys with that prefix if ``"prefix"`` is true.
 - ``{"get"}`` reads a key as of the transaction.
 
@@ -61,7 +62,7 @@ _TARGETS = {
     "value": Target.VALUE,
 }
 _FIELDS = {
-    "put": {"put", "value", "key_encoding", "encoding", *ENDING_NAMES},
+    "put": {"put", "value", "key_encoding", "encoding", "keep_ttl", *ENDING_NAMES},
     "delete": {"delete", "prefix", "key_encoding"},
     "get": {"get", "key_encoding"},
 }
@@ -99,7 +100,7 @@ class TransactionParser:
     def _parse_comparisons(self, fields: dict[str, object]) -> list[Comparison]:
         _check_fields(fields, {"key", "key_encoding", "encoding", "prefix", *_TARGETS})
         key = self._parse_key(fields, "key")
-        range_end = prefix_end(key) if _is_prefix(fields) else b""
+        range_end = prefix_end(key) if _flag(fields, "prefix") else b""
         targets = [name for name in fields if name in _TARGETS]
         if not targets:
             raise bad_request(f"there is nothing to compare: none of {', '.join(_TARGETS)}")
@@ -137,11 +138,14 @@ class TransactionParser:
             content = text_to_bytes(value, _encoding(fields, "encoding"))
             if len(content) > self._limits.max_value_bytes:
                 raise value_too_large(self._limits.max_value_bytes)
-            return Put(self._parse_key(fields, "put"), content, parse_expiry_fields(fields))
+            lifetime, keeps_lifetime = parse_expiry_fields(fields), _flag(fields, "keep_ttl")
+            if lifetime and keeps_lifetime:
+                raise bad_request('"keep_ttl" excludes "ttl" and "session"')
+            return Put(self._parse_key(fields, "put"), content, lifetime, keeps_lifetime)
         key = self._parse_key(fields, kind)
         if kind == "get":
             return Range(key)
-        return DeleteRange(key, prefix_end(key) if _is_prefix(fields) else b"")
+        return DeleteRange(key, prefix_end(key) if _flag(fields, "prefix") else b"")
 
     def _parse_key(self, fields: dict[str, object], name: str) -> bytes:
         if not isinstance(fields.get(name), str):
@@ -190,11 +194,11 @@ def _check_fields(fields: dict[str, object], known: set[str]) -> None:
         raise bad_request(f"there is no field {name}; there are {', '.join(sorted(known))}")
 
 
-def _is_prefix(fields: dict[str, object]) -> bool:
-    is_prefix = fields.get("prefix", False)
-    if not isinstance(is_prefix, bool):
-        raise bad_request('"prefix" is true or false')
-    return is_prefix
+def _flag(fields: dict[str, object], name: str) -> bool:
+    value = fields.get(name, False)
+    if not isinstance(value, bool):
+        raise bad_request(f'"{name}" is true or false')
+    return value
 
 
 def _encoding(fields: dict[str, object], name: str) -> str | None:

@@ -165,7 +165,7 @@ def _error_for(transaction: Transaction, result: Result, store: Store) -> Except
     if reason is AbortReason.FUTURE_REVISION:
         return FutureRevision(f"the newest revision is {store.revision}")
     if reason is AbortReason.NO_VALUE:
-        return bad_request("cannot keep the value of a missing key; nothing was done")
+        return bad_request("a put with keep_ttl needs a key that exists; nothing was done")
     detail = f"it would delete more than {MAX_SCANNED_KEYS} keys, or 16 MiB; nothing was done"
     return Problem(400, "transaction_too_large", detail)
 

@@ -21,6 +21,7 @@ from anchor.fsm import (
     list_keys,
     list_locks,
 )
+from anchor.node.reads.filters import KeysContaining, KeysInRanges
 from anchor.storage import StorageError
 from anchor.storage.backup.writer import StateView
 from anchor.system.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from anchor.fsm import CommonPrefix, ListQuery, Lock
+    from anchor.fsm.listing import IterableStore
     from anchor.storage import DataDirectory, RocksState
 
 _T = TypeVar("_T")
@@ -142,7 +144,25 @@ def read_page(
     with closing(keys):
         for _ in with_yields(keys.load_history(), check_serving):
             pass
-        return page_of(with_yields(list_keys(keys, query), check_serving), limit, position)
+        return select_page(keys, query, limit, position, check_serving)
+
+
+def select_page(
+    keys: IterableStore,
+    query: ListQuery,
+    limit: int,
+    position: ReadPosition,
+    check_serving: Callable[[], None],
+) -> KeyPage:
+    """Return a page of the keys that match all fields of a query."""
+    if query.within is not None:
+        keys = KeysInRanges(keys, query.within, yielding(check_serving))
+    if query.contains:
+        keys = KeysContaining(keys, query.contains, yielding(check_serving))
+    page = page_of(with_yields(list_keys(keys, query), check_serving), limit, position)
+    if isinstance(keys, KeysContaining) and page.next_after is None:
+        return page._replace(next_after=keys.stopped_at)
+    return page
 
 
 def read_locks(

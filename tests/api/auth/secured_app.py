@@ -101,6 +101,8 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("DELETE", "/kv/app/none", "", {"If_Match": "*"}, {*WRITERS}),
     ("GET", "/kv?prefix=app/", "", {}, {*READERS}),
     ("GET", "/kv", "", {}, {*ADMINS}),
+    ("GET", "/kv?contains=app/", "", {}, {*ADMINS}),
+    ("GET", "/kv?readable=true", "", {}, {*KNOWN}),
     ("GET", "/kv?prefix=app/", "", {"Accept": "application/x-ndjson"}, {*READERS}),
     ("POST", "/kv", '{"key":"app/k","value":"x"}\n', NDJSON_HEADERS, {*SENDERS}),
     ("DELETE", "/kv?prefix=app/none", "", {}, {*SENDERS}),

@@ -243,6 +243,24 @@ def test_a_transaction_sets_and_reads_a_ttl(client: TestClient, store: FakeStore
     assert "k" not in [each["key"] for each in client.simulate_get("/kv").json["entries"]]
 
 
+@pytest.mark.parametrize("kind", ["ttl", "session"])
+def test_a_transaction_can_keep_the_ttl_or_session(client: TestClient, kind: str) -> None:
+    def transact(**fields: object) -> Response:
+        operation = {"put": "k", "value": "new", "keep_ttl": True, **fields}
+        return client.simulate_post("/txn", body=json.dumps({"then": [operation]}))
+
+    assert "needs a key that exists" in transact().json["detail"]
+    put(client, "ttl=1m" if kind == "ttl" else f"session={open_session(client)}")
+    before = expiry_of(client)
+    assert "excludes" in transact(ttl="5s").json["detail"]
+    assert "true or false" in transact(keep_ttl="yes").json["detail"]
+    assert transact().json["succeeded"]
+    assert client.simulate_get("/kv/k").text == "new"
+    assert expiry_of(client) | {"seconds_left": 0} == before | {"seconds_left": 0}
+    assert transact(keep_ttl=False).json["succeeded"]
+    assert expiry_of(client) is None
+
+
 def test_an_export_omits_expiring_keys(client: TestClient) -> None:
     """An import would make them permanent."""
     put(client, "ttl=15s")

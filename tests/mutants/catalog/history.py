@@ -186,7 +186,7 @@ HISTORY = (
         "history-keeps-revoked-permission",
         "a query of the history returns keys whose permission was revoked while it waited",
         "api/auth/authorized_history.py",
-        "used, allowed = allowed, _allowed_ranges(authorizer, request)",
+        "used, allowed = allowed, find_allowed()",
         "used = allowed",
         Tested(
             "tests/api/history/test_permissions.py"

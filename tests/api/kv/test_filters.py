@@ -1,0 +1,87 @@
+"""The ``contains`` and ``readable`` filters of a listing."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from anchor.node.reads import filters
+from anchor.security.access_policy import NO_CALLER, current_caller
+from anchor.security.permissions import Permissions, prefix_range, single_key_range
+from tests.api.auth.secured_app import SecuredApp
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+KEYS = ["a/1", "a/2", "a/secret/1", "b/Key", "b/x/1", "b/x/2", "c/1", "d/key", "d/keys"]
+
+
+@pytest.fixture
+def app() -> Iterator[SecuredApp]:
+    app = SecuredApp()
+    write(app, {"delete": "app/k"}, *({"put": key, "value": "v" * 100} for key in KEYS))
+    grants = single_key_range(b"a/2"), prefix_range(b"b/"), single_key_range(b"d/key")
+    app.add_user("some", Permissions((*grants, prefix_range(b"e/"), prefix_range(b"\xff"))))
+    yield app
+    current_caller.set(NO_CALLER)
+
+
+def write(app: SecuredApp, *operations: dict[str, str]) -> Any:
+    return app.request("admin", "POST", "/txn", json.dumps({"then": operations})).json["revision"]
+
+
+def pages(app: SecuredApp, user: str, query: str) -> list[list[str]]:
+    found: list[list[str]] = []
+    after = ""
+    while after is not None:
+        page = app.request(user, "GET", f"/kv?{query}&after={after}").json
+        found.append([entry.get("key") or entry["prefix"] for entry in page["entries"]])
+        after = page["next"]
+    return found
+
+
+def test_contains_matches_anywhere_in_the_key_and_ignores_case(app: SecuredApp) -> None:
+    assert pages(app, "admin", "contains=kEY") == [["b/Key", "d/key", "d/keys"]]
+    assert pages(app, "admin", "contains=k&limit=2") == [["b/Key", "d/key"], ["d/keys"]]
+    assert pages(app, "admin", "contains=b/x&prefix=b/") == [["b/x/1", "b/x/2"]]
+
+
+@pytest.mark.parametrize(("bound", "value"), [("SEARCH_KEYS", 2), ("SEARCH_BYTES", 200)])
+def test_a_search_does_bounded_work_per_page(
+    app: SecuredApp, monkeypatch: pytest.MonkeyPatch, bound: str, value: int
+) -> None:
+    monkeypatch.setattr(filters, bound, value)
+    assert pages(app, "admin", "contains=key") == [[], ["b/Key"], [], ["d/key", "d/keys"]]
+
+
+@pytest.mark.parametrize("query", ["contains=a&delimiter=/", "readable=1"])
+def test_invalid_filters_are_rejected(app: SecuredApp, query: str) -> None:
+    assert app.request("admin", "GET", f"/kv?{query}").json["code"] == "bad_request"
+
+
+def test_readable_lists_only_the_granted_keys(app: SecuredApp) -> None:
+    granted = ["a/2", "b/Key", "b/x/1", "b/x/2", "d/key"]
+    assert pages(app, "some", "readable=true") == [granted]
+    assert pages(app, "some", "readable=true&limit=1") == [[key] for key in granted]
+    assert pages(app, "some", "readable=true&delimiter=/") == [["a/", "b/", "d/"]]
+    assert pages(app, "some", "readable=true&delimiter=/&prefix=a/") == [["a/2"]]
+    assert pages(app, "some", "readable=true&prefix=c/") == [[]]
+    assert pages(app, "monitor", "readable=true") == [[]]
+    assert pages(app, "admin", "readable=true") == [KEYS]
+
+
+def test_readable_applies_to_an_older_revision(app: SecuredApp) -> None:
+    revision = write(app, {"delete": "b/x/1"})
+    write(app, {"delete": "a/", "prefix": True}, {"put": "b/new", "value": ""})  # type: ignore[dict-item]
+    listed = pages(app, "some", f"readable=true&revision={revision}")
+    assert listed == [["a/2", "b/Key", "b/x/2", "d/key"]]
+
+
+def test_the_cursor_of_a_search_is_never_a_hidden_key(
+    app: SecuredApp, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(filters, "SEARCH_KEYS", 1)
+    page = app.request("some", "GET", "/kv?readable=true&contains=secret").json
+    assert (page["entries"], page["next"]) == ([], "a/2")
