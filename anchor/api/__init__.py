@@ -76,6 +76,7 @@ The routes
 ``GET``, ``HEAD /watch``                   200, a stream of changes
 ``GET``, ``HEAD /history``, ``/diff``      200, a page of changes or of differences as JSON
 ``GET``, ``HEAD /revision``                200, JSON
+``GET``, ``HEAD /du``                      200, JSON
 ``POST /sessions``                         201, JSON
 ``POST /sessions/{session}/keepalive``     200, JSON; 404, 410
 ``DELETE /sessions/{session}``             200 ``OK``, even if it has expired; 404

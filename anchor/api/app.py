@@ -32,6 +32,7 @@ from anchor.api.admin.metrics import MetricsResource
 from anchor.api.admin.users import TokenResource, UserResource, UsersResource, UserTokensResource
 from anchor.api.auth.audit import AuditLog
 from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.diagnostics.du import UsageResource
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
 from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource
 from anchor.api.http.fast_parser import GATEWAY_ROUTE
@@ -125,6 +126,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/history", HistoryResource(store, limits))
     app.add_route("/diff", DiffResource(store, limits))
     app.add_route("/revision", RevisionResource(store, limits))
+    app.add_route("/du", UsageResource(store, limits))
     app.add_route("/txn", TransactionResource(store, limits))
     app.add_route("/compact", CompactResource(store, limits))
     app.add_route("/status", StatusResource(store))

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyValue, ListQuery
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.consistency import Consistency
+    from anchor.node.diagnostics.du.meter import Usage, UsageQuery
     from anchor.node.diagnostics.inspection import Inspection
     from anchor.node.events import Events
     from anchor.node.monitoring.health import Check
@@ -132,6 +133,11 @@ class Store(EtcdStore, Protocol):
         self, point: Point | None, consistency: Consistency, timeout_seconds: float
     ) -> ResolvedPoint:
         """Return the revision of a point in history, or the current one."""
+
+    def measure_usage(
+        self, query: UsageQuery, consistency: Consistency, timeout_seconds: float
+    ) -> Usage:
+        """Add up the keys of a prefix from one snapshot. This takes a second per million keys."""
 
     def history_changes(
         self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float

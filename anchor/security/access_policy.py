@@ -69,6 +69,7 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/history": {"GET": Requirement.AUTHENTICATED},
     "/diff": {"GET": Requirement.AUTHENTICATED},
     "/revision": {"GET": Requirement.AUTHENTICATED},
+    "/du": {"GET": Requirement.AUTHENTICATED},
     "/txn": {"POST": Requirement.AUTHENTICATED},
     "/compact": {"POST": Requirement.COMPACTION},
     "/status": {"GET": Requirement.STATE},

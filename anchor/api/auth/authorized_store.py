@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 from gevent import get_hub, spawn_raw
 
 from anchor.api.auth.authorized_history import read_history, read_keys
+from anchor.api.auth.authorized_usage import measure_readable
 from anchor.api.auth.authorized_watches import AuthorizedWatches, delegate
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.ownership import SessionOwnership, failed_on_missing_session, uses_sessions
@@ -70,6 +71,7 @@ if TYPE_CHECKING:
     )
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.consistency import Consistency
+    from anchor.node.diagnostics.du.meter import Usage, UsageQuery
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.caches import ReadCaches
@@ -362,6 +364,14 @@ class AuthorizedStore(BlockingCalls):
         read = self._store.history_differences
         return read_history(
             self._authorizer, request, lambda each: read(each, consistency, timeout_seconds)
+        )
+
+    def measure_usage(
+        self, query: UsageQuery, consistency: Consistency, timeout_seconds: float
+    ) -> Usage:
+        measure = self._store.measure_usage
+        return measure_readable(
+            self._authorizer, query, lambda each: measure(each, consistency, timeout_seconds)
         )
 
     def locks(

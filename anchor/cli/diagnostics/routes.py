@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 from anchor.client import Refused
-from anchor.client.core.responses import PARSE_ERRORS
+from anchor.client.connections import Request
+from anchor.client.core.responses import PARSE_ERRORS, json_object
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -20,15 +21,19 @@ if TYPE_CHECKING:
 def fetch(client: Client, route: str, **parameters: str | bytes | int | None) -> dict[str, Any]:
     """Return the document of a route, from any endpoint. Parameters that are None are omitted.
 
+    ``consistency`` is sent as a header.
     Raises ClientError, with the code ``upgrade_in_progress`` if the nodes are too old.
     """
+    consistency = parameters.pop("consistency", None)
+    headers = {} if consistency is None else {"X-Consistency": str(consistency)}
     given = {
         name: os.fsencode(value) if isinstance(value, str) else value
         for name, value in parameters.items()
         if value is not None
     }
     query = urlencode(given, quote_via=quote)
-    return client.administer("GET", f"{route}?{query}" if query else route)
+    request = Request("GET", f"{route}?{query}" if query else route, headers=headers)
+    return json_object(client._call(request, None))  # noqa: SLF001 - no public method sets headers
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from anchor.fsm.commands import NUMBER_BYTES, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedStateError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
 FORMAT = 1
 FORMAT_WITH_REVISIONS = 2  # of a value record
@@ -67,6 +67,8 @@ _PERMANENT_MARK, _TTL_MARK, _SESSION_MARK = (
     bytes((number,)) for number in (FORMAT_WITH_REVISIONS, FORMAT_WITH_TTL, FORMAT_WITH_SESSION)
 )
 _HEADER_BYTES |= {EXPIRED_FLAG + number: _HEADER_BYTES[number] for number in (3, 4)}
+HEADER_BYTES_BY_FORMAT: Mapping[int, int] = _HEADER_BYTES
+"""For a loop in which a call of ``header_bytes`` would cost too much."""
 
 
 Header: TypeAlias = tuple[int, int, int, int, int]

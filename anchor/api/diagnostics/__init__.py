@@ -1,0 +1,1 @@
+"""The routes of the diagnostics. :mod:`anchor.node.diagnostics` collects their data."""

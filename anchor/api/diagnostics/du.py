@@ -1,0 +1,88 @@
+"""``GET /du``: keys and bytes per sub-prefix, the largest keys, and the node's storage."""
+
+from __future__ import annotations
+
+from itertools import accumulate
+from typing import TYPE_CHECKING
+
+from anchor.api.http.key_json import bytes_field
+from anchor.api.http.query import parse_query
+from anchor.api.http.responses import Problem, bad_request, json_response, send
+from anchor.api.kv.collection import raw_query, request_consistency
+from anchor.node.diagnostics.du.meter import UsageQuery
+from anchor.security.permissions import prefix_range
+
+if TYPE_CHECKING:
+    import falcon
+
+    from anchor.api.limits import Limits
+    from anchor.api.store import Store
+    from anchor.node.diagnostics.du.meter import Usage
+    from anchor.node.diagnostics.du.tally import Child
+
+DEFAULT_LIMIT, MAX_LIMIT = 20, 1000
+
+MAX_NAME_BYTES = 256 << 10
+"""A list ends early if its keys and prefixes together are longer than this."""
+
+
+class UsageResource:
+    """The route ``/du``."""
+
+    def __init__(self, store: Store, limits: Limits) -> None:
+        self._store = store
+        self._limits = limits
+
+    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
+        consistency = request_consistency(req)
+        query = _parse(raw_query(req), self._limits.max_key_bytes)
+        usage = self._store.measure_usage(query, consistency, self._limits.request_timeout)
+        send(json_response(_document(query, usage)), resp)
+        resp.set_header("X-Consistency", consistency.value)
+
+
+def _parse(text: bytes, max_key_bytes: int) -> UsageQuery:
+    parameters = parse_query(text, ("prefix", "separator", "limit"))
+    prefix, separator = parameters.get("prefix", b""), parameters.get("separator", b"/")
+    limit = parameters.get("limit", b"%d" % DEFAULT_LIMIT)
+    if max(len(prefix), len(separator)) > max_key_bytes:
+        raise Problem(400, "key_too_large", f"a key has at most {max_key_bytes} bytes")
+    if not separator:
+        raise bad_request("separator is empty; omit it to use /")
+    if not (limit.isdigit() and len(limit) <= len(str(MAX_LIMIT)) and 0 < int(limit) <= MAX_LIMIT):
+        raise bad_request(f"limit is not a whole number from 1 to {MAX_LIMIT}")
+    return UsageQuery(prefix, separator, int(limit), (prefix_range(prefix),))
+
+
+def _named(name: str, content: bytes) -> dict[str, str]:
+    return bytes_field(name, f"{name}_encoding", content)
+
+
+def _bounded(rows: list[Child]) -> list[Child]:
+    totals = accumulate(len(row.name) for row in rows)
+    return rows[: sum(total <= MAX_NAME_BYTES for total in totals)]
+
+
+def _document(query: UsageQuery, usage: Usage) -> dict[str, object]:
+    children = _bounded(usage.children)
+    return {
+        **_named("prefix", query.prefix),
+        **_named("separator", query.separator),
+        "revision": usage.revision,
+        "restricted": usage.restricted,
+        "keys": usage.key_count,
+        "bytes": usage.size_bytes,
+        "children": [
+            {**_named("prefix" if is_prefix else "key", name), "keys": keys, "bytes": size_bytes}
+            for name, is_prefix, keys, size_bytes in children
+        ],
+        "other": {
+            "children": usage.child_count - len(children),
+            "keys": usage.key_count - sum(child.keys for child in children),
+            "bytes": usage.size_bytes - sum(child.size_bytes for child in children),
+        },
+        "largest_keys": [
+            {**_named("key", key.name), "bytes": key.size_bytes} for key in _bounded(usage.largest_keys)
+        ],
+        "storage": usage.storage,
+    }
