@@ -25,6 +25,8 @@ from anchor.fsm import (
     revisions_suffix,
 )
 from anchor.fsm.queries import HistorySource
+from anchor.node.diagnostics.du.meter import Usage
+from anchor.node.diagnostics.du.tally import Tally
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
 from anchor.node.monitoring.histograms import Histogram
@@ -256,6 +258,15 @@ class FakeStore:
 
     def history_differences(self, request, *options):
         return self._history(*options).differences(request)
+
+    def measure_usage(self, query, consistency, timeout_seconds):
+        self._enter("read", b"", consistency, timeout_seconds)
+        tally = Tally(query.prefix, query.separator, query.limit)
+        for start, end in query.key_ranges:
+            items = self.records.iterate(b"k", b"k" + start)
+            tally.add(items, b"l" if end is None else b"k" + end, lambda: None)
+        totals = tally.key_count, tally.size_bytes, tally.child_count
+        return Usage(self.revision, *totals, *tally.finish(), storage=None)
 
     def last_deletion(self, key: bytes, revision: int) -> int | None:
         return self.machine.last_deletion(key, revision)

@@ -82,7 +82,8 @@ def _document(query: UsageQuery, usage: Usage) -> dict[str, object]:
             "bytes": usage.size_bytes - sum(child.size_bytes for child in children),
         },
         "largest_keys": [
-            {**_named("key", key.name), "bytes": key.size_bytes} for key in _bounded(usage.largest_keys)
+            {**_named("key", key.name), "bytes": key.size_bytes}
+            for key in _bounded(usage.largest_keys)
         ],
         "storage": usage.storage,
     }

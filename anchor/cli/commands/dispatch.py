@@ -13,6 +13,7 @@ from anchor.cli.config.subcommands import DIAGNOSTICS
 from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
 from anchor.client import BadCredentials, Client, CommitUnknown, NoLeader, Refused, Unreachable
+from anchor.client.core.responses import UPGRADING
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -77,7 +78,9 @@ def run(plan: RunSubcommand) -> int:
             hint = f"check {_WRITTEN_BY.get(plan.subcommand, 'the members')} before retrying"
             return fail(subject, f"outcome unknown: {error}; {hint}", ERROR)
         except (Refused, BadCredentials) as error:
-            is_missing = isinstance(error, Refused) and error.status == 404
+            is_missing = (
+                isinstance(error, Refused) and error.status == 404 and error.code != UPGRADING
+            )
             reason = describe_error(error)
             if plan.subcommand.startswith(("user ", "token ")) and "no such route" in reason:
                 reason = "a node has users and tokens only with --secure (see 'help security')"

@@ -39,7 +39,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
         if usage["storage"] is not None:
             lines += [[], *_storage(usage["storage"])]
         notes = [_RESTRICTED_NOTE] if usage["restricted"] else []
-        if is_flat and usage["other"]["children"] == usage["other"]["keys"] > 0 and not prefix:
+        if is_flat and usage["other"]["children"] == usage["other"]["keys"] > 0:
             notes.append(_FLAT_NOTE)
     write_lines(lines)
     for note in notes:
@@ -57,7 +57,10 @@ def _children(usage: Mapping[str, Any]) -> Iterator[Line]:
 
     def figures(row: Mapping[str, Any]) -> tuple[str, Style]:
         share = f"{row['bytes'] / usage['bytes']:.1%}" if usage["bytes"] else "-"
-        return f"{format_size(row['bytes']):>10}  {share:>6}  {row['keys']:>{width},}  ", Style.PLAIN
+        return (
+            f"{format_size(row['bytes']):>10}  {share:>6}  {row['keys']:>{width},}  ",
+            Style.PLAIN,
+        )
 
     yield [(f"{'SIZE':>10}  {'SHARE':>6}  {'KEYS':>{width}}  PREFIX OR KEY", Style.HEADING)]
     for child in usage["children"]:
@@ -84,7 +87,9 @@ def _storage(storage: Mapping[str, Any]) -> Iterator[Line]:
     revisions = counted(int(storage["history_revisions"]), "revision")
     yield _sized(storage["history_bytes"], f"history of {revisions}, before compression")
     if quota_bytes := storage["quota_bytes"]:
-        yield _sized(storage["quota_used_bytes"], f"used of the quota of {format_size(quota_bytes)}")
+        yield _sized(
+            storage["quota_used_bytes"], f"used of the quota of {format_size(quota_bytes)}"
+        )
 
 
 def _sized(size_bytes: int, text: str) -> Line:

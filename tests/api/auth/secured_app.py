@@ -122,6 +122,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("GET", "/diff?from=1", "", {}, {*ADMINS}),
     ("GET", "/diff?from=1&readable=true", "", {}, {*KNOWN}),
     ("GET", "/revision", "", {}, {*KNOWN}),
+    ("GET", "/du", "", {}, {*KNOWN}),
     ("POST", "/txn", TXN, {}, {*WRITERS}),
     ("POST", "/txn", json.dumps({"then": PUT}), {}, {*SENDERS}),
     ("POST", "/compact", '{"revision":2}', {}, {*ADMINS, "compactor"}),

@@ -94,7 +94,10 @@ class Tally:
                 if self._open:
                     self._close(keys, total_bytes)
                 if (position := key.find(separator, search_from)) >= 0:
-                    self._open, self._open_at = key[: position + len(separator)], (keys, total_bytes)
+                    self._open, self._open_at = (
+                        key[: position + len(separator)],
+                        (keys, total_bytes),
+                    )
                     open_end = prefix_end(self._open)
                 elif size_bytes > children.threshold_bytes:
                     children.offer(key, 1, size_bytes, is_prefix=False)
