@@ -77,6 +77,7 @@ The routes
 ``GET``, ``HEAD /history``, ``/diff``      200, a page of changes or of differences as JSON
 ``GET``, ``HEAD /revision``                200, JSON
 ``GET``, ``HEAD /du``                      200, JSON
+``GET``, ``HEAD /sessions``                200, a page of sessions as JSON
 ``POST /sessions``                         201, JSON
 ``POST /sessions/{session}/keepalive``     200, JSON; 404, 410
 ``DELETE /sessions/{session}``             200 ``OK``, even if it has expired; 404
@@ -86,6 +87,8 @@ The routes
 ``GET``, ``HEAD /leader``                  200, JSON; 503 while there is no leader
 ``POST /leader``                           200, JSON, once another member leads
 ``GET``, ``HEAD /status``                  200, JSON
+``GET``, ``HEAD /cluster``                 200, JSON: the status of every member
+``GET``, ``HEAD /whoami``                  200, JSON; 401 only for invalid credentials
 ``GET``, ``HEAD /events``                  200, JSON or a stream of events
 ``GET``, ``HEAD /livez``                   200 ``OK``
 ``GET``, ``HEAD /readyz``                  200 ``OK``; 503 if the node is not ready

@@ -30,9 +30,12 @@ from anchor.api.admin.membership import (
 )
 from anchor.api.admin.metrics import MetricsResource
 from anchor.api.admin.users import TokenResource, UserResource, UsersResource, UserTokensResource
+from anchor.api.admin.whoami import WhoAmIResource
 from anchor.api.auth.audit import AuditLog
 from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.diagnostics.du import UsageResource
+from anchor.api.diagnostics.cluster import ClusterResource
+from anchor.api.diagnostics.sessions import SessionListing
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
 from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource
 from anchor.api.http.fast_parser import GATEWAY_ROUTE
@@ -130,6 +133,8 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/txn", TransactionResource(store, limits))
     app.add_route("/compact", CompactResource(store, limits))
     app.add_route("/status", StatusResource(store))
+    app.add_route("/cluster", ClusterResource(store))
+    app.add_route("/whoami", WhoAmIResource(authorizer))
     events = EventsResource(store)
     app.add_route("/events", events)
     app.add_route("/metrics", MetricsResource(store, counters, events.subscribers, audit.denials))
@@ -140,7 +145,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/leader", LeaderResource(store, limits))
     app.add_route("/snapshot", BackupResource(store, limits))
     sessions = Sessions(store, limits)
-    app.add_route("/sessions", SessionsResource(sessions, limits))
+    app.add_route("/sessions", SessionsResource(sessions, SessionListing(store, limits), limits))
     app.add_route("/sessions/{session}", SessionResource(sessions))
     app.add_route("/sessions/{session}/keepalive", KeepAliveResource(sessions, limits))
     app.add_route("/livez", HealthResource(liveness_checks))
@@ -384,9 +389,10 @@ class KeyResource:
 
 
 class SessionsResource:
-    """``/sessions``: opens a session."""
+    """``/sessions``: lists the sessions, or opens one."""
 
-    def __init__(self, sessions: Sessions, limits: Limits) -> None:
+    def __init__(self, sessions: Sessions, listing: SessionListing, limits: Limits) -> None:
+        self.on_get = listing
         self._sessions = sessions
         self._limit = limits.max_json_bytes
 

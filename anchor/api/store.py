@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.history import HistoryPage, HistoryRequest, ResolvedPoint
     from anchor.node.reads.listing import KeyPage, LockPage, ReadPosition
+    from anchor.node.reads.sessions import ListedSession
     from anchor.security.access_policy import AccessRecords
     from anchor.storage.backup.file_format import BackupHeader
     from anchor.transport import TargetMember
@@ -115,6 +116,10 @@ class Store(EtcdStore, Protocol):
 
     def first_key_of_session(self, session: bytes, start: bytes) -> bytes | None:
         """Return the first key from ``start`` on that is attached to a session, or None."""
+
+    @property
+    def sessions_from(self) -> Callable[[bytes], Iterator[ListedSession]]:
+        """Yields the sessions in the local state, in order from an id on."""
 
     def get_first(self, prefix: bytes) -> bytes | None:
         """Return the first key with a prefix, from the local state."""

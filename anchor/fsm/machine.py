@@ -196,6 +196,17 @@ class StateMachine(KeyReader):
         sessions = [self._sessions.describe(each, grace) for each in self._sessions.ids()]
         return sorted(sessions, key=attrgetter("expires_at_ms", "id"))
 
+    def session_ids(self) -> list[bytes]:
+        """Return the IDs of all sessions, in no particular order."""
+        self._discard_prepared()
+        return self._sessions.ids()
+
+    def session_key_count(self, session: bytes) -> int:
+        """Return the number of keys attached to a session ID, or 0 if there is no such session."""
+        self._discard_prepared()
+        attached = self._sessions.attached_to(session)
+        return 0 if attached is None else attached.keys
+
     def keys_of_session(
         self, session: bytes, start: bytes = b"", limit: int | None = None
     ) -> list[bytes]:

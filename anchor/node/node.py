@@ -59,6 +59,7 @@ from anchor.node.monitoring.status import build_status
 from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
 from anchor.node.monitoring.view import NodeView
 from anchor.node.reads.queries import Queries
+from anchor.node.reads.sessions import sessions_from
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.pipeline import RequestPipeline
 from anchor.node.snapshots.sending import SnapshotSender
@@ -202,6 +203,7 @@ class Node(Queries):
         self.last_deletion = machine.last_deletion
         self.history_bytes, self.replaced_at = machine.history_bytes, machine.replaced_at
         self.session, self.sessions = machine.session, machine.sessions
+        self.sessions_from = partial(sessions_from, machine)
         self.election_timeout_seconds = deps.election_timeout_seconds
         self.timeout_advisor = TimeoutAdvisor(
             deps.raft,

@@ -73,6 +73,8 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/txn": {"POST": Requirement.AUTHENTICATED},
     "/compact": {"POST": Requirement.COMPACTION},
     "/status": {"GET": Requirement.STATE},
+    "/cluster": {"GET": Requirement.STATE},
+    "/whoami": {"GET": Requirement.NONE},  # tells a client whether it has to log in
     "/events": {"GET": Requirement.STATE},
     "/metrics": {"GET": Requirement.STATE},
     "/join": {"POST": Requirement.ADMINISTRATION},
@@ -82,7 +84,7 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/leader": {"GET": Requirement.AUTHENTICATED, "POST": Requirement.ADMINISTRATION},
     "/members/{member_id}/promote": {"POST": Requirement.ADMINISTRATION},
     "/snapshot": {"GET": Requirement.ADMINISTRATION},
-    "/sessions": {"POST": Requirement.AUTHENTICATED},
+    "/sessions": dict.fromkeys(("GET", "POST"), Requirement.AUTHENTICATED),
     "/sessions/{session}": {"DELETE": Requirement.AUTHENTICATED},
     "/sessions/{session}/keepalive": {"POST": Requirement.AUTHENTICATED},
     "/users": {"GET": Requirement.ACCOUNTS},

@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from collections import deque
 from types import SimpleNamespace
+from types import SimpleNamespace
+from functools import partial
 from typing import TYPE_CHECKING
 
 import gevent
@@ -27,6 +29,8 @@ from anchor.fsm import (
 from anchor.fsm.queries import HistorySource
 from anchor.node.diagnostics.du.meter import Usage
 from anchor.node.diagnostics.du.tally import Tally
+from anchor.node.diagnostics.inspection import Inspection
+from anchor.node.reads.sessions import sessions_from
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
 from anchor.node.monitoring.histograms import Histogram
@@ -143,6 +147,8 @@ class FakeStore:
         self.membership = self
         self.events = Events()
         self.checks: list[Check] = []
+        self.inspection = Inspection(SimpleNamespace(id="node1", configuration=Configuration()), None)
+        self.sessions_from = partial(sessions_from, self.machine)
         self._apply(EntryKind.NOOP)
 
     @property
@@ -414,13 +420,16 @@ class FakeStore:
         return {
             "node_id": "node1",
             "role": "leader",
+            "leader_id": self.leader_id,
+            "peers": [],
             "term": self.term,
             "open_backups": self.open_backups,
             "wrong_cluster": self.wrong_cluster,
         }
 
     def members(self) -> Mapping[str, object]:
-        return {"node_id": "node1", "members": []}
+        voters = {"voters": [], "voters_outgoing": []}
+        return {"node_id": "node1", "cluster_id": "", "term": self.term, "members": [], **voters}
 
     def leader(self) -> Mapping[str, object]:
         if self.error is not None:

@@ -262,7 +262,7 @@ def test_remove_passes_the_id_to_the_store(client: TestClient, store: FakeStore)
 
 
 def test_members_and_leader_come_from_the_store(client: TestClient, store: FakeStore) -> None:
-    assert client.simulate_get("/members").json == {"node_id": "node1", "members": []}
+    assert client.simulate_get("/members").json == FakeStore().members()
     response = client.simulate_get("/leader")
     assert response.json == {"leader_id": "node1", "http_address": "h:1", "term": 3}
     store.error = errors.NoLeader("no leader is known here")

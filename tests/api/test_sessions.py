@@ -312,7 +312,7 @@ def test_node_errors_are_passed_on(client: TestClient, store: FakeStore) -> None
 @pytest.mark.parametrize(
     ("method", "path", "allow"),
     [
-        ("GET", "/sessions", "POST"),
+        ("PUT", "/sessions", "GET, POST, HEAD"),
         ("DELETE", "/sessions", "POST"),
         ("PUT", "/sessions", "POST"),
         ("GET", "/sessions/x", "DELETE"),

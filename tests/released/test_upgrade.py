@@ -53,6 +53,7 @@ def test_rolling_upgrade_and_downgrade_under_load(
                 action(node, version)
                 cluster.wait_until_healthy()
                 assert protocols(cluster) == {released.protocol}
+                assert_reports_name_old_members(cluster)
                 write_through_each(cluster, "mixed")
                 clients.wait_for_progress()
             restart(three, new)
@@ -81,6 +82,7 @@ def test_admin_requests_are_forwarded_between_versions(tmp_path: Path, sources: 
         new._flags = (secure, "--secure-mode=permissive")
         restart(new, None)
         cluster.wait_until_healthy()
+        assert_reports_name_old_members(cluster)
         for _ in cluster.nodes:
             leader = cluster.leader()
             (other,) = (node for node in cluster.nodes if node is not leader)
@@ -91,6 +93,20 @@ def test_admin_requests_are_forwarded_between_versions(tmp_path: Path, sources: 
         restart(new, None)
         for node, message in (old, "start this node with --secure"), (new, "does not use TLS"):
             eventually("it logs why", lambda: message in node.log_path.read_text())  # noqa: B023
+
+
+def assert_reports_name_old_members(cluster: Cluster) -> None:
+    """A member that runs the release is up, although it cannot send its status."""
+    old = [(node.node_id, "unsupported") for node in cluster.nodes if node.sources]
+
+    def names_them(node: NodeProcess) -> bool:
+        view = json.loads(node.request("GET", "/cluster")[2])
+        missing = [(each["id"], each["error"]) for each in view["missing"]]
+        return (view["health"], missing) == ("healthy", old)
+
+    for node in cluster.nodes:
+        if not node.sources:
+            eventually("/cluster names the old members", partial(names_them, node))
 
 
 def write_through_each(cluster: Cluster, key: str) -> None:

@@ -28,6 +28,8 @@ from anchor.transport import (
     ForwardRequest,
     ForwardResponse,
     Identification,
+    InspectRequest,
+    InspectResponse,
     JoinRequest,
     JoinResponse,
     LocalMember,
@@ -210,6 +212,10 @@ class FakeNode:
             remembered=AckedState(7, incarnation, 5),
             election_timeout_ms=1234,
         )
+
+    def on_inspect(self, request: InspectRequest) -> InspectResponse:
+        """Return the parameters as the report."""
+        return InspectResponse(request.parameters)
 
     def on_compare_digest(self, request: CompareDigest) -> bytes | None:
         """Return a digest only for index 7."""

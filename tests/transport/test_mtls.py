@@ -9,6 +9,7 @@ import ssl
 from typing import TYPE_CHECKING
 
 import pytest
+from anchor.transport import InspectRequest
 
 from anchor.http2.frames import PREFACE
 from anchor.raft.configuration import Member
@@ -115,6 +116,7 @@ def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
         channels.ADMIN: codec.encode_admin_request(header, AdminRequest(Promote("x"))),
         channels.IDENTIFY: codec.encode_identify(CLUSTER, "a", A),
         channels.COMPARE_DIGEST: codec.encode_compare_digest(header, 1, b""),
+        channels.INSPECT: codec.encode_inspect(header, InspectRequest("status")),
         channels.FORWARD_STREAM: codec.encode_read_index(header, 1, lease=False),
         channels.INSTALL_SNAPSHOT: codec.encode_snapshot_manifest(
             header, MESSAGE, manifest_of((b"x",))

@@ -79,6 +79,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.history import HistoryPage, HistoryRequest
     from anchor.node.reads.listing import KeyPage, LockPage
     from anchor.node.reads.pinned_state import PinnedState
+    from anchor.node.reads.sessions import ListedSession
     from anchor.node.requests.request import OnDone, Request
     from anchor.security.access_policy import Caller, Policy
 
@@ -105,9 +106,10 @@ def with_authorization(
 
     access = AccessPolicy(store.access_records, policy, is_other_member)
     authorizer = Authorizer(store, access, timeout_seconds)
-    return AuthorizedStore(
-        store, authorizer, UserAdmin(store, access, timeout_seconds, authorizer.audit), certificate
-    )
+    user_admin = UserAdmin(store, access, timeout_seconds, authorizer.audit)
+    authorized = AuthorizedStore(store, authorizer, user_admin, certificate)
+    store.inspection.register("status", lambda _parameters: authorized.status())
+    return authorized
 
 
 def _spawn(task: Callable[[], None]) -> None:
@@ -477,6 +479,9 @@ class AuthorizedStore(BlockingCalls):
 
     def sessions(self) -> list[SessionInfo]:
         return [item for item in self._store.sessions() if self._ownership.is_visible(item)]
+
+    def sessions_from(self, start: bytes) -> Iterator[ListedSession]:
+        return self._ownership.restrict(self._store.sessions_from(start))
 
     def first_key_of_session(self, session: bytes, start: bytes) -> bytes | None:
         """Return the key to an administrator. Ownership checks use the wrapped store."""

@@ -42,12 +42,15 @@ from anchor.fsm import (
 )
 from anchor.replica.errors import Forbidden, ForeignSession
 from anchor.security.access_policy import current_caller
-from anchor.security.permissions import contains_key
+from anchor.security.permissions import ALL_KEYS, contains_key
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.store import Store as Node
     from anchor.fsm import Command, KeyRange, Operation, SessionInfo
+    from anchor.node.reads.sessions import ListedSession
     from anchor.security.access_policy import Caller
     from anchor.security.permissions import Permissions
 
@@ -91,6 +94,14 @@ class SessionOwnership:
         permissions = self._authorizer.permissions()
         is_admin = permissions is not None and permissions.administers
         return is_admin or session.owner in {b"", current_caller.get().name.encode()}
+
+    def restrict(self, sessions: Iterable[ListedSession]) -> Iterator[ListedSession]:
+        """Yield the visible sessions, without key counts that may include unreadable keys."""
+        for listed in sessions:
+            permissions = self._authorizer.permissions()
+            if permissions is not None and self.is_visible(listed.session):
+                may_count = listed.session.owner or permissions.may_read(ALL_KEYS)
+                yield listed if may_count else listed._replace(key_count=None)
 
 
 class RequestCheck:

@@ -123,7 +123,7 @@ class Inspection:
             return InspectResponse(b"", FAILED, "the parameters are not a JSON object")
         try:
             document = json.dumps(report(parameters), separators=(",", ":")).encode()
-        except Exception:  # the other members' reports are still useful
+        except Exception:  # noqa: BLE001 - the other members' reports are still useful
             _log.exception("failed to produce the %s report", request.topic)
             return InspectResponse(b"", FAILED, "it failed to produce the report; see its log")
         if len(document) > MAX_DOCUMENT_BYTES:

@@ -70,6 +70,9 @@ def test_a_number_suffices_to_attach_keys(driver: Driver) -> None:
         assert found is not None
         assert (found.expiry, expiry.lease) == (expiry, -7)
     assert driver.machine.keys_of_session(expiry.session) == [b"a", b"b"]
+    assert driver.machine.session_ids() == [expiry.session]
+    assert driver.machine.session_key_count(expiry.session) == 2
+    assert driver.machine.session_key_count(session_id(CHOSEN, TOKEN + 1)) == 0
     check_expiry_index(driver.store.records)
     revision = driver.machine.revision
     driver.execute(CloseSession(CHOSEN))

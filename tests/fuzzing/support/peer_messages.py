@@ -22,6 +22,8 @@ from anchor.transport import (
     AdminRequest,
     AdminResponse,
     Identification,
+    InspectRequest,
+    InspectResponse,
     JoinRequest,
     JoinResponse,
     RemoveRequest,
@@ -103,6 +105,8 @@ def _peer_requests(header: codec.Header) -> Iterable[tuple[str, bytes]]:
     yield "snapshot_chunk", codec.encode_snapshot_chunk(SnapshotPosition(1, 16), b"MANIFEST-4\n")
     yield "compare_digest", codec.encode_compare_digest(header, 7, b"d" * 16)
     yield "digest", codec.encode_digest(header, b"d" * 16)
+    yield "inspect", codec.encode_inspect(header, InspectRequest("status"))
+    yield "inspect_response", codec.encode_inspect_response(InspectResponse(b"{}"))
     yield "identify", codec.encode_identify("c1u57e4", "n2", 5)
     encoded_configuration = configuration(["n1", "n2"], learners=["n3"]).encode()
     identification = Identification(

@@ -41,6 +41,7 @@ METHODS = {
     "decode_admin_request": channels.ADMIN,
     "decode_identify": channels.IDENTIFY,
     "decode_compare_digest": channels.COMPARE_DIGEST,
+    "decode_inspect": channels.INSPECT,
     "decode_forward": channels.FORWARD_STREAM,
 }
 PATHS = list(METHODS.values())

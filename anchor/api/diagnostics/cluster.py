@@ -1,0 +1,28 @@
+"""``GET /cluster``: the status of every member, and the health that follows from them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.api.http.responses import json_response, send
+from anchor.node.diagnostics.cluster import describe_cluster
+
+if TYPE_CHECKING:
+    import falcon
+
+    from anchor.api.store import Store
+
+_MIN_TIMEOUT_SECONDS = 1.0
+
+
+class ClusterResource:
+    """The route ``/cluster``. It needs no leader, and responds with 200 whatever the health."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
+        store = self._store
+        timeout_seconds = max(_MIN_TIMEOUT_SECONDS, store.election_timeout_seconds)
+        reports = store.inspection.collect("status", timeout_seconds=timeout_seconds)
+        send(json_response(describe_cluster(store.membership.members(), reports)), resp)

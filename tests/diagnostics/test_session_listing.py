@@ -1,0 +1,62 @@
+"""``GET /sessions`` on the real state machine."""
+
+from __future__ import annotations
+
+import pytest
+
+from anchor.fsm import OpenSession, encode_command
+from anchor.security.permissions import ALL_KEYS, Permissions
+from tests.api.auth.secured_app import SecuredApp
+
+
+@pytest.fixture
+def app():
+    return SecuredApp()
+
+
+def open_session(app, user):
+    return app.request(user, "POST", "/sessions", '{"ttl_seconds": 15}').json["session"]
+
+
+def listed(app, user, query=""):
+    return app.request(user, "GET", f"/sessions{query}").json
+
+
+def test_a_session_is_listed_under_the_name_that_its_keys_show(app):
+    session = open_session(app, "writer")
+    for key in "ab":
+        app.request("writer", "PUT", f"/kv/app/{key}?session={session}")
+    ends = app.request("writer", "GET", "/kv/app/a", Accept="application/json").json["ends"]
+    assert ends["session"] == session[:16]
+    expected = {**ends, "owner": "writer", "ttl_seconds": 15, "keys": 2}
+    assert listed(app, "writer") == {"sessions": [expected], "next": None}
+    assert session[16:] not in app.request("admin", "GET", "/sessions").text
+
+
+def test_a_user_sees_its_own_sessions_and_cannot_count_unreadable_keys(app):
+    open_session(app, "writer")
+    app.store.write(encode_command(OpenSession(5000, 7, 100)), None, 1)  # from before --secure
+    app.grant("reader", Permissions((ALL_KEYS,)))
+    for user, expected in {
+        "admin": [("writer", 0), (None, 0)],
+        "writer": [("writer", 0), (None, None)],
+        "reader": [(None, 0)],
+        "monitor": [(None, None)],
+    }.items():
+        assert [(s["owner"], s["keys"]) for s in listed(app, user)["sessions"]] == expected
+
+
+def test_pages_continue_after_a_session_that_was_closed(app):
+    sessions = [open_session(app, user) for _ in range(4) for user in ("writer", "reader")][::2]
+    first = listed(app, "writer", "?limit=2")
+    app.request("writer", "DELETE", f"/sessions/{sessions[1]}")
+    second = listed(app, "writer", f"?limit=2&after={first['next']}")
+    found = [each["session"] for each in first["sessions"] + second["sessions"]]
+    assert (found, second["next"]) == ([each[:16] for each in sessions], None)
+
+
+@pytest.mark.parametrize("query", ["after=1", "after=" + "g" * 16, "limit=0", "owner=ann"])
+def test_an_invalid_parameter_is_named(app, query):
+    problem = listed(app, "admin", f"?{query}")
+    assert problem["code"] == "bad_request"
+    assert query.partition("=")[0] in problem["detail"]
