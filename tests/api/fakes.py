@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from types import SimpleNamespace
-from types import SimpleNamespace
 from functools import partial
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import gevent
@@ -30,7 +29,6 @@ from anchor.fsm.queries import HistorySource
 from anchor.node.diagnostics.du.meter import Usage
 from anchor.node.diagnostics.du.tally import Tally
 from anchor.node.diagnostics.inspection import Inspection
-from anchor.node.reads.sessions import sessions_from
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
 from anchor.node.monitoring.histograms import Histogram
@@ -38,6 +36,7 @@ from anchor.node.monitoring.metrics import Family, family
 from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.history import HistoryView
 from anchor.node.reads.listing import ReadPosition, page_of_locks, select_page
+from anchor.node.reads.sessions import sessions_from
 from anchor.node.reads.snapshot import read_at_once
 from anchor.node.requests.request import Read, ReadGroup, Txn, Write, WriteAll
 from anchor.node.watch.fan_out import WatchHub
@@ -147,7 +146,9 @@ class FakeStore:
         self.membership = self
         self.events = Events()
         self.checks: list[Check] = []
-        self.inspection = Inspection(SimpleNamespace(id="node1", configuration=Configuration()), None)
+        self.inspection = Inspection(
+            SimpleNamespace(id="node1", configuration=Configuration()), None
+        )
         self.sessions_from = partial(sessions_from, self.machine)
         self._apply(EntryKind.NOOP)
 

@@ -313,8 +313,7 @@ def test_node_errors_are_passed_on(client: TestClient, store: FakeStore) -> None
     ("method", "path", "allow"),
     [
         ("PUT", "/sessions", "GET, POST, HEAD"),
-        ("DELETE", "/sessions", "POST"),
-        ("PUT", "/sessions", "POST"),
+        ("DELETE", "/sessions", "GET, POST, HEAD"),
         ("GET", "/sessions/x", "DELETE"),
         ("POST", "/sessions/x", "DELETE"),
         ("DELETE", "/sessions/x/keepalive", "POST"),

@@ -92,6 +92,8 @@ def test_many_callers_leave_a_member_s_call_slots_to_raft(net):
         return {}
 
     net.nodes["b"].inspection.register("echo", report)
-    callers = [gevent.spawn(errors, net) for _ in range(TransportOptions().max_concurrent_calls + 1)]
+    callers = [
+        gevent.spawn(errors, net) for _ in range(TransportOptions().max_concurrent_calls + 1)
+    ]
     assert [caller.get() for caller in callers] == [{}] * len(callers)
     assert max(most) <= MAX_CALLS_PER_MEMBER

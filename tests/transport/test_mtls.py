@@ -9,13 +9,12 @@ import ssl
 from typing import TYPE_CHECKING
 
 import pytest
-from anchor.transport import InspectRequest
 
 from anchor.http2.frames import PREFACE
 from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntriesResponse, RequestVote, TimeoutNow
 from anchor.security.credentials import Credentials
-from anchor.transport import JoinRequest, RemoveRequest, codec
+from anchor.transport import InspectRequest, JoinRequest, RemoveRequest, codec
 from anchor.transport.admin_requests import AdminRequest, Promote
 from anchor.transport.mtls import PeerTls
 from anchor.transport.outgoing import channel as channels

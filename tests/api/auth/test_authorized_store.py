@@ -75,9 +75,11 @@ AUTHORIZED_ELSEWHERE = {
     "keys_of_session",  # by the session's keys
     "known_count",  # see below
     "replaced_at",  # see below
+    "sessions_from",  # by owner
     "watches",  # has its own wrapper
     # These are authorized per route.
     "events",
+    "inspection",
     "metrics",
     "health",
     "membership",
