@@ -30,6 +30,12 @@ def longest_stall_ms(node):
     return 1000 * float(re.search(r'stall_max_seconds\{\w+="cpu"\} (\S+)', metrics)[1])
 
 
+def scan_seconds(node, query, count):
+    began = time.perf_counter()
+    assert json.loads(call(node, "GET", f"/du?{query}"))["keys"] == count
+    return time.perf_counter() - began
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000)
@@ -43,10 +49,10 @@ def main():
         cluster.wait_until_healthy(120)
         eventually("the stalls of the start have aged", lambda: longest_stall_ms(node) < 15, 90)
         for label, query in QUERIES.items():
-            memory, cpu, began = node.memory_bytes(), cpu_seconds(node), time.perf_counter()
-            assert json.loads(call(node, "GET", f"/du?{query}"))["keys"] == count
+            memory = node.memory_bytes()
+            seconds = sorted(scan_seconds(node, query, count) for _ in range(3))
             print(
-                f"{label:22}{time.perf_counter() - began:5.2f} s, CPU {cpu_seconds(node) - cpu:.2f} s,"
+                f"{label:22}{seconds[0]:.2f} to {seconds[-1]:.2f} s,"
                 f" memory {(node.memory_bytes() - memory) / (1 << 20):+.1f} MiB,"
                 f" longest stall so far {longest_stall_ms(node):.0f} ms"
             )

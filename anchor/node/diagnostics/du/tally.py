@@ -13,7 +13,7 @@ from __future__ import annotations
 import heapq
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm import KEY_PREFIX, MalformedStateError, prefix_end
+from anchor.fsm import KEY_PREFIX, MalformedStateError
 from anchor.fsm.encoding.records import HEADER_BYTES_BY_FORMAT
 
 if TYPE_CHECKING:
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
     from anchor.fsm.store import Items
 
+_NO_PREFIX = b"\0"  # no stored key starts with it
 _STEP_BYTES = 64 << 10  # read between two pauses; this takes about 0.1 ms
 _KEY_COST_BYTES = 512  # the time that a key takes, expressed in bytes
 
@@ -67,15 +68,15 @@ class Tally:
         self._separator = separator
         self._search_from = len(KEY_PREFIX) + len(prefix) + 1
         self._children, self._keys = _Largest(limit), _Largest(limit)
-        self._open = b""  # the sub-prefix of the last key, as a stored key; empty if it has none
-        self._open_end = b""  # the first stored key after that sub-prefix
-        self._open_at = 0, 0  # the totals before its first key
+        # The sub-prefix of the last key as a stored key, and the totals before its first key.
+        self._open = _NO_PREFIX, 0, 0
         self.child_count = self.key_count = self.size_bytes = 0
 
     def add(self, items: Items, end: bytes, pause: Callable[[], None]) -> None:
         """Count the items before the stored key ``end``. Raises MalformedStateError."""
         # This loop runs for every key, so it keeps its state in local variables.
-        keys, total_bytes, open_end = self.key_count, self.size_bytes, self._open_end
+        keys, total_bytes, child_count = self.key_count, self.size_bytes, self.child_count
+        current, keys_before, bytes_before = self._open
         largest, children = self._keys, self._children
         separator, search_from = self._separator, self._search_from
         overheads = {n: size + len(KEY_PREFIX) for n, size in HEADER_BYTES_BY_FORMAT.items()}
@@ -89,16 +90,14 @@ class Tally:
                 raise MalformedStateError("a value record has an unknown format") from None
             if size_bytes > largest.threshold_bytes:
                 largest.offer(key, 1, size_bytes, is_prefix=False)
-            if key >= open_end:
-                self.child_count += 1
-                if self._open:
-                    self._close(keys, total_bytes)
+            if not key.startswith(current):
+                child_count += 1
+                added_bytes = total_bytes - bytes_before
+                if added_bytes > children.threshold_bytes and current is not _NO_PREFIX:
+                    children.offer(current, keys - keys_before, added_bytes, is_prefix=True)
+                current, keys_before, bytes_before = _NO_PREFIX, keys, total_bytes
                 if (position := key.find(separator, search_from)) >= 0:
-                    self._open, self._open_at = (
-                        key[: position + len(separator)],
-                        (keys, total_bytes),
-                    )
-                    open_end = prefix_end(self._open)
+                    current = key[: position + len(separator)]
                 elif size_bytes > children.threshold_bytes:
                     children.offer(key, 1, size_bytes, is_prefix=False)
             keys += 1
@@ -107,16 +106,13 @@ class Tally:
             if step_bytes >= _STEP_BYTES:
                 step_bytes = 0
                 pause()
-        self.key_count, self.size_bytes, self._open_end = keys, total_bytes, open_end
-
-    def _close(self, keys: int, total_bytes: int) -> None:
-        keys_before, bytes_before = self._open_at
-        if (size_bytes := total_bytes - bytes_before) > self._children.threshold_bytes:
-            self._children.offer(self._open, keys - keys_before, size_bytes, is_prefix=True)
-        self._open = b""
+        self.key_count, self.size_bytes, self.child_count = keys, total_bytes, child_count
+        self._open = current, keys_before, bytes_before
 
     def finish(self) -> tuple[list[Child], list[Child]]:
         """Return the largest children and the largest keys, each largest first."""
-        if self._open:
-            self._close(self.key_count, self.size_bytes)
+        current, keys_before, bytes_before = self._open
+        added_bytes = self.size_bytes - bytes_before
+        if added_bytes > self._children.threshold_bytes and current is not _NO_PREFIX:
+            self._children.offer(current, self.key_count - keys_before, added_bytes, is_prefix=True)
         return self._children.in_order(), self._keys.in_order()
