@@ -1,0 +1,102 @@
+"""``/ui/``: serves the web console's files (:mod:`anchor.console`), and sends browsers to them.
+
+The files contain no data of the cluster, so they need no authentication. Redirects are relative, so
+the console also works behind a proxy that adds a path prefix.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from anchor import console
+from anchor.api.http.responses import Response, not_found, send
+
+if TYPE_CHECKING:
+    import falcon
+
+    from anchor.api.app import App
+
+_STATIC = Path(console.__file__).parent / "static"
+_MEDIA_TYPES = {
+    ".css": "text/css; charset=utf-8",
+    ".html": "text/html; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".svg": "image/svg+xml",
+}
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+    "require-trusted-types-for 'script'; trusted-types 'none'"
+)
+_HEADERS = (
+    f"Content-Security-Policy: {_POLICY}\r\n"
+    "X-Frame-Options: DENY\r\n"
+    "X-Content-Type-Options: nosniff\r\n"
+    "Referrer-Policy: no-referrer\r\n"
+    "Cache-Control: no-cache\r\n"  # a browser revalidates, so it never mixes two versions
+)
+_REDIRECT = Response(
+    302,
+    b"Location: ui/\r\nContent-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n",
+    b"The web console is at /ui/\n",
+)
+
+
+def add_console(app: App) -> None:
+    """Add the console's routes, and the redirect of browsers from ``/``."""
+    app.add_route("/ui", _RedirectResource())
+    app.add_route("/ui/", _FileResource())
+    app.add_route("/ui/{path:path}", _FileResource())
+    app.add_middleware(_BrowserRedirect())
+
+
+class _BrowserRedirect:
+    """Middleware that redirects a request for ``/`` as a page, before it needs authorization."""
+
+    def process_request(self, req: falcon.Request, resp: falcon.Response) -> None:
+        wants_page = req.path == "/" and "text/html" in req.env.get("HTTP_ACCEPT", "")
+        if wants_page and req.method in {"GET", "HEAD"}:
+            send(_REDIRECT, resp)
+            resp.complete = True
+
+
+class _RedirectResource:
+    """``/ui``: adds the slash that the page's relative URLs need."""
+
+    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
+        send(_REDIRECT, resp)
+
+
+class _FileResource:
+    """``/ui/{path}``: one file of the console."""
+
+    def on_get(self, req: falcon.Request, resp: falcon.Response, path: str = "index.html") -> None:
+        if path not in _file_names():
+            raise not_found("the web console has no such file; open /ui/")
+        etag, response = _load(path)
+        if etag in req.env.get("HTTP_IF_NONE_MATCH", ""):
+            response = Response(304, response.headers, b"")
+        if req.scheme == "https" or "HTTP_SEC_FETCH_SITE" in req.env:
+            # Browsers accept this header only in a secure context, and report it elsewhere.
+            resp.set_header("Cross-Origin-Opener-Policy", "same-origin")
+        send(response, resp)
+
+
+@functools.cache
+def _file_names() -> frozenset[str]:
+    """Return the paths that are served. A request's path is never resolved on the file system."""
+    files = (file for file in _STATIC.rglob("*") if file.suffix in _MEDIA_TYPES)
+    return frozenset(file.relative_to(_STATIC).as_posix() for file in files)
+
+
+@functools.cache
+def _load(name: str) -> tuple[str, Response]:
+    """Return a file's ETag and response."""
+    file = _STATIC / name
+    content = file.read_bytes()
+    etag = f'"{hashlib.sha256(content).hexdigest()[:20]}"'
+    headers = f"Content-Type: {_MEDIA_TYPES[file.suffix]}\r\nETag: {etag}\r\n{_HEADERS}"
+    return etag, Response(200, headers.encode(), content)

@@ -1,0 +1,78 @@
+// Modal dialogs. The browser traps the focus, closes them on Escape and restores the focus.
+
+import { ApiError, isAbort } from "../lib/api.js";
+import { h, patch } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { button } from "./controls.js";
+import { notice } from "./display.js";
+
+/** An error in the user's input. A dialog shows its message. */
+export class InputError extends Error {}
+
+/**
+ * Show a dialog or a form, and resolve to whether the user confirmed it.
+ *
+ * @param {object} options
+ * @param {string} options.title
+ * @param {*} options.body Text, nodes or form fields.
+ * @param {string} [options.confirmLabel] Without it, the dialog has only a Close button.
+ * @param {boolean} [options.danger] Makes the button red, and starts with the focus on Cancel.
+ * @param {boolean} [options.wide]
+ * @param {function(): Promise} [options.action] Runs on confirmation. The dialog stays open if it
+ *     returns false, or if it throws an ApiError or an InputError, which the dialog then shows.
+ */
+export function dialog({ title, body, confirmLabel, danger, wide, action }) {
+  const failure = h(".dialog-failure");
+  const cancel = button(confirmLabel ? "Cancel" : "Close", {
+    autofocus: Boolean(danger),
+    onclick: () => isBusy || element.close(),
+  });
+  const submit = confirmLabel &&
+    button(confirmLabel, { type: "submit", kind: danger ? "danger" : "primary" });
+  let isBusy = false;
+  let isConfirmed = false;
+
+  async function onsubmit(event) {
+    event.preventDefault();
+    if (isBusy || !submit) return;
+    isBusy = true;
+    submit.setAttribute("aria-busy", "true");
+    patch(failure);
+    try {
+      isConfirmed = (await action?.()) !== false;
+      if (isConfirmed) element.close();
+    } catch (error) {
+      if (isAbort(error)) return;
+      if (!(error instanceof ApiError || error instanceof InputError)) throw error;
+      patch(failure, notice("bad", sentence(error.message)));
+    } finally {
+      isBusy = false;
+      submit.removeAttribute("aria-busy");
+    }
+  }
+
+  const content = h(".dialog-body", typeof body === "string" ? h("p", body) : body);
+  const element = h(
+    "dialog.dialog",
+    { class: wide && "wide", "aria-label": title, oncancel: (e) => isBusy && e.preventDefault() },
+    h("form", { onsubmit }, h("h2", title), content, failure, h("footer", cancel, submit)),
+  );
+  document.body.append(element);
+  element.showModal();
+  return new Promise((resolve) => {
+    element.addEventListener("close", () => {
+      element.remove();
+      resolve(isConfirmed);
+    });
+  });
+}
+
+/** Ask before a destructive action. The options are those of `dialog`. */
+export function confirm(options) {
+  return dialog({ danger: true, ...options });
+}
+
+/** Close all dialogs as if they were cancelled, because their view is gone. */
+export function closeDialogs() {
+  for (const element of document.querySelectorAll("dialog[open]")) element.close();
+}

@@ -1,0 +1,14 @@
+// The URLs of views. They are fragments, so no key in them reaches a server's or a proxy's log.
+
+/** Return the URL of a view, such as "#/keys?key=app/port". Empty parameters are omitted. */
+export function href(view, params = {}) {
+  const given = Object.entries(params).filter(([, value]) => (value ?? "") !== "");
+  const query = new URLSearchParams(given).toString().replaceAll("%2F", "/");
+  return `#/${view}${query && `?${query}`}`;
+}
+
+/** Return the view's name and parameters in the current URL. */
+export function currentRoute() {
+  const [, name, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)$/s);
+  return { name, params: new URLSearchParams(query) };
+}
