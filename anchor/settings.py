@@ -164,6 +164,8 @@ class Settings:
     """Whether the node also accepts plaintext connections."""
     allow_origins: tuple[str, ...] = ()
     """Origins that may send browser requests, such as ``https://a.example``."""
+    no_ui: bool = False
+    """Whether the web console is turned off."""
 
     @property
     def bind_address(self) -> str:

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 SYSTEM_DIRECTORIES = (
     "tests/benchmarks",
+    "tests/console",
     "tests/etcd/control_plane",
     "tests/etcd/patroni",
     "tests/fuzzing",

@@ -42,6 +42,7 @@ The files
 
 ===================  ==========================================================================
 ``app.py``           the Falcon application and its routes
+``console.py``       ``/ui/``, the files of the web console
 ``etcd_gateway.py``  ``/v3``, etcd's JSON gateway
 ``sessions.py``      ``/sessions``
 ``store.py``         the interface that the API needs from a node
@@ -62,6 +63,9 @@ The routes
 
 =========================================  =========================================================
 ``GET``, ``HEAD /``                        200, a short introduction for humans
+``GET``, ``HEAD /ui``                      302 to ``/ui/``, as is a browser's request for ``/``
+``GET``, ``HEAD /ui/``                     200, the web console
+``GET``, ``HEAD /ui/{path:path}``          200, one of its files; 304, 404
 ``GET``, ``HEAD /kv/{key}``                200 with the value, raw or as JSON; 304, 404, 412
 ``PUT``, ``POST /kv/{key}``                200 ``OK``; the body is the value; 412
 ``DELETE /kv/{key}``                       200 ``OK``, even if the key did not exist; 412

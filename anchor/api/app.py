@@ -36,6 +36,7 @@ from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.diagnostics.cluster import ClusterResource
 from anchor.api.diagnostics.du import UsageResource
 from anchor.api.diagnostics.sessions import SessionListing
+from anchor.api.console import add_console
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
 from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource
 from anchor.api.http.fast_parser import GATEWAY_ROUTE
@@ -100,6 +101,8 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     counters: RequestCounters | None = None,
     etcd: Service | None = None,
     origin_policy: OriginPolicy | None = None,
+    *,
+    has_console: bool = True,
 ) -> App:
     """Create the application. It authorizes requests if the store does."""
     limits = limits or Limits()
@@ -161,6 +164,8 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/v2/{path:path}", V2Resource())
     if isinstance(store, AuthorizedStore):
         _add_user_routes(app, store.user_admin, limits)
+    if has_console:
+        add_console(app)
     app.add_error_handler(Exception, ErrorHandler(key_values, audit))
     return app
 

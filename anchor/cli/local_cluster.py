@@ -98,6 +98,8 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
     }
     if node.allow_origins:
         flags["allow-origin"] = ",".join(node.allow_origins)
+    if node.no_ui:
+        flags["no-ui"] = "yes"
     if node.remove_dead_after_ms:
         flags["remove-dead-after"] = f"{node.remove_dead_after_ms}ms"
     if node.backup_to is not None:

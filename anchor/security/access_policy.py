@@ -97,6 +97,10 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/readyz/{name}": {"GET": Requirement.NONE},
     "/health": {"GET": Requirement.NONE},
     "/version": {"GET": Requirement.NONE},
+    # The console's files contain no data, and include its login page.
+    "/ui": {"GET": Requirement.NONE},
+    "/ui/": {"GET": Requirement.NONE},
+    "/ui/{path:path}": {"GET": Requirement.NONE},
     "/v2/{path:path}": dict.fromkeys(("GET", "PUT", "POST", "DELETE"), Requirement.NONE),
     "/v3/{call:path}": {"POST": Requirement.CALL},
     "/v3beta/{call:path}": {"POST": Requirement.CALL},

@@ -44,11 +44,13 @@ class ClientSecurity(NamedTuple):
     """The security settings of the client port.
 
     ``tls_acceptor`` enables TLS. ``origin_policy`` lists the host names and web origins that
-    browsers may use; without it, only the node's own addresses are allowed.
+    browsers may use; without it, only the node's own addresses are allowed. ``has_console`` enables
+    the web console.
     """
 
     tls_acceptor: TlsAcceptor | None = None
     origin_policy: OriginPolicy | None = None
+    has_console: bool = True
 
 
 def serve(  # noqa: PLR0913, PLR0917 - the settings of the command line
@@ -165,7 +167,7 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
             store, authorizer, self.security.tls_acceptor, key_values, gateway, counters
         )
         return create_app(
-            store, limits, key_values, counters, self.etcd, self.security.origin_policy
+            store, limits, key_values, counters, self.etcd, self.security.origin_policy, has_console=self.security.has_console
         )
 
 

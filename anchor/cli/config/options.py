@@ -125,6 +125,8 @@ NODE_OPTIONS: tuple[Option, ...] = (
     Option("allow-origin", "URL,...", value_types.origins, _SECURITY,
            "origins allowed to send browser requests (CORS), such as https://tools.example.com; "
            "browsers may also address the node by these host names", "list"),
+    Option("no-ui", "", value_types.boolean, _SECURITY,
+           "do not serve the web console at /ui/", "switch"),
     Option("election-timeout", "TIME", value_types.milliseconds(50, 600_000), _TIMING,
            "time without a heartbeat before a follower starts an election (default 1s); use the "
            "same value on all nodes", "number", missing_unit_warning(range(100), "ms", "s")),

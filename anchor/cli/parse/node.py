@@ -38,6 +38,7 @@ _COMMON_SETTINGS = {
     "history-bytes": "history_bytes",
     "watch-progress-interval": "watch_progress_ms",
     "allow-origin": "allow_origins",
+    "no-ui": "no_ui",
     "remove-dead-after": "remove_dead_after_ms",
     "stay-at-protocol": "stay_at_protocol",
     "backup-to": "backup_to",

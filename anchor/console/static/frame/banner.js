@@ -1,0 +1,30 @@
+// The message above every view while the node is unreachable or has no leader.
+
+import { notice } from "../components/display.js";
+import { h } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { currentRoute } from "../lib/links.js";
+
+const ADDRESS = /^(\[[\da-f:.]+\]|[\w.-]+):\d+$/i;
+
+/** Return the banner for the session's state, or null if all is well. */
+export function banner({ failure, members }) {
+  if (failure) return unreachable(failure, members);
+  if (!members || members.leader_id || currentRoute().name === "cluster") return null;
+  const text = " Reads and writes wait until one is elected.";
+  return notice("warn", h("strong", `${members.node_id} knows no leader.`), text);
+}
+
+function unreachable(failure, members) {
+  const name = members?.node_id ?? location.host;
+  const problem = failure.status ? sentence(failure.message) : `${name} is not responding.`;
+  const others = (members?.members ?? []).filter(
+    (member) => member.id !== members.node_id && ADDRESS.test(member.http_address),
+  );
+  const links = others.map((member, index) => {
+    const url = `${location.protocol}//${member.http_address}/ui/${location.hash}`;
+    return [index > 0 && ", ", h("a", { href: url }, member.id)];
+  });
+  const alternative = others.length > 0 && [" Meanwhile, you can open it on ", links, "."];
+  return notice("bad", h("strong", problem), " This page reconnects by itself.", alternative);
+}

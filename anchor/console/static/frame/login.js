@@ -1,0 +1,51 @@
+// The form that asks for a token.
+
+import { button, field, input } from "../components/controls.js";
+import { command, notice } from "../components/display.js";
+import { ApiError } from "../lib/api.js";
+import { h, patch } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { brand } from "./sidebar.js";
+
+/** Return the input for a token. It has no name, so no form could ever put it into a URL. */
+export function tokenInput() {
+  return input({ type: "password", required: true, autofocus: true, class: "mono" });
+}
+
+/** Return the message for an ApiError of `Session.logIn`. */
+export function loginFailure(error) {
+  if (error.status !== 401) return sentence(error.message);
+  return "This token is not valid. Check that it is complete and has not been revoked.";
+}
+
+/** Return the login page. */
+export function loginPage(session) {
+  const token = tokenInput();
+  const message = h(".login-message", session.logoutReason && notice("warn", session.logoutReason));
+
+  async function onsubmit(event) {
+    event.preventDefault();
+    try {
+      await session.logIn(token.value.trim());
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      patch(message, notice("bad", loginFailure(error)));
+      token.select();
+    }
+  }
+
+  const form = h(
+    "form.card.stack",
+    { onsubmit },
+    h("div", h("h1", "Log in"), h("p.muted.wrap", `${location.host} requires a token.`)),
+    message,
+    field("Token", token, "It is kept only in this tab."),
+    button("Log in", { type: "submit", kind: "primary" }),
+  );
+  const help = h(
+    ".login-help",
+    h("p.muted", "Use the one in ", h("code", "admin.token"), ", or create one:"),
+    command("anchor.pyz token new NAME --state --read app/"),
+  );
+  return h("main.login", brand(), form, help);
+}

@@ -1,0 +1,90 @@
+// Tracks who is logged in and whether the node responds, by asking it every two seconds.
+//
+// The token is kept in sessionStorage, so it survives a reload but belongs to this tab only.
+
+import { ApiError, apiEvents, getJson, setToken } from "../lib/api.js";
+import { poll } from "../lib/schedule.js";
+import { userFrom } from "../lib/user.js";
+import { readItem, writeItem } from "./storage.js";
+
+const TOKEN_ITEM = "anchor.token";
+const INTERVAL_MS = 2000;
+const TIMEOUT_MS = 5000;
+
+/** The state that the frame shows. It calls `onChange` after every check. */
+export class Session {
+  /** The `User`; null if a login is needed; undefined until the node has responded. */
+  user;
+  /** The last response of /members, or null. */
+  members = null;
+  /** The ApiError of the last check, or null. */
+  failure = null;
+  /** Why the user was logged out, or an empty string. */
+  logoutReason = "";
+  hasToken = false;
+
+  #onChange;
+  #checks;
+  #isChecking = false;
+
+  constructor(onChange) {
+    this.#onChange = onChange;
+    this.#useToken(readItem("sessionStorage", TOKEN_ITEM) ?? "");
+    this.#checks = poll((signal) => this.#check(signal), {
+      intervalMs: INTERVAL_MS,
+      signal: new AbortController().signal,
+      onError: (error) => this.#failed(error),
+    });
+    apiEvents.addEventListener("suspect", () => {
+      if (!this.#isChecking && !this.failure) this.#checks.refresh();
+    });
+  }
+
+  /** Log in with a token. Throws an ApiError if the node rejects it. */
+  async logIn(token) {
+    if (!/^[!-~]+$/.test(token)) throw new ApiError(401, { code: "unauthenticated" });
+    const identity = await getJson("/whoami", { headers: { Authorization: `Bearer ${token}` } });
+    this.#switchUser(token, userFrom(identity), "");
+  }
+
+  /** Forget the token, and everything that it gave access to. */
+  logOut(reason = "") {
+    this.#switchUser("", null, reason);
+  }
+
+  #switchUser(token, user, logoutReason) {
+    this.#useToken(token);
+    Object.assign(this, { user, logoutReason, members: null });
+    this.#checks.refresh();
+    this.#onChange();
+  }
+
+  #useToken(token) {
+    setToken(token);
+    writeItem("sessionStorage", TOKEN_ITEM, token);
+    this.hasToken = token !== "";
+  }
+
+  async #check(signal) {
+    const options = { signal, timeoutMs: TIMEOUT_MS };
+    this.#isChecking = true;
+    try {
+      const user = userFrom(await getJson("/whoami", options));
+      this.members = user && (await getJson("/members", options));
+      this.user = user;
+    } finally {
+      this.#isChecking = false;
+    }
+    this.failure = null;
+    this.#onChange();
+  }
+
+  #failed(error) {
+    this.failure = error.status === 401 ? null : error;
+    if (error.status === 401 && this.hasToken) {
+      this.logOut("Your token was revoked or has expired. Log in again.");
+    } else {
+      this.#onChange();
+    }
+  }
+}

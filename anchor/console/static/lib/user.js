@@ -1,0 +1,47 @@
+// Who is logged in, and what that user may do. The node enforces it; views only hide what would fail.
+
+import { toBytes } from "./bytes.js";
+
+/**
+ * @typedef {object} User
+ * @property {string|null} name
+ * @property {boolean} isSecure Whether the node runs with --secure.
+ * @property {object} permissions As in the response of /whoami.
+ * @property {boolean} seesState
+ * @property {boolean} managesUsers
+ * @property {{bytes: Uint8Array, isPrefix: boolean}[]} readable The keys and prefixes it may read.
+ * @property {function(string|Uint8Array): boolean} mayRead For one key.
+ * @property {function(string|Uint8Array): boolean} mayWrite For one key.
+ * @property {function(string|Uint8Array): boolean} mayReadPrefix For all keys below a prefix.
+ * @property {function(string|Uint8Array): boolean} mayWritePrefix For all keys below a prefix.
+ */
+
+/** Return the `User` for a response of /whoami, or null if a login is needed. */
+export function userFrom({ user: name, secure, permissions }) {
+  if (!permissions) return null;
+  const ranges = (grants) => (permissions.admin ? [{ prefix: "" }] : grants).map(toRange);
+  const [readable, writable] = [ranges(permissions.read), ranges(permissions.write)];
+  return {
+    name,
+    isSecure: secure,
+    permissions,
+    seesState: permissions.state || permissions.admin,
+    managesUsers: secure && permissions.admin && Boolean(name),
+    readable,
+    mayRead: (key) => covers(readable, toBytes(key), false),
+    mayWrite: (key) => covers(writable, toBytes(key), false),
+    mayReadPrefix: (prefix) => covers(readable, toBytes(prefix), true),
+    mayWritePrefix: (prefix) => covers(writable, toBytes(prefix), true),
+  };
+}
+
+function toRange({ key, prefix, encoding }) {
+  return { bytes: toBytes(prefix ?? key, encoding), isPrefix: prefix !== undefined };
+}
+
+function covers(ranges, wanted, asPrefix) {
+  return ranges.some(({ bytes, isPrefix }) => {
+    const fits = isPrefix || (!asPrefix && bytes.length === wanted.length);
+    return fits && bytes.every((byte, index) => byte === wanted[index]);
+  });
+}

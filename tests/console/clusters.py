@@ -1,0 +1,27 @@
+"""The clusters that the console's tests and screenshots run against."""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from tests.cluster.harness.secure import running_secure_cluster
+from tests.cluster.processes import command
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from tests.cluster.processes import Cluster
+
+
+@contextmanager
+def cluster_with_tokens(directory: Path, count: int, *flags: str) -> Iterator[Cluster]:
+    """Create certificates, and run a cluster with ``--secure``."""
+    certificates = directory / "secure"
+    names = [f"--node=node{number + 1}=127.0.0.1" for number in range(count)]
+    arguments = [*command(), "secure", "new", str(certificates), *names]
+    subprocess.run(arguments, check=True, capture_output=True)
+    with running_secure_cluster(certificates, count, *flags) as cluster:
+        yield cluster

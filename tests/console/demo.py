@@ -1,0 +1,124 @@
+"""Fills a cluster with the data and load of a small online shop, for screenshots."""
+
+from __future__ import annotations
+
+import json
+import math
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from urllib.parse import quote
+
+from tests.cluster.harness.secure import new_token
+
+SERVICES = ("checkout", "catalog", "payments", "search", "shipping", "accounts")
+LOCKS = {"locks/nightly-report": 3, "locks/schema-migration": 1, "elections/scheduler": 2}
+
+
+@contextmanager
+def in_use(cluster):
+    """Store the data, and send requests to every node until the block ends."""
+    node = cluster.nodes[0]
+    tokens = _add_users(node)
+    _import_keys(node)
+    _edit_configuration(node, tokens)
+    _register_services(node, tokens["checkout"])
+    done = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        users = zip(cluster.nodes, ("checkout", "deploy", "ann"), strict=False)
+        loads = [pool.submit(_send_load, each, tokens[user], done) for each, user in users]
+        try:
+            yield
+        finally:
+            done.set()
+        for load in loads:
+            load.result()
+
+
+def _send(node, method, path, body="", token="", **headers):
+    headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    headers["Authorization"] = f"Bearer {token or node.token}"
+    body = body if isinstance(body, bytes) else body.encode()
+    status, _, response = node.request(method, path, body, headers)
+    assert status < 300, response
+    return response
+
+
+def _add_users(node):
+    shop = ("config/", "flags/", "carts/")
+    grants = {"ann": ("",), "deploy": shop, "checkout": (*shop, "services/", "locks/", "elections/")}
+    new_token(node, "prometheus", sees_state=True)
+    return {name: new_token(node, name, *prefixes)["token"] for name, prefixes in grants.items()}
+
+
+def _settings(service, replicas=3, timeout_ms=2000, version="2.14.0"):
+    document = {
+        "image": f"registry.example.com/shop/{service}:{version}",
+        "replicas": replicas,
+        "database": {"host": "db-primary.internal", "port": 5432, "pool_size": 20, "tls": True},
+        "timeout_ms": timeout_ms,
+        "regions": ["eu-west", "us-east"],
+    }
+    return json.dumps(document, indent=2)
+
+
+def _import_keys(node):
+    randomness = random.Random(1)
+    values = {f"config/{service}/settings": _settings(service) for service in SERVICES}
+    values |= {f"config/{service}/log-level": "info" for service in SERVICES}
+    values |= {f"flags/{name}": "false" for name in ("new-checkout", "gift-cards", "fast-search")}
+    for prefix, count, size in (
+        ("registry/pods/shop/web-", 420, 1800),
+        ("registry/pods/kube-system/agent-", 90, 2400),
+        ("registry/events/shop/", 800, 450),
+        ("registry/configmaps/shop/", 40, 5000),
+        ("catalog/products/", 1200, 420),
+        ("catalog/categories/", 60, 900),
+        ("carts/", 600, 380),
+        ("jobs/done/", 500, 240),
+    ):
+        for number in range(count):
+            padding = randomness.randbytes(int(size * randomness.uniform(0.2, 0.8))).hex()
+            values[f"{prefix}{number:05}"] = json.dumps({"id": number, "data": padding})
+    lines = "".join(json.dumps({"key": k, "value": v}) + "\n" for k, v in values.items())
+    _send(node, "POST", "/kv", lines, Content_Type="application/x-ndjson")
+    _send(node, "PUT", "/kv/certificates/shop.der", b"\x30\x82" + randomness.randbytes(900))
+
+
+def _edit_configuration(node, tokens):
+    for user, key, value, message in (
+        ("deploy", "config/search/settings", _settings("search", version="2.15.0"), "Release 2.15"),
+        ("ann", "config/checkout/settings", _settings("checkout", 6), "Scale up for the sale"),
+        ("ann", "flags/new-checkout", "true", "Enable the new checkout"),
+        ("ann", "config/payments/log-level", "debug", "Investigate declined cards"),
+        ("deploy", "config/checkout/settings", _settings("checkout", 6, 800, "2.15.0"), "Release 2.15"),
+    ):
+        _send(node, "PUT", f"/kv/{key}", value, tokens[user], X_Message=quote(message, " "))
+    _send(node, "DELETE", "/kv/flags/gift-cards", "", tokens["ann"], X_Message="Remove an old flag")
+
+
+def _register_services(node, token):
+    for number, service in enumerate(SERVICES):
+        _send(node, "PUT", f"/kv/services/{service}/1?ttl=900s", f"10.0.3.{11 + number}:8080", token)
+    for name, clients in LOCKS.items():
+        for number in range(clients):
+            opened = _send(node, "POST", "/sessions", '{"ttl_seconds": 600}', token)
+            session = json.loads(opened)["session"]
+            path = f"/kv/{name}/{session[:16]}?session={session}"
+            _send(node, "PUT", path, f"worker-{number + 1} pid {4100 + 37 * number}", token)
+
+
+def _send_load(node, token, done):
+    randomness = random.Random(node.node_id)
+    headers = {"Authorization": f"Bearer {token}"}
+    with closing(node.connection(60)) as connection:
+        while not done.wait(0.012 / (1.5 + math.sin(time.time() / 5) * math.sin(time.time() / 13))):
+            if randomness.random() < 0.25:
+                cart = f"/kv/carts/{int(randomness.paretovariate(0.7)) % 600:05}"
+                connection.request("PUT", cart, b'{"items": [{"id": 7, "count": 1}]}', headers)
+            else:
+                service = SERVICES[int(randomness.expovariate(0.7)) % len(SERVICES)]
+                connection.request("GET", f"/kv/config/{service}/settings", headers=headers)
+            connection.getresponse().read()

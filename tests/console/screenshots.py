@@ -1,0 +1,66 @@
+"""``python -m tests.console.screenshots DIR [VIEW…]``: takes screenshots of a demo cluster.
+
+Each view is shown in both themes and at phone width, first with an empty cluster and then with data
+and load. A view can have parameters, as in ``keys?key=config/checkout/settings``.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+from tests.console import demo
+from tests.console.chromium import running_browser
+from tests.console.clusters import cluster_with_tokens
+from tests.console.tabs import DESKTOP, PHONE, Tabs
+
+VIEWS = ("login", "cluster", "keys", "history", "locks", "usage", "access")
+LOOKS = {"light": ("light", DESKTOP), "dark": ("dark", DESKTOP), "phone": ("light", PHONE)}
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("directory", type=Path)
+    parser.add_argument("views", nargs="*", default=VIEWS)
+    parser.add_argument("--only", choices=("empty", "full"), help="skip the other state")
+    parser.add_argument("--wait", type=float, default=1.5, help="seconds to watch each view")
+    parser.add_argument("--click", action="append", default=[], help="a selector to click first")
+    parser.add_argument("--scale", type=float, default=1, help="device pixels per CSS pixel")
+    return parser.parse_args()
+
+
+def capture(browser, node, state, arguments):
+    for view in arguments.views:
+        with closing(Tabs(browser)) as tabs:
+            token = "" if view == "login" else None
+            page = tabs.open(node, view, token=token, device_scale_factor=arguments.scale)
+            for selector in arguments.click if state == "full" else ():
+                page.locator(selector).first.click(timeout=10_000)
+            page.wait_for_timeout(1000 * (arguments.wait if state == "full" else 1.5))
+            for look, (theme, size) in LOOKS.items():
+                page.emulate_media(color_scheme=theme)
+                page.set_viewport_size(size)
+                name = re.sub(r"\W+", "-", f"{view}-{state}-{look}")
+                path = arguments.directory / f"{name}.png"
+                page.screenshot(path=path, full_page=True, animations="disabled")
+                print(path)
+
+
+def main():
+    arguments = parse_arguments()
+    with tempfile.TemporaryDirectory() as directory:
+        os.environ |= {"XDG_CONFIG_HOME": directory, "ANCHOR_WORKERS": "0"}
+        with cluster_with_tokens(Path(directory), 3) as cluster, running_browser() as browser:
+            if arguments.only != "full":
+                capture(browser, cluster.nodes[0], "empty", arguments)
+            if arguments.only != "empty":
+                with demo.in_use(cluster):
+                    capture(browser, cluster.nodes[0], "full", arguments)
+
+
+if __name__ == "__main__":
+    main()
