@@ -33,10 +33,10 @@ from anchor.api.admin.users import TokenResource, UserResource, UsersResource, U
 from anchor.api.admin.whoami import WhoAmIResource
 from anchor.api.auth.audit import AuditLog
 from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.console import add_console
 from anchor.api.diagnostics.cluster import ClusterResource
 from anchor.api.diagnostics.du import UsageResource
 from anchor.api.diagnostics.sessions import SessionListing
-from anchor.api.console import add_console
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
 from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource
 from anchor.api.http.fast_parser import GATEWAY_ROUTE

@@ -78,7 +78,9 @@ def run(plan: RunNode) -> int:
         starter = _node_starter(settings, application.fatal, credentials, manager)
         directory = str(settings.directory)
         security = application.ClientSecurity(
-            _tls_acceptor(settings, credentials), _origin_policy(settings, credentials), has_console=not settings.no_ui
+            _tls_acceptor(settings, credentials),
+            _origin_policy(settings, credentials),
+            has_console=not settings.no_ui,
         )
         limits, arbiter = Limits.from_settings(settings), arbiter_for(worker_count(settings))
         status = application.serve(limits, starter, listener, directory, security, arbiter)

@@ -48,7 +48,11 @@ def _send(node, method, path, body="", token="", **headers):
 
 def _add_users(node):
     shop = ("config/", "flags/", "carts/")
-    grants = {"ann": ("",), "deploy": shop, "checkout": (*shop, "services/", "locks/", "elections/")}
+    grants = {
+        "ann": ("",),
+        "deploy": shop,
+        "checkout": (*shop, "services/", "locks/", "elections/"),
+    }
     new_token(node, "prometheus", sees_state=True)
     return {name: new_token(node, name, *prefixes)["token"] for name, prefixes in grants.items()}
 
@@ -93,7 +97,12 @@ def _edit_configuration(node, tokens):
         ("ann", "config/checkout/settings", _settings("checkout", 6), "Scale up for the sale"),
         ("ann", "flags/new-checkout", "true", "Enable the new checkout"),
         ("ann", "config/payments/log-level", "debug", "Investigate declined cards"),
-        ("deploy", "config/checkout/settings", _settings("checkout", 6, 800, "2.15.0"), "Release 2.15"),
+        (
+            "deploy",
+            "config/checkout/settings",
+            _settings("checkout", 6, 800, "2.15.0"),
+            "Release 2.15",
+        ),
     ):
         _send(node, "PUT", f"/kv/{key}", value, tokens[user], X_Message=quote(message, " "))
     _send(node, "DELETE", "/kv/flags/gift-cards", "", tokens["ann"], X_Message="Remove an old flag")
@@ -101,7 +110,9 @@ def _edit_configuration(node, tokens):
 
 def _register_services(node, token):
     for number, service in enumerate(SERVICES):
-        _send(node, "PUT", f"/kv/services/{service}/1?ttl=900s", f"10.0.3.{11 + number}:8080", token)
+        _send(
+            node, "PUT", f"/kv/services/{service}/1?ttl=900s", f"10.0.3.{11 + number}:8080", token
+        )
     for name, clients in LOCKS.items():
         for number in range(clients):
             opened = _send(node, "POST", "/sessions", '{"ttl_seconds": 600}', token)

@@ -7,10 +7,11 @@ and load. A view can have parameters, as in ``keys?key=config/checkout/settings`
 from __future__ import annotations
 
 import argparse
+import io
 import os
 import re
 import tempfile
-from contextlib import closing
+from contextlib import closing, redirect_stdout
 from pathlib import Path
 
 from tests.console import demo
@@ -47,12 +48,14 @@ def capture(browser, node, state, arguments):
                 name = re.sub(r"\W+", "-", f"{view}-{state}-{look}")
                 path = arguments.directory / f"{name}.png"
                 page.screenshot(path=path, full_page=True, animations="disabled")
-                print(path)
 
 
 def main():
     arguments = parse_arguments()
-    with tempfile.TemporaryDirectory() as directory:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        redirect_stdout(io.StringIO()),
+    ):  # the nodes' logs
         os.environ |= {"XDG_CONFIG_HOME": directory, "ANCHOR_WORKERS": "0"}
         with cluster_with_tokens(Path(directory), 3) as cluster, running_browser() as browser:
             if arguments.only != "full":
@@ -60,6 +63,7 @@ def main():
             if arguments.only != "empty":
                 with demo.in_use(cluster):
                     capture(browser, cluster.nodes[0], "full", arguments)
+    print(*sorted(arguments.directory.glob("*.png")), sep="\n")
 
 
 if __name__ == "__main__":

@@ -48,7 +48,9 @@ class Tabs:
         self._contexts: list[BrowserContext] = []
         self.problems: list[str] = []
 
-    def open(self, node: NodeProcess, view: str = "", *, token: str | None = None, **options) -> Page:
+    def open(
+        self, node: NodeProcess, view: str = "", *, token: str | None = None, **options
+    ) -> Page:
         """Open a view such as ``keys?key=a``, and log in with the token if the node has one.
 
         The default is the administrator's token, and "" stays on the login page. The options are
@@ -79,7 +81,9 @@ class Tabs:
         context.on("request", check_request)
         context.on("dialog", reject_dialog)
         context.on("console", self._check_message)
-        context.on("weberror", lambda each: self.problems.append(each.error.stack or str(each.error)))
+        context.on(
+            "weberror", lambda each: self.problems.append(each.error.stack or str(each.error))
+        )
         return context.new_page()
 
     def _check_message(self, message: ConsoleMessage) -> None:

@@ -167,7 +167,13 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
             store, authorizer, self.security.tls_acceptor, key_values, gateway, counters
         )
         return create_app(
-            store, limits, key_values, counters, self.etcd, self.security.origin_policy, has_console=self.security.has_console
+            store,
+            limits,
+            key_values,
+            counters,
+            self.etcd,
+            self.security.origin_policy,
+            has_console=self.security.has_console,
         )
 
 
