@@ -1,0 +1,108 @@
+"""Samples requests, so that counting them takes a fixed share of a process's time.
+
+Theory of operation
+===================
+
+While the *budget* of samples lasts, every request is recorded with weight 1, and counts are exact.
+The budget refills at a constant rate. Once it is overdrawn, the meter draws the distance to the
+next sample from an exponential distribution, and each request covers a distance that grows with its
+size. A request of ``cost`` is thus sampled with probability ``p = 1 - exp(-cost / interval)``,
+whatever came before it, so no pattern in the traffic can hide a key, and a large response is rarely
+missed. A sample has the weight ``1 / p``, which makes every sum an unbiased estimate (the
+Horvitz-Thompson estimator).
+
+The interval doubles with each ``_DEBT_PER_DOUBLING`` samples of debt. It therefore settles where
+samples are taken as fast as the budget refills, and needs no estimate of the request rate.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
+
+from anchor.node.sync import Timer
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from anchor.node.diagnostics.load.accesses import Access, Client
+
+_T = TypeVar("_T")
+
+SAMPLES_PER_SECOND = 500
+BURST_SAMPLES = 2000
+_REQUEST_COST = 1024  # in bytes; it balances the estimates of requests against those of bytes
+_DEBT_PER_DOUBLING = 50
+_MAX_DOUBLINGS = 20
+_MIN_ACCESSES, _MAX_ACCESSES = 16, 256  # recorded of a request that has more than the budget allows
+_ADJUST_SECONDS = 0.1
+
+Sample: TypeAlias = "tuple[Client, bytes | None, bool, bool, int, float, bool]"
+"""The client, the fields of an ``Access``, its weight, and whether every request is recorded."""
+
+
+class LoadMeter:
+    """Passes samples of a process's requests to ``sink``. Nothing here blocks."""
+
+    def __init__(
+        self,
+        sink: Callable[[Sample], None],
+        clock: Callable[[], float] = time.monotonic,
+        rng: random.Random | None = None,
+    ) -> None:
+        self.sink = sink
+        self.samples_per_second: float = SAMPLES_PER_SECOND
+        self._clock = clock
+        self._rng = rng or random.Random()  # noqa: S311 - not for secrets
+        self._budget = float(BURST_SAMPLES)
+        self._refilled_at = clock()
+        self._interval = 0.0  # the mean distance between two samples; 0 samples every request
+        self._distance = 0.0  # to the next sample
+        # Without it, the first requests after a busy period would be sampled like that period's.
+        self._adjust_timer = Timer(_ADJUST_SECONDS, self._adjust)
+
+    def sample(self, size_bytes: int) -> float:
+        """Return 0, or the weight with which the caller must ``record`` a request of this size."""
+        self._distance = distance = self._distance - size_bytes - _REQUEST_COST
+        if distance > 0.0:
+            return 0.0
+        interval = self._interval
+        if not interval:
+            return 1.0
+        self._distance = interval * self._rng.expovariate(1.0)
+        return -1.0 / math.expm1(-(size_bytes + _REQUEST_COST) / interval)
+
+    def record(self, weight: float, client: Client, access: Access) -> None:
+        """Record a sampled request."""
+        self._budget -= 1
+        self._adjust()
+        self.sink((client, *access, weight, weight == 1.0 and not self._interval))
+
+    def record_many(
+        self, weight: float, client: Client, items: Sequence[_T], describe: Callable[[_T], Access]
+    ) -> None:
+        """Record a sampled request that has one access per item, or a random part of many."""
+        limit = min(max(int(self._budget), _MIN_ACCESSES), _MAX_ACCESSES)
+        if len(items) > limit:
+            weight *= len(items) / limit
+            items = self._rng.sample(items, limit)
+        for item in items:
+            self.record(weight, client, describe(item))
+
+    def _adjust(self) -> None:
+        """Refill the budget, and draw the distance to the next sample.
+
+        The distribution has no memory, so drawing again at any time causes no bias.
+        """
+        now = self._clock()
+        refill = (now - self._refilled_at) * self.samples_per_second
+        self._budget, self._refilled_at = min(self._budget + refill, BURST_SAMPLES), now
+        if self._budget >= 0:
+            self._interval = self._distance = 0.0
+            return
+        doublings = min(-self._budget / _DEBT_PER_DOUBLING, _MAX_DOUBLINGS)
+        self._interval = _REQUEST_COST * 2.0**doublings
+        self._distance = self._interval * self._rng.expovariate(1.0)
+        self._adjust_timer.set()
