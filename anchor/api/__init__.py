@@ -93,6 +93,7 @@ The routes
 ``GET``, ``HEAD /status``                  200, JSON
 ``GET``, ``HEAD /cluster``                 200, JSON: the status of every member
 ``GET``, ``HEAD /whoami``                  200, JSON; 401 only for invalid credentials
+``GET``, ``HEAD /top``                     200, JSON
 ``GET``, ``HEAD /events``                  200, JSON or a stream of events
 ``GET``, ``HEAD /livez``                   200 ``OK``
 ``GET``, ``HEAD /readyz``                  200 ``OK``; 503 if the node is not ready

@@ -37,6 +37,8 @@ from anchor.api.console import add_console
 from anchor.api.diagnostics.cluster import ClusterResource
 from anchor.api.diagnostics.du import UsageResource
 from anchor.api.diagnostics.sessions import SessionListing
+from anchor.api.diagnostics.http_load import HttpLoad
+from anchor.api.diagnostics.top import TopResource
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
 from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource
 from anchor.api.http.fast_parser import GATEWAY_ROUTE
@@ -123,6 +125,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
             origin_policy or OriginPolicy(),
             MessageHeader(),
             counters,
+            HttpLoad(store.load_meter),
         ],
     )
     app.add_route("/", IndexResource(store))
@@ -138,6 +141,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/status", StatusResource(store))
     app.add_route("/cluster", ClusterResource(store))
     app.add_route("/whoami", WhoAmIResource(authorizer))
+    app.add_route("/top", TopResource(store))
     events = EventsResource(store)
     app.add_route("/events", events)
     app.add_route("/metrics", MetricsResource(store, counters, events.subscribers, audit.denials))
@@ -158,7 +162,8 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/health", EtcdHealthResource(store, limits.request_timeout))
     app.add_route("/version", VersionResource())
     etcd = etcd or etcd_service(store, limits)
-    gateway = GatewayResource(etcd, UnaryGateway(etcd, key_values.error_response), watch_limit)
+    unary = UnaryGateway(etcd, key_values.error_response, store.load_meter)
+    gateway = GatewayResource(etcd, unary, watch_limit)
     app.add_route(GATEWAY_ROUTE, gateway)
     app.add_route("/v3beta/{call:path}", gateway)
     app.add_route("/v2/{path:path}", V2Resource())

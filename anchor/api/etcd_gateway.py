@@ -18,6 +18,7 @@ from gevent import GreenletExit
 from gevent.event import Event
 
 from anchor.api.auth.authorizer import denial_to_etcd_error
+from anchor.api.diagnostics.http_load import MeasuredStream
 from anchor.api.http.responses import Problem, Response, StreamedResponse, send
 from anchor.api.http.wsgi import CONNECTION, read_request_body
 from anchor.api.net.disconnects import run_while_connected
@@ -37,9 +38,11 @@ from anchor.etcd.gateway import (
     parse_requests,
     too_large,
 )
+from anchor.etcd.load import EtcdLoad
 from anchor.etcd.methods import WAITING_METHODS
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
+from anchor.node.diagnostics.load.accesses import ETCD_JSON
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
 from anchor.system.request_context import spawn_with_context
 
@@ -52,6 +55,7 @@ if TYPE_CHECKING:
     from anchor.api.net.watch_limit import WatchLimit
     from anchor.etcd.gateway import AnyMessage
     from anchor.etcd.methods import Service
+    from anchor.node.diagnostics.load.meter import LoadMeter
 
 _log = logging.getLogger("anchor.api")
 
@@ -75,22 +79,41 @@ class GatewayError(Problem):
 class UnaryGateway:
     """Serves the unary calls, for both the fast path and Falcon."""
 
-    def __init__(self, service: Service, error_response: Callable[[Exception], Response]) -> None:
+    def __init__(self, service: Service, error_response: Callable[[Exception], Response], meter: LoadMeter) -> None:
         self._service = service
+        self._load = EtcdLoad(meter, ETCD_JSON)
         self._error_response = error_response
 
     def handle(self, path: str, read_body: Callable[[], bytes]) -> Response | StreamedResponse:
         """Serve a request for a path below ``/v3/``. Never raises."""
+        name, request, request_bytes = "", None, 0
         try:
             kind, name, _ = PATHS[path]
-            response = getattr(self._service, name)(parse_request(kind, read_body()))
+            body = read_body()
+            request, request_bytes = parse_request(kind, body), len(body)
+            del body  # The call may wait for a long time.
+            response = getattr(self._service, name)(request)
             if isinstance(response, LargeResponse):
-                return StreamedResponse(_JSON_LINES, encode_large_response(response))
-            return Response(200, _JSON_LINES, encode_response(response))
-        except EtcdError as error:
-            return self._error_response(GatewayError(error, encode_error))
+                count = partial(self.count, name, request, request_bytes)
+                chunks = MeasuredStream(encode_large_response(response), count)
+                return StreamedResponse(_JSON_LINES, chunks)
+            encoded = encode_response(response)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
-            return self._error_response(error)
+            self.count(name, request, request_bytes)
+            return self._error_response(GatewayError(error, encode_error) if isinstance(error, EtcdError) else error)
+        self.count(name, request, request_bytes, len(encoded))
+        return Response(200, _JSON_LINES, encoded)
+
+    def count(
+        self,
+        name: str,
+        request: AnyMessage | None = None,
+        request_bytes: int = 0,
+        response_bytes: int = 0,
+    ) -> None:
+        """Count a call of the current client for ``GET /top``."""
+        if weight := self._load.sample(request_bytes + response_bytes):
+            self._load.record(weight, None, name, request, response_bytes)
 
     def auth_error_response(self, error: Exception, token: bytes | None) -> Response:
         """Convert an authentication or authorization error to a response."""
@@ -127,6 +150,7 @@ class GatewayResource:
         if not method.is_streaming:
             send(self._unary.handle(call, lambda: _body_of(req)), resp)
             return
+        self._unary.count(method.name)
         requests = parse_requests(method.request_type, _body_of(req))
         handler = getattr(self._service, method.name)
         if method.name == "watch":

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from anchor.node.consistency import Consistency
     from anchor.node.diagnostics.du.meter import Usage, UsageQuery
     from anchor.node.diagnostics.inspection import Inspection
+    from anchor.node.diagnostics.load.meter import LoadMeter
     from anchor.node.events import Events
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
@@ -184,6 +185,10 @@ class Store(EtcdStore, Protocol):
     @property
     def inspection(self) -> Inspection:
         """Collects reports from all members. The route must apply the caller's permissions."""
+
+    @property
+    def load_meter(self) -> LoadMeter:
+        """Counts this process's requests, for ``GET /top``."""
 
     def stop(self, grace_seconds: float) -> None:
         """Transfer leadership if leading, finish the pending requests, and stop."""

@@ -12,6 +12,7 @@ one API is visible through all the others.
 ``context.py``         shared state: the store, the request timeout and response headers
 ``errors.py``          ``EtcdError`` and the status codes
 ``error_mapping.py``   maps node errors to etcd's codes and messages
+``load.py``            counts calls for ``GET /top``
 ``require_leader.py``  fails calls with ``hasleader`` metadata while there is no leader
 ``services/``          the KV, Lease, Auth, Cluster and Maintenance services
 ``watch/``             the Watch service

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         SessionInfo,
         SessionResult,
     )
+    from anchor.node.diagnostics.load.watchers import LaggingStreams
     from anchor.node.reads.caches import ReadCaches
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.pinned_state import PinnedState
@@ -64,6 +65,10 @@ class Watches(Protocol):
     @property
     def delivered_revision(self) -> int:
         """The revision up to which every synced watcher has received its changes."""
+
+    @property
+    def lagging(self) -> LaggingStreams:
+        """The streams that are behind, for ``GET /top``."""
 
     def subscribe(
         self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int

@@ -39,6 +39,7 @@ from anchor.node.batching.wan_pipelining import IntervalPolicy, WanPipelining
 from anchor.node.bootstrap.stale_directory import StaleDirectoryMonitor
 from anchor.node.diagnostics.du.meter import UsageMeter
 from anchor.node.diagnostics.inspection import Inspection
+from anchor.node.diagnostics.load.report import create_meter
 from anchor.node.diskspace.manager import DiskSpaceManager
 from anchor.node.diskspace.storage_load import DirectoryLoad
 from anchor.node.leader_probe import LeaderProbe
@@ -159,6 +160,7 @@ class Node(Queries):
         )
         self.snapshots.before_taking = deps.machine.flush
         self.watches = WatchHub(deps.machine)
+        self.load_meter = create_meter(self.inspection, self.watches)
         self.access_records = deps.machine
         self.access_change_callbacks: list[Callable[[], None]] = []
         self._access_version = deps.machine.access_version

@@ -75,6 +75,7 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/status": {"GET": Requirement.STATE},
     "/cluster": {"GET": Requirement.STATE},
     "/whoami": {"GET": Requirement.NONE},  # tells a client whether it has to log in
+    "/top": {"GET": Requirement.AUTHENTICATED},
     "/events": {"GET": Requirement.STATE},
     "/metrics": {"GET": Requirement.STATE},
     "/join": {"POST": Requirement.ADMINISTRATION},

@@ -29,6 +29,7 @@ from anchor.fsm.queries import HistorySource
 from anchor.node.diagnostics.du.meter import Usage
 from anchor.node.diagnostics.du.tally import Tally
 from anchor.node.diagnostics.inspection import Inspection
+from anchor.node.diagnostics.load.meter import LoadMeter
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
 from anchor.node.monitoring.histograms import Histogram
@@ -133,6 +134,7 @@ class FakeStore:
         self.supports_history = True
         self.supports_compaction_permission = True
         self.watches = WatchHub(self.machine)
+        self.load_meter = LoadMeter(lambda _sample: None)
         self.access_records = self.machine
         self.access_change_callbacks: list[Callable[[], None]] = []
         self.leader_id: str | None = "node1"

@@ -507,6 +507,7 @@ class AuthorizedStore(BlockingCalls):
     membership = delegate("_store")
     events = delegate("_store")
     inspection = delegate("_store")
+    load_meter = delegate("_store")
     members_out_of_space = delegate("_store")
 
     def status(self) -> Mapping[str, object]:

@@ -51,6 +51,7 @@ class AuthorizedWatches:
     cancel_call = delegate("_watches")
     cancel_one = delegate("_watches")
     cancel_all = delegate("_watches")
+    lagging = delegate("_watches")
 
     def __init__(self, store: Store, authorizer: Authorizer) -> None:
         self._watches = store.watches

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from anchor.api.server.dispatch import Dispatcher
     from anchor.api.store import Store
     from anchor.fsm import BatchOutcome, Result
+    from anchor.node.diagnostics.load.meter import Sample
     from anchor.node.requests.request import OnDone
 
 _log = logging.getLogger("anchor.api")
@@ -106,7 +107,7 @@ class FrontendLink:
         self._authorizes = authorizes
         self._state: tuple[Any, ...] = ()
         self._access_version = 0
-        self._handlers = self._write, self._read, self._query
+        self._handlers = self._write, self._read, self._query, self._count
 
     def on_message(self, kind: int, *fields: Any) -> None:  # noqa: ANN401 - depends on the kind
         """Process a message of the frontend."""
@@ -184,6 +185,10 @@ class FrontendLink:
         else:
             result = self._node.seconds_left(Expiry(*argument))
         self._channel.send((QUERY_RESULT, number, result))
+
+    def _count(self, samples: list[Sample]) -> None:
+        for sample in samples:
+            self._node.load_meter.sink(sample)
 
     def _respond(self, *message: object) -> None:
         self.send_state()  # first, because the response may depend on it

@@ -12,6 +12,7 @@ from gevent import socket
 from gevent.event import Event
 
 from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.diagnostics.http_load import HttpLoad
 from anchor.api.frontend.authorizer import with_frontend_authorization
 from anchor.api.frontend.dispatch import FrontendDispatcher
 from anchor.api.frontend.remote_store import RemoteStore
@@ -110,7 +111,9 @@ class FrontendProcess:
         # etcd's API is served by the main process.
         gateway, grpc_server = cast("UnaryGateway", None), cast("GrpcServer", None)
         key_values = FrontendKeyValues(store, limits)
-        context = ServerContext(store, authorizer, tls_acceptor, key_values, gateway, counters)
+        store.load_meter.samples_per_second /= len(self._shared_counters.frontends)
+        load = HttpLoad(store.load_meter)
+        context = ServerContext(store, authorizer, tls_acceptor, key_values, gateway, counters, load)
         limits = limits.shared_by(len(self._shared_counters.frontends))
         connections = SharedConnections(limits, self._shared_counters, self._row)
         dispatcher = FrontendDispatcher(

@@ -12,10 +12,11 @@ from anchor.api.frontend.batches import ReadBatch, WriteBatch
 from anchor.api.ipc.errors import NeedsMainProcess, decode_error
 from anchor.fsm import FsmError, SessionInfo, decode_value, result_from_fields
 from anchor.node.consistency import Consistency
+from anchor.node.diagnostics.load.meter import LoadMeter
 from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.requests.completions import CompletionQueue, PendingRequest, call_back
 from anchor.node.requests.request import NOT_READ, Read, Write
-from anchor.node.sync import Waiter
+from anchor.node.sync import Timer, Waiter
 from anchor.replica.errors import CommitUnknown, PermissionsChanged, Stopping
 
 if TYPE_CHECKING:
@@ -23,15 +24,17 @@ if TYPE_CHECKING:
 
     from anchor.api.ipc.channel import Channel
     from anchor.fsm import Expiry, ResultFields
+    from anchor.node.diagnostics.load.meter import Sample
     from anchor.node.requests.request import OnDone, Request
 
-WRITE, READ, QUERY = range(3)
-"""The kinds of a frontend's messages. The second field of each is its number."""
+WRITE, READ, QUERY, SAMPLES = range(4)
+"""The kinds of a frontend's messages. The second field of a request is its number."""
 STATE, ACCESS, WRITE_RESULT, READ_RESULT, QUERY_RESULT = range(5)
 """The kinds of the main process's messages. A result repeats the number of its request."""
 
 CONSISTENCIES = tuple(Consistency)
 _CONSISTENCY_INDEXES = {consistency: index for index, consistency in enumerate(CONSISTENCIES)}
+_SAMPLES_SECONDS = 0.05  # Samples of the load are sent together after this long.
 _STOPPING = "the node is stopping; nothing was done"
 
 
@@ -71,6 +74,9 @@ class RemoteStore(BlockingCalls):
         self._sent_reads: dict[int, ReadBatch] = {}
         self._queries: dict[int, Waiter] = {}
         self._completions = CompletionQueue(call_back)
+        self.load_meter = LoadMeter(self._queue_sample)
+        self._samples: list[Sample] = []
+        self._samples_timer = Timer(_SAMPLES_SECONDS, self._send_samples)
         self._is_closed = False
         self._handlers = (
             self._on_state, self._on_access, self._on_written, self._on_read, self._on_query_result,
@@ -134,6 +140,14 @@ class RemoteStore(BlockingCalls):
         self._sent_reads[number] = reads
         self._channel.send((READ, number, index, timeout_seconds, [*reads.waiters]))
         self._channel.flush()
+
+    def _queue_sample(self, sample: Sample) -> None:
+        self._samples.append(sample)
+        self._samples_timer.set()
+
+    def _send_samples(self) -> None:
+        samples, self._samples = self._samples, []
+        self._channel.send((SAMPLES, samples))
 
     # ----------------------------------------------------------------- from the main process
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 from http import HTTPStatus
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from collections.abc import Mapping
 
     import falcon
 
-    from anchor.node.reads.stream import ResponseStream
 
 # The reason phrases of RFC 9110; Python's vary by version.
 TITLES = {status.value: status.phrase for status in HTTPStatus} | {
@@ -34,11 +34,20 @@ class Response(NamedTuple):
     body: bytes
 
 
+class Chunks(Protocol):
+    """A body that is produced while it is sent."""
+
+    def __iter__(self) -> Iterator[bytes]: ...
+
+    def close(self) -> None:
+        """Release its resources."""
+
+
 class StreamedResponse(NamedTuple):
     """A successful response whose body is produced in chunks. The sender closes ``body``."""
 
     headers: bytes
-    body: ResponseStream
+    body: Chunks
     status: int = 200
 
 

@@ -26,6 +26,9 @@ RERUN = "anchor.rerun"
 JSON_BODY = "anchor.json_body"
 """Environ key for the JSON body, once it has been read."""
 
+BODY_BYTES = "anchor.body_bytes"
+"""Environ key for the size of the body, once it has been read whole."""
+
 _CONDITION_VARIABLES = [f"HTTP_{name.upper().replace('-', '_')}" for name in CONDITION_HEADER_NAMES]
 
 
@@ -44,7 +47,9 @@ def request_headers(environ: Mapping[str, str]) -> RequestHeaders:
 def read_request_body(req: falcon.Request, too_large: Problem, limit: int) -> bytes:
     """Read a whole request body; raises ``too_large`` if it exceeds the limit."""
     declared = req.env.get("CONTENT_LENGTH")
-    return read_body(req.env["wsgi.input"], int(declared) if declared else None, too_large, limit)
+    body = read_body(req.env["wsgi.input"], int(declared) if declared else None, too_large, limit)
+    req.env[BODY_BYTES] = len(body)
+    return body
 
 
 def read_json_body(req: falcon.Request, limit: int) -> bytes:

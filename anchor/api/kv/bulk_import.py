@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from gevent.lock import BoundedSemaphore
 
+from anchor.api.diagnostics.http_load import record_import
 from anchor.api.http.responses import Problem, json_response
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.kv.ndjson import NdjsonReader
@@ -136,6 +137,7 @@ class BulkImport:
         self._wait_for_commit()
         if not self._commands:
             return
+        record_import(self._store.load_meter, self._commands, self._size_bytes)
         self._committing = spawn_with_context(self._commit, self._commands, self._line_numbers)
         self._committing_last_line = self._reader.count - exclude
         self._commands, self._line_numbers, self._size_bytes = [], [], 0

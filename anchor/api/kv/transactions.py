@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.diagnostics.http_load import TRANSACTION
 from anchor.api.http.body import parse_json
 from anchor.api.http.key_json import bytes_field, bytes_to_text
 from anchor.api.http.responses import (
@@ -73,6 +74,7 @@ class TransactionResource:
         reject_query(req)
         body = read_request_body(req, _TOO_LARGE, _MAX_BODY_BYTES)
         transaction = TransactionParser(self._limits).parse(parse_json(body))
+        req.env[TRANSACTION] = transaction
         require_revisions(self._store, self._limits.request_timeout)
         conditions = request_headers(req.env).conditions
         result = transact(self._store, transaction, conditions, self._limits.request_timeout)

@@ -14,6 +14,8 @@ from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.net.streaming import StreamHandoff
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
+from anchor.node.diagnostics.load.accesses import HTTP
+from anchor.node.diagnostics.load.watchers import Position
 from anchor.node.watch.fan_out import PROGRESS_SECONDS, WatchScope
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, NodeError
@@ -149,6 +151,11 @@ class HttpWatcher:
             self._is_open = False
             self._resource.watch_limit.taken -= 1
             self._store.watches.unsubscribe(self, self._scope, self._format)
+            self._store.watches.lagging.discard(self)
+
+    def position(self) -> Position:
+        """Return the watched keys, and the revision up to which their changes are sent."""
+        return Position(*self._scope, self._revision)
 
     # ----------------------------------------------------------------- on its own greenlet
 
@@ -162,10 +169,12 @@ class HttpWatcher:
                 return False
             if self._format.as_events:  # gives the client a revision to resume from
                 connection.send_stream(self._format.progress(self._revision))
-            is_connected = True
+            is_connected, lagging = True, self._store.watches.lagging
             while is_connected:
+                lagging.add(self, HTTP)
                 with self._resource.history_cache:
                     self._catch_up()
+                lagging.discard(self)
                 is_connected = connection.sleep()
         except NodeError as error:
             connection.send_stream(

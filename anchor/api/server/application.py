@@ -154,6 +154,7 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
     def _load(self) -> object:
         from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - only in the worker
         from anchor.api.auth.authorized_store import AuthorizedStore  # noqa: PLC0415
+        from anchor.api.diagnostics.http_load import HttpLoad  # noqa: PLC0415
         from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
         from anchor.api.kv.single_key import SingleKeyHandler  # noqa: PLC0415
         from anchor.api.net.request_counters import RequestCounters  # noqa: PLC0415
@@ -162,9 +163,10 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
         self.etcd = etcd_service(store, limits)
         key_values = SingleKeyHandler(store, limits)
-        gateway = UnaryGateway(self.etcd, key_values.error_response)
+        gateway = UnaryGateway(self.etcd, key_values.error_response, store.load_meter)
+        load = HttpLoad(store.load_meter)
         self.context = ServerContext(
-            store, authorizer, self.security.tls_acceptor, key_values, gateway, counters
+            store, authorizer, self.security.tls_acceptor, key_values, gateway, counters, load
         )
         return create_app(
             store,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 if TYPE_CHECKING:
     from anchor.api.auth.authorized_store import AuthorizedStore
     from anchor.api.auth.authorizer import Authorizer
+    from anchor.api.diagnostics.http_load import HttpLoad
     from anchor.api.etcd_gateway import UnaryGateway
     from anchor.api.kv.single_key import SingleKeyHandler
     from anchor.api.net.request_counters import RequestCounters
@@ -24,6 +25,7 @@ class ServerContext(NamedTuple):
     key_values: SingleKeyHandler
     gateway: UnaryGateway
     counters: RequestCounters
+    load: HttpLoad
 
     @property
     def submit_as(self) -> SubmitAs | None:

@@ -73,7 +73,9 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         # Deferred, because the parent process also imports this module and must stay small.
         from anchor.api.auth.authorizer import authorize_grpc_call  # noqa: PLC0415
         from anchor.etcd.grpc import GrpcServer  # noqa: PLC0415
+        from anchor.etcd.load import EtcdLoad  # noqa: PLC0415
         from anchor.etcd.services.fast_path import FastPathService  # noqa: PLC0415
+        from anchor.node.diagnostics.load.accesses import GRPC  # noqa: PLC0415
 
         application = self.app.wsgi()
         context, limits = self.app.context, self.app.limits
@@ -89,6 +91,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         self.grpc_server = counters.grpc_server = GrpcServer(
             self.app.etcd, context.store, admit, fast_path, counters.watch_limit
         )
+        self.grpc_server.load = EtcdLoad(context.store.load_meter, GRPC)
         self.dispatcher = self._dispatcher_class()(self, context, connections, self.grpc_server)
         self.wsgi = partial(self.dispatcher.fallback.call_wsgi, application)
 

@@ -50,6 +50,7 @@ class Call(Stream):
     reserved_bytes: int = 0  # the memory reserved for that message
     assembler: RequestBody | None = None
     message: bytes | None = None  # the complete request of a unary call
+    uncounted: bytes | None = None  # the same, until the call is counted for ``GET /top``
     requests: RequestQueue | BodyQueue | None = None  # of a streaming call
     resume: Callable[[Any], Any] | None = None  # replaces the handler once a write is applied
     is_running: bool = False  # a handler has its request, and releases that memory

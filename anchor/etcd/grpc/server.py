@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
     from anchor.etcd.grpc.headers import RequestHead
     from anchor.etcd.grpc.socket_protocol import ClientSocket, WatchLimit
+    from anchor.etcd.load import EtcdLoad
     from anchor.etcd.methods import Method, Service
     from anchor.etcd.services.fast_path import FastPathService
     from anchor.etcd.store import Store
@@ -81,6 +82,7 @@ class GrpcServer:
         of every other streaming method.
         """
         self.resources = NodeResources()
+        self.load: EtcdLoad | None = None  # counts the calls for ``GET /top``
         self._watch_limit = watch_limit
         self._open_streams: Counter[str] = Counter()  # by method name
         self.now = 0.0  # seconds; each sweep advances it
@@ -219,6 +221,7 @@ class GrpcServer:
         handler continues in the background.
         """
         connection.running_calls += 1
+        call.uncounted = message
         submit = self._callback_handlers.get(call.handler.name)
         if submit is not None and not (call.requires_leader and self._store.leader_id is None):
             # The memory of a request stays in use until its outcome, even if the client cancels.
@@ -226,6 +229,15 @@ class GrpcServer:
             if submit(message, _CallbackCall(self, connection, call)):
                 return
         self.run_in_worker(connection, call, message)
+
+    def count(self, connection: Connection, call: Call, response_bytes: int = 0) -> None:
+        """Count a call for ``GET /top``, unless that has been done. Its caller must be current."""
+        message, load = call.uncounted, self.load
+        call.uncounted = None
+        if message is None or load is None:
+            return
+        if weight := load.sample(len(message) + response_bytes):
+            load.record(weight, connection.client.host, call.handler.name, message, response_bytes)
 
     def run_in_worker(self, connection: Connection, call: Call, message: bytes) -> None:
         """Run the call in a worker greenlet, where it may block."""
@@ -246,6 +258,7 @@ class GrpcServer:
             try:
                 self._run_unary(connection, call)
             finally:
+                self.count(connection, call)  # if it has failed
                 current_requester.set(None)
                 connection.running_calls -= 1
                 if call.held_bytes or call.reserved_bytes:
@@ -294,12 +307,12 @@ class GrpcServer:
             response: bytes | ChunkedMessage = _encode(
                 execute(parse_request(handler.parse, call.message or b""))
             )
+            size = response.length if isinstance(response, ChunkedMessage) else len(response)
+            self.count(connection, call, size)
             if isinstance(response, ChunkedMessage):
-                size = min(response.length, CHUNK_BYTES)  # Its producer has a budget for the rest.
+                size = min(size, CHUNK_BYTES)  # Its producer has a budget for the rest.
             elif connection.try_respond(call, response):
                 return None
-            else:
-                size = len(response)
             if memory.try_reserve(call, size):
                 return response
             can_rerun = is_read_only(handler.parse(call.message or b""))
@@ -317,6 +330,8 @@ class GrpcServer:
     def _run_streaming(self, connection: Connection, call: Call, requests: RequestQueue) -> None:
         try:
             self._identify(connection, call)
+            call.uncounted = b""
+            self.count(connection, call)
             with require_leader(self._store) if call.requires_leader else nullcontext():
                 call.handler.execute(requests, _StreamSender(connection, call))
             connection.finish(call)
@@ -393,6 +408,7 @@ class _CallbackCall:
 
     def respond(self, response: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""
+        self._server.count(self._connection, self._call, len(response))
         if self._call.is_running:
             self._call.is_running = False
             self._connection.release_request(self._call)
@@ -409,6 +425,7 @@ class _CallbackCall:
 
     def fail(self, error: EtcdError) -> None:
         """End the call with an error."""
+        self._server.count(self._connection, self._call)
         self._connection.running_calls -= 1
         self._connection.finish(self._call, error.code, error.text)
         if self._call.is_running:

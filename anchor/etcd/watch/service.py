@@ -31,6 +31,8 @@ from anchor.etcd.watch.progress import ALL_WATCHES, ProgressReporter
 from anchor.etcd.watch.sending import EventSender, QueuedEvents, SharedResponses
 from anchor.etcd.watch.watcher import Watcher
 from anchor.node.consistency import Consistency
+from anchor.node.diagnostics.load.accesses import ETCD_JSON, GRPC
+from anchor.node.diagnostics.load.watchers import Position
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, Forbidden, NodeError, NoLeader, Unauthenticated
 from anchor.settings import WATCH_PROGRESS_MS
@@ -99,6 +101,7 @@ class _WatchStream:
         self._next_watch_id = 0
         self._unsent: deque[pb.WatchResponse | QueuedEvents] = deque()
         self._unsent_bytes = 0
+        self._sending: QueuedEvents | None = None
         self._has_unsent = Event()
         self._is_drained = Event()
         self._unsynced: deque[Watcher] = deque()
@@ -116,16 +119,21 @@ class _WatchStream:
         """Start handling requests, and send queued responses until the stream ends."""
         reader = spawn_with_context(self._handle_requests, requests)
         self._register_cancellation()
+        lagging = self._store.watches.lagging
         try:
             while True:
+                lagging.add(self, ETCD_JSON if self._as_json else GRPC)
                 while self._unsent:
                     self._send_next()
+                if self._catch_up_greenlet is None:
+                    lagging.discard(self)
                 self._release_cache()
                 self._is_drained.set()
                 self._has_unsent.wait()
                 self._has_unsent.clear()
         finally:
             self._is_open = False
+            lagging.discard(self)
             self._release_cache()
             self._store.watches.cancel_call(self._on_watches_cancelled)
             for watcher in self._watchers.values():
@@ -145,10 +153,22 @@ class _WatchStream:
             self._send(response)
             return
         self._unsent_bytes -= response.cost
+        self._sending = response
         try:
             self._events.send(response)
         except Compacted:
             self._cancel_unsent(response.watcher, response.after)
+        finally:
+            self._sending = None
+
+    def position(self) -> Position | None:
+        """Return the position of the watch whose events are sent next, if any is behind."""
+        queued = (each for each in self._unsent if isinstance(each, QueuedEvents))
+        if (events := self._sending or next(queued, None)) is not None:
+            return Position(*events.watcher.scope, events.after)
+        if self._unsynced:
+            return Position(*self._unsynced[0].scope, self._unsynced[0].revision)
+        return None
 
     def _cancel_unsent(self, watcher: Watcher, after: int) -> None:
         """End a watch whose queued events were compacted, before anything that would skip them."""
@@ -391,6 +411,8 @@ class _WatchStream:
             self._fail(error)
         finally:
             self._catch_up_greenlet = None
+            if self._is_drained.is_set():
+                self._store.watches.lagging.discard(self)
 
     def _await_leader(self) -> None:
         """Pause before retrying the leaderless watches, unless another watch becomes unsynced."""

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from gevent import get_hub
 
 from anchor.fsm import RevokedChanges
+from anchor.node.diagnostics.load.watchers import LaggingStreams
 from anchor.node.watch.splitting import PAYLOAD_BYTES, in_payloads, size_of
 from anchor.replica.errors import Compacted, Stopping
 from anchor.system.yielding import MIN_SLEEP_SECONDS
@@ -161,6 +162,7 @@ class WatchHub:
         self._served = 0  # the watchers for which the current dispatch has queued changes
         self._cancel_error: NodeError | None = None
         self.count = 0  # of synced watchers
+        self.lagging = LaggingStreams(clock)
 
     @property
     def has_subscribers(self) -> bool:

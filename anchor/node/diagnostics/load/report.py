@@ -6,15 +6,18 @@ In a report, keys are in base64, and a row is a list of its name's fields and it
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
+from functools import partial
 from operator import add
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.fsm import KEY_PREFIX
+from anchor.node.diagnostics.load.meter import LoadMeter
 from anchor.node.diagnostics.load.window import (
     CLIENTS,
     KEYS,
     PREFIXES,
     SHOWN_KEY_BYTES,
+    LoadWindow,
     busiest,
     no_counts,
     shortened,
@@ -26,9 +29,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from anchor.fsm import KeyRange
-    from anchor.node.diagnostics.inspection import Document
+    from anchor.node.diagnostics.inspection import Document, Inspection
     from anchor.node.diagnostics.load.accesses import Client
-    from anchor.node.diagnostics.load.window import Counts, LoadWindow, Table
+    from anchor.node.diagnostics.load.window import Counts, Table
     from anchor.node.watch.fan_out import WatchHub
 
 TOPIC = "top"
@@ -112,6 +115,13 @@ class Load:
             if self._selection.contains(key, is_prefix=is_prefix):
                 watcher = seconds, revisions, key, is_prefix, tuple(client), member_id
                 self.watchers.append(LaggingWatcher(*watcher))
+
+
+def create_meter(inspection: Inspection, watches: WatchHub) -> LoadMeter:
+    """Return the meter of a node's main process, and serve the report of its samples."""
+    window = LoadWindow()
+    inspection.register(TOPIC, partial(member_report, window, watches))
+    return LoadMeter(window.add)
 
 
 def member_report(window: LoadWindow, watches: WatchHub, parameters: Document) -> Document:

@@ -1,0 +1,173 @@
+"""``GET /top``: the busiest keys, prefixes and clients of all members, and the slowest watchers."""
+
+from __future__ import annotations
+
+import heapq
+from typing import TYPE_CHECKING, Any
+
+from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.http.key_json import bytes_field
+from anchor.api.http.query import parse_query
+from anchor.api.http.responses import bad_request, json_response, send
+from anchor.node.diagnostics.inspection import missing_members
+from anchor.node.diagnostics.load.report import TOPIC, Load, Selection
+from anchor.node.diagnostics.load.window import (
+    SHOWN_KEY_BYTES,
+    SLOT_SECONDS,
+    WINDOW_SECONDS,
+    bytes_of,
+    prefixes_of,
+    requests_of,
+)
+from anchor.security.permissions import ALL_KEYS, ALL_PERMISSIONS, NO_PERMISSIONS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    import falcon
+
+    from anchor.api.store import Store
+    from anchor.node.diagnostics.load.accesses import Client
+    from anchor.node.diagnostics.load.report import LaggingWatcher
+    from anchor.node.diagnostics.load.window import Counts, Table
+    from anchor.security.permissions import Permissions
+
+DEFAULT_LIMIT, MAX_LIMIT = 10, 100
+# One sample of a rare key has the weight of many requests, so such estimates are not listed.
+_MAX_RELATIVE_ERROR = 0.5
+_Fields = dict[str, Any]
+
+
+class TopResource:
+    """The route ``/top``."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
+        """Respond with the part of the recent load that the caller may see; raises Problem."""
+        query = req.env["QUERY_STRING"].encode("latin-1")
+        parameters = parse_query(query, ("prefix", "seconds", "limit"))
+        prefix = parameters.get("prefix", b"")
+        seconds = _integer(parameters, "seconds", SLOT_SECONDS, WINDOW_SECONDS) or WINDOW_SECONDS
+        limit = _integer(parameters, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+        request = Selection(prefix, self._permissions().reads).parameters(seconds)
+        reports = self._store.inspection.collect(TOPIC, request)
+        permissions = self._permissions()  # They may have changed meanwhile.
+        load = Load(Selection(prefix, permissions.reads))
+        for report in reports:
+            if report.document is not None:
+                load.add_report(report.member_id, report.document)
+        document = {
+            "seconds": max(round(load.seconds, 1), 0.1),
+            "exact": load.is_exact,
+            "restricted": permissions.reads != (ALL_KEYS,),
+            "members": [report.member_id for report in reports if report.document is not None],
+            "missing": missing_members(reports),
+            **describe_load(load, limit, sees_state=permissions.sees_state),
+        }
+        send(json_response(document), resp)
+        resp.set_header("Cache-Control", "no-store")
+
+    def _permissions(self) -> Permissions:
+        if isinstance(self._store, AuthorizedStore):
+            return self._store.authorizer.permissions() or NO_PERMISSIONS
+        return ALL_PERMISSIONS
+
+
+def _integer(parameters: dict[str, bytes], name: str, least: int, most: int) -> int | None:
+    text = parameters.get(name)
+    if text is None:
+        return None
+    if not (text.isdigit() and len(text) < 10 and least <= int(text) <= most):
+        shown = text[:40].decode(errors="replace")
+        raise bad_request(f"{name} is {shown!r}; give a whole number from {least} to {most}")
+    return int(text)
+
+
+def describe_load(load: Load, limit: int, *, sees_state: bool) -> _Fields:
+    """Return the totals and the rankings. Totals and clients need the permission ``state``."""
+    keys, prefixes, clients = load.tables
+    watchers = heapq.nlargest(limit, load.watchers)
+    return {
+        "total": _count_fields(load.total) if sees_state else None,
+        "keys": _rankings(keys, limit, lambda name: _key_fields(name[0], is_prefix=name[1])),
+        "prefixes": _rankings(_without_repeats(prefixes), limit, _prefix_fields),
+        "clients": _rankings(clients, limit, _client_fields) if sees_state else None,
+        "watchers": [_watcher_fields(watcher, sees_state=sees_state) for watcher in watchers],
+    }
+
+
+def _rankings(table: Table, limit: int, name_fields: Callable[[Any], _Fields]) -> _Fields:
+    rankings = {}
+    for title, amount_of, variance in (("by_requests", requests_of, 4), ("by_bytes", bytes_of, 5)):
+        rows = [
+            (-amount, name)
+            for name, counts in table.items()
+            if (amount := amount_of(counts))
+            and counts[variance] <= (_MAX_RELATIVE_ERROR * amount) ** 2
+        ]
+        rankings[title] = [
+            {**name_fields(name), **_count_fields(table[name])}
+            for _, name in heapq.nsmallest(limit, rows)
+        ]
+    return rankings
+
+
+def _without_repeats(prefixes: Table) -> Table:
+    """Leave out each prefix whose requests all belong to one longer prefix."""
+    repeats = {
+        shorter
+        for prefix, counts in prefixes.items()
+        for shorter in prefixes_of(prefix[:-1])
+        if shorter in prefixes and requests_of(prefixes[shorter]) < requests_of(counts) + 0.5
+    }
+    return {prefix: counts for prefix, counts in prefixes.items() if prefix not in repeats}
+
+
+def _count_fields(counts: Counts) -> _Fields:
+    reads, writes, read_bytes, written_bytes = map(round, counts[:4])
+    return {
+        "requests": reads + writes,
+        "reads": reads,
+        "writes": writes,
+        "bytes": read_bytes + written_bytes,
+        "read_bytes": read_bytes,
+        "written_bytes": written_bytes,
+    }
+
+
+def _key_fields(key: bytes, *, is_prefix: bool) -> _Fields:
+    is_truncated = len(key) > SHOWN_KEY_BYTES
+    shown = _whole_characters(key[:SHOWN_KEY_BYTES]) if is_truncated else key
+    fields = bytes_field("key", "key_encoding", shown)
+    return {**fields, "is_prefix": is_prefix, "truncated": is_truncated}
+
+
+def _whole_characters(start: bytes) -> bytes:
+    """Remove a UTF-8 character that was cut, so that the start of a text is still text."""
+    try:
+        start.decode()
+    except UnicodeDecodeError as error:
+        if error.reason == "unexpected end of data":
+            return start[: error.start]
+    return start
+
+
+def _prefix_fields(prefix: bytes) -> _Fields:
+    return bytes_field("prefix", "prefix_encoding", prefix)
+
+
+def _client_fields(client: Client) -> _Fields:
+    return {"client": client[0], "user": client[1] or None, "api": client[2]}
+
+
+def _watcher_fields(watcher: LaggingWatcher, *, sees_state: bool) -> _Fields:
+    return {
+        **_key_fields(watcher.key, is_prefix=watcher.is_prefix),
+        "member": watcher.member_id,
+        **_client_fields(watcher.client),
+        **({} if sees_state else {"client": None, "user": None}),
+        "behind_seconds": round(watcher.behind_seconds, 1),
+        "behind_revisions": watcher.behind_revisions,
+    }
