@@ -1,0 +1,72 @@
+"""The ``top`` subcommand: ``tables.py`` formats the load, and ``screen.py`` shows it live."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from anchor.cli.config.value_types import printable
+from anchor.cli.diagnostics.routes import fetch, reading
+from anchor.cli.diagnostics.top.screen import Screen
+from anchor.cli.diagnostics.top.tables import format_load
+from anchor.cli.history.printer import Style, write_lines
+from anchor.cli.output import OK, describe_error, write_json
+from anchor.client import ClientError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.cli.history.printer import Line
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client
+
+_ROUTE = "/top"
+_LIVE_SECONDS, _LIVE_LIMIT = 10, 50
+_REFRESH_SECONDS = 1.0
+_ORDERS = {"r": "requests", "b": "bytes"}
+
+
+def run(client: Client, plan: RunSubcommand) -> int:
+    """Show the load until the user quits. Print it once if the output is not a terminal."""
+    options = plan.options
+    order, seconds, limit = options.get("by", "requests"), options.get("seconds"), options.get("limit")
+    get = partial(fetch, client, _ROUTE, prefix=plan.operands[0] if plan.operands else None)
+    has_screen = sys.stdout.isatty() and os.environ.get("TERM") != "dumb"
+    if has_screen and not (plan.as_json or options.get("once")):
+        _follow(partial(get, seconds=seconds or _LIVE_SECONDS, limit=limit or _LIVE_LIMIT), order)
+        return OK
+    load = get(seconds=seconds, limit=limit)
+    if plan.as_json:
+        write_json(load)
+    else:
+        with reading(_ROUTE):
+            lines = format_load(load, order)
+        write_lines(lines)
+    return OK
+
+
+def _follow(get: Callable[[], dict[str, Any]], order: str) -> None:
+    """Redraw every second. Only the first request may fail: later errors are shown and retried."""
+    load, failure = get(), ""
+    refresh_at = time.monotonic() + _REFRESH_SECONDS
+    with Screen() as screen:
+        while True:
+            footer: Line = [(f"by {order}   r requests   b bytes   q quit", Style.FAINT)]
+            if failure:
+                footer = [(f"Retrying; these figures are old: {printable(failure)}", Style.REMOVED)]
+            with reading(_ROUTE):
+                lines = format_load(load, order, screen.height - 2)
+            screen.draw(lines, footer)
+            key = screen.read_key(max(0.0, refresh_at - time.monotonic()))
+            if key == "q":
+                return
+            order = _ORDERS.get(key, order)
+            if time.monotonic() >= refresh_at:
+                try:
+                    load, failure = get(), ""
+                except ClientError as error:
+                    failure = describe_error(error)
+                refresh_at = time.monotonic() + _REFRESH_SECONDS
