@@ -36,8 +36,8 @@ from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.console import add_console
 from anchor.api.diagnostics.cluster import ClusterResource
 from anchor.api.diagnostics.du import UsageResource
-from anchor.api.diagnostics.sessions import SessionListing
 from anchor.api.diagnostics.http_load import HttpLoad
+from anchor.api.diagnostics.sessions import SessionListing
 from anchor.api.diagnostics.top import TopResource
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
 from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource

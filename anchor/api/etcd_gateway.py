@@ -79,7 +79,9 @@ class GatewayError(Problem):
 class UnaryGateway:
     """Serves the unary calls, for both the fast path and Falcon."""
 
-    def __init__(self, service: Service, error_response: Callable[[Exception], Response], meter: LoadMeter) -> None:
+    def __init__(
+        self, service: Service, error_response: Callable[[Exception], Response], meter: LoadMeter
+    ) -> None:
         self._service = service
         self._load = EtcdLoad(meter, ETCD_JSON)
         self._error_response = error_response
@@ -100,7 +102,9 @@ class UnaryGateway:
             encoded = encode_response(response)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             self.count(name, request, request_bytes)
-            return self._error_response(GatewayError(error, encode_error) if isinstance(error, EtcdError) else error)
+            return self._error_response(
+                GatewayError(error, encode_error) if isinstance(error, EtcdError) else error
+            )
         self.count(name, request, request_bytes, len(encoded))
         return Response(200, _JSON_LINES, encoded)
 

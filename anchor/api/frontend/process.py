@@ -113,7 +113,9 @@ class FrontendProcess:
         key_values = FrontendKeyValues(store, limits)
         store.load_meter.samples_per_second /= len(self._shared_counters.frontends)
         load = HttpLoad(store.load_meter)
-        context = ServerContext(store, authorizer, tls_acceptor, key_values, gateway, counters, load)
+        context = ServerContext(
+            store, authorizer, tls_acceptor, key_values, gateway, counters, load
+        )
         limits = limits.shared_by(len(self._shared_counters.frontends))
         connections = SharedConnections(limits, self._shared_counters, self._row)
         dispatcher = FrontendDispatcher(

@@ -17,7 +17,12 @@ DU_OPTIONS: tuple[Option, ...] = (
 # For ``top``.
 TOP_OPTIONS: tuple[Option, ...] = (
     Option("once", "", value_types.boolean, _GROUP, "print the last minute and exit", "switch"),
-)
+    Option("by", "ORDER", value_types.one_of("requests", "bytes"), _GROUP,
+           "rank by requests (default) or bytes"),
+    Option("seconds", "N", value_types.integer(5, 60), _GROUP,
+           "the period, 5 to 60 (default 60, live 10)"),
+    Option("limit", "N", value_types.integer(1, 100), _GROUP, "rows per table (default 10)"),
+)  # fmt: skip
 
 # For ``slow``.
 SLOW_OPTIONS: tuple[Option, ...] = ()

@@ -50,7 +50,10 @@ DIAGNOSTICS = {
         options=diagnostic_options.DU_OPTIONS,
     ),
     "top": Subcommand(
-        "top", (0, 0), "show the busiest keys, prefixes and clients",
+        "top [PREFIX]", (0, 1), "show the busiest keys, prefixes and clients",
+        "Ranks them across all members, and lists the watchers that are behind. On a terminal it "
+        "shows the last 10 seconds and refreshes until you press q; otherwise it prints the last "
+        "minute. PREFIX narrows the keys, prefixes and watchers (see 'help diagnostics').",
         options=diagnostic_options.TOP_OPTIONS,
     ),
     "slow": Subcommand(

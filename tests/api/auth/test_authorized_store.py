@@ -80,6 +80,7 @@ AUTHORIZED_ELSEWHERE = {
     # These are authorized per route.
     "events",
     "inspection",
+    "load_meter",
     "metrics",
     "health",
     "membership",

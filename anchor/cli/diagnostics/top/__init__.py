@@ -32,7 +32,11 @@ _ORDERS = {"r": "requests", "b": "bytes"}
 def run(client: Client, plan: RunSubcommand) -> int:
     """Show the load until the user quits. Print it once if the output is not a terminal."""
     options = plan.options
-    order, seconds, limit = options.get("by", "requests"), options.get("seconds"), options.get("limit")
+    order, seconds, limit = (
+        options.get("by", "requests"),
+        options.get("seconds"),
+        options.get("limit"),
+    )
     get = partial(fetch, client, _ROUTE, prefix=plan.operands[0] if plan.operands else None)
     has_screen = sys.stdout.isatty() and os.environ.get("TERM") != "dumb"
     if has_screen and not (plan.as_json or options.get("once")):

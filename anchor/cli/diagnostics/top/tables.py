@@ -32,7 +32,11 @@ class _Table(NamedTuple):
 def format_load(load: _Row, order: str, max_lines: int | None = None) -> list[Line]:
     """Return the summary and the tables. To fit ``max_lines``, the longest tables lose rows."""
     summary = list(_summary(load))
-    names: dict[str, Callable[[_Row], str]] = {"keys": _key, "prefixes": _prefix, "clients": _client}
+    names: dict[str, Callable[[_Row], str]] = {
+        "keys": _key,
+        "prefixes": _prefix,
+        "clients": _client,
+    }
     tables = [
         _Table(
             (*_LOAD_HEADINGS, title.upper()),
