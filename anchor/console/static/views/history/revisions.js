@@ -1,0 +1,76 @@
+// Reads the history backwards, and groups its changes by revision.
+
+import { getJson } from "../../lib/api.js";
+import { fromJson } from "../../lib/keys.js";
+
+export const PAGE_REVISIONS = 100;
+const CHANGES_PER_REQUEST = 500;
+const MAX_REQUESTS = 20; // the node does not filter by author, message or type
+const SAMPLE_KEYS = 2;
+
+/**
+ * @typedef {object} Revision Has `revision`, `time`, `author` and `message`, and these:
+ * @property {{key: string, type: string}[]} sample A few of its changes.
+ * @property {number} count The number of its changes, or a lower bound if it `isPartial`.
+ */
+
+/**
+ * Return the newest matching `revisions` after `since`, the revision `until` which was read, and
+ * the revision at which to continue with `older` ones, or null.
+ *
+ * @param {object} filter Has a `scope` for /history, and optionally `until`, `text` and `type`.
+ */
+export async function readRevisions(filter, since, signal) {
+  const base = { ...filter.scope, since, order: "desc", readable: true };
+  const result = { revisions: [], until: null, older: null };
+  let position = { until: filter.until };
+  let [oldest, oldestCount] = [null, 0];
+  for (let requests = 0; requests < MAX_REQUESTS; requests++) {
+    const query = { ...base, ...position, limit: CHANGES_PER_REQUEST };
+    const page = await getJson("/history", { query, signal });
+    result.until ??= page.until;
+    for (const change of page.changes) {
+      if (change.revision !== oldest) {
+        if (result.revisions.length === PAGE_REVISIONS) return { ...result, older: change.revision };
+        [oldest, oldestCount] = [change.revision, 0];
+      }
+      oldestCount++;
+      if (matches(change, filter)) add(result.revisions, change);
+    }
+    if (page.next === null) return result;
+    position = { ...position, after: page.next };
+    if (oldestCount >= CHANGES_PER_REQUEST) {
+      // Counting all changes of a huge revision would use up the requests.
+      const last = result.revisions.at(-1);
+      if (last?.revision === oldest) last.isPartial = true;
+      if (oldest - 1 <= page.since) return result;
+      [position, oldestCount] = [{ until: oldest - 1 }, 0];
+    } else if (requests === MAX_REQUESTS - 1 && result.revisions.at(-1)?.revision === oldest) {
+      result.revisions.pop(); // it may be incomplete, and the next page starts with it
+    }
+  }
+  const older = position.after ? oldest : position.until;
+  return { ...result, older: older ?? result.until };
+}
+
+/** Return a page with the newer revisions of a second one on top. */
+export function withNewer(page, newer) {
+  if (newer.older !== null) return newer;
+  const revisions = [...newer.revisions, ...page.revisions];
+  const older = revisions[PAGE_REVISIONS]?.revision ?? page.older;
+  return { revisions: revisions.slice(0, PAGE_REVISIONS), until: newer.until, older };
+}
+
+function matches(change, { text = "", type }) {
+  const searched = `${change.author ?? ""}\n${change.message ?? ""}`.toLowerCase();
+  return (!type || change.type === type) && searched.includes(text.toLowerCase());
+}
+
+function add(revisions, { revision, time, author, message, type, key, key_encoding }) {
+  if (revisions.at(-1)?.revision !== revision) {
+    revisions.push({ revision, time, author, message, sample: [], count: 0 });
+  }
+  const group = revisions.at(-1);
+  group.count++;
+  group.sample = [{ key: fromJson(key, key_encoding), type }, ...group.sample].slice(0, SAMPLE_KEYS);
+}

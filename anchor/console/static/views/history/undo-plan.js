@@ -1,0 +1,98 @@
+// Plans the undo of one revision, by the rules of the command line (anchor/cli/undo).
+
+import { getJson } from "../../lib/api.js";
+import { toBytes } from "../../lib/bytes.js";
+import { bytesOf, fromBytes, fromJson, keyFields } from "../../lib/keys.js";
+
+export const MAX_KEYS = 128;
+const MAX_BYTES = (3 << 20) - 128; // the limits of one transaction, less its encoding in the log
+const STEP_BYTES = 40;
+const MAX_PAGES = 20;
+const PARALLEL_REQUESTS = 3;
+
+/**
+ * @typedef {object} Step Returns a key from `after` to `before`. Both are JSON entries, or null.
+ * @property {string} key
+ * @property {"pending"|"done"|"conflict"} state "done" means that it is back in its earlier state.
+ * @property {object} [later] The last change of the key after the revision.
+ */
+
+/**
+ * Return the `steps`, the number of keys `skipped`, and whether the plan `isRestricted` to the
+ * readable keys or `isTooLarge` for one transaction. `scope` has `key`, `prefix` or neither.
+ */
+export async function planUndo(revision, scope, signal) {
+  const plan = { revision, steps: [], skipped: 0, isRestricted: false, isTooLarge: false };
+  const query = { ...scope, from: revision - 1, to: revision, readable: true };
+  let bytes = 0;
+  for (let pages = 0; query.after !== null; pages++) {
+    if (pages === MAX_PAGES) return { ...plan, isTooLarge: true };
+    const page = await getJson("/diff", { query, signal });
+    [query.after, plan.isRestricted] = [page.next, page.restricted];
+    for (const { key: name, key_encoding, old: before, new: after } of page.differences) {
+      if (isSkipped(before, after)) {
+        plan.skipped++;
+        continue;
+      }
+      const key = fromJson(name, key_encoding);
+      plan.steps.push({ key, before, after, state: "pending" });
+      bytes += 2 * key.length + (valueOf(before)?.length ?? 0) + STEP_BYTES;
+      if (plan.steps.length > MAX_KEYS || bytes > MAX_BYTES) return { ...plan, isTooLarge: true };
+    }
+  }
+  await checkConflicts(plan, signal);
+  return plan;
+}
+
+/** Set the state of each step from the changes that were made after the revision. */
+export async function checkConflicts({ revision, steps }, signal) {
+  const unchecked = [...steps];
+  const check = async () => {
+    for (let step = unchecked.pop(); step; step = unchecked.pop()) {
+      const change = await lastChange(step.key, revision, signal);
+      if (!change) continue;
+      step.state = isRestored(step, change) ? "done" : "conflict";
+      step.later = { ...change, value: undefined, previous: undefined };
+    }
+  };
+  await Promise.all(Array.from({ length: PARALLEL_REQUESTS }, check));
+}
+
+/** Return the transaction that carries out a plan without conflicts, unless a key has changed. */
+export function toTransaction({ steps }) {
+  const conditions = steps.map(({ key, after, later }) => ({
+    ...keyFields("key", key),
+    mod_index: (later ?? after)?.mod_index ?? 0,
+  }));
+  const operations = steps.filter((step) => step.state === "pending").map(({ key, before }) => {
+    if (!before) return keyFields("delete", key);
+    return { ...keyFields("put", key), value: btoa(fromBytes(valueOf(before))), encoding: "base64" };
+  });
+  return { if: conditions, then: operations };
+}
+
+/** Return the value of a JSON entry, or null if there is none. */
+export function valueOf(entry) {
+  return entry?.value === undefined ? null : toBytes(entry.value, entry.encoding);
+}
+
+/** Nothing would renew a revived key, and a key created with a TTL may be a lock that is held. */
+function isSkipped(before, after) {
+  if (before?.ends) return true;
+  return Boolean(after?.ends) && before?.create_revision !== after.create_revision;
+}
+
+function isRestored({ before }, change) {
+  if (change.type !== "put" || !before) return change.type !== "put" && !before;
+  return !change.ends && change.value === before.value && change.encoding === before.encoding;
+}
+
+async function lastChange(key, since, signal) {
+  const query = { key: bytesOf(key), since, order: "desc", limit: 1, values: true };
+  while (query.after !== null) {
+    const page = await getJson("/history", { query, signal });
+    if (page.changes.length) return page.changes[0];
+    query.after = page.next;
+  }
+  return null;
+}

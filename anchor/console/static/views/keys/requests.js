@@ -1,0 +1,95 @@
+// The requests of the Keys view. Writes are transactions, which carry any key and a condition.
+
+import { getJson, requestJson } from "../../lib/api.js";
+import { percentEncode, toBytes } from "../../lib/bytes.js";
+import { bytesOf, fromBytes, fromJson, keyFields } from "../../lib/keys.js";
+
+/**
+ * @typedef {object} Entry A key's JSON fields, and these:
+ * @property {Uint8Array} [bytes] The value.
+ * @property {number} [expiresAt] The time at which it expires unless renewed, as `Date.now()`.
+ */
+
+/** List the readable keys and folders. Return them as `items`, with the `next` cursor. */
+export async function listKeys({ prefix, after = "", contains = "", delimiter, limit }, signal) {
+  const query = { delimiter, limit, readable: true };
+  for (const [name, value] of Object.entries({ prefix, after, contains })) {
+    if (value) query[name] = bytesOf(value);
+  }
+  const page = await getJson("/kv", { query, signal });
+  const items = page.entries.map((entry) => ({
+    type: "key" in entry ? "key" : "folder",
+    name: fromJson(entry.key ?? entry.prefix, entry.key_encoding),
+    size: entry.size_bytes,
+    revision: entry.mod_revision,
+    ...expiry(entry),
+  }));
+  return { items, next: page.next && fromJson(page.next, page.next_encoding) };
+}
+
+/** Return a key's Entry, or null if it does not exist. */
+export async function readKey(key, signal) {
+  if (key === "." || key === "..") {
+    // A browser removes these two from a path, even if they are percent-encoded.
+    const json = { then: [keyFields("get", key)] };
+    return toEntry((await requestJson("POST", "/txn", { json, signal })).results[0]);
+  }
+  try {
+    return toEntry(await getJson(`/kv/${percentEncode(bytesOf(key))}`, { signal }));
+  } catch (error) {
+    if (error.code === "not_found") return null;
+    throw error;
+  }
+}
+
+/** Return the change of a key at a revision, or null if the history no longer has it. */
+export async function readChange(key, revision, signal) {
+  const query = { key: bytesOf(key), since: revision - 1, until: revision };
+  try {
+    return (await getJson("/history", { query, signal })).changes[0] ?? null;
+  } catch (error) {
+    if (error.status === 400 || error.code === "compacted") return null;
+    throw error;
+  }
+}
+
+/**
+ * Write a key if it is still `base`, an Entry or null. `lifetime` has `ttl`, `keep_ttl` or neither.
+ * Return whether it `succeeded`, and the `revision` or else the `current` Entry.
+ */
+export function writeKey(key, base, bytes, lifetime, message) {
+  const value = { value: btoa(fromBytes(bytes)), encoding: "base64" };
+  return ifUnchanged(key, base, { ...keyFields("put", key), ...value, ...lifetime }, message);
+}
+
+/** Delete a key if it is still `base`. The result is that of `writeKey`. */
+export function deleteKey(key, base, message) {
+  return ifUnchanged(key, base, keyFields("delete", key), message);
+}
+
+/** Delete a prefix unless a key in it was written after a revision. Return the result of /txn. */
+export function deletePrefix(prefix, revision, message) {
+  const unchanged = { ...keyFields("key", prefix), mod_revision: { "<": revision + 1 } };
+  const deletion = { ...keyFields("delete", prefix), prefix: true };
+  return transact({ if: [{ ...unchanged, prefix: true }], then: [deletion] }, message);
+}
+
+async function ifUnchanged(key, base, operation, message) {
+  const condition = { ...keyFields("key", key), mod_index: base?.mod_index ?? 0 };
+  const json = { if: [condition], then: [operation], else: [keyFields("get", key)] };
+  const { succeeded, revision, results } = await transact(json, message);
+  return succeeded ? { succeeded, revision } : { succeeded, current: toEntry(results[0]) };
+}
+
+function transact(json, message) {
+  return requestJson("POST", "/txn", { json, headers: { "X-Message": percentEncode(message) } });
+}
+
+function toEntry({ value, ...fields }) {
+  if (value === null) return null;
+  return { ...fields, ...expiry(fields), bytes: toBytes(value, fields.encoding) };
+}
+
+function expiry({ ends }) {
+  return ends ? { ends, expiresAt: Date.now() + 1000 * ends.seconds_left } : {};
+}
