@@ -3,23 +3,24 @@
 // A watch sends every value, which under heavy writes is more than a tab should receive, and it
 // covers only one prefix. In both cases the names are polled from the history instead.
 
-import { getJson, streamJson } from "./api.js";
-import { bytesOf, fromJson } from "./keys.js";
+import { ApiError, getJson, isAbort, streamJson } from "./api.js";
+import { fromJson } from "./keys.js";
 import { keepStreaming, sleep } from "./schedule.js";
 
 const POLL_MS = 1000;
 const POLL_LIMIT = 200;
 const MAX_WATCH_BYTES = 128 << 10; // per POLL_MS
 const EVENT_BYTES = 200;
+const [MIN_REST_MS, MAX_REST_MS, RETRY_MS] = [250, 10_000, 2000];
 
 /**
- * Call `onChange(keys)` after changes to the keys that these read grants cover, until the signal is
+ * Call `onChange(keys)` after changes to the keys that the user may read, until the signal is
  * aborted. `keys` is null if any key may have changed, as after every reconnection.
  */
-export function followChanges(grants, { signal, onChange }) {
+export function followChanges(user, { signal, onChange }) {
   keepStreaming(async (roundSignal) => {
     let { revision } = await getJson("/revision", { signal: roundSignal });
-    let scope = watchScope(grants);
+    let scope = watchScope(user);
     onChange(null);
     for (;;) {
       try {
@@ -34,12 +35,41 @@ export function followChanges(grants, { signal, onChange }) {
   }, { signal });
 }
 
-function watchScope(grants) {
-  if (grants.some((grant) => grant.prefix === "")) return {};
-  if (grants.length !== 1) return null;
-  const [grant] = grants;
-  const kind = "prefix" in grant ? "prefix" : "key";
-  return { [kind]: bytesOf(fromJson(grant[kind], grant.encoding)) };
+/**
+ * Run `task()` now, and again on request, one run at a time. `soon()` first rests four times as long
+ * as the last run took, which bounds the load that a busy store causes, and `now()` does not.
+ * An ApiError goes to `onError`, and the task is repeated unless the request itself was at fault.
+ */
+export function reloader(task, { signal, onError }) {
+  let [due, urgent] = [null, null];
+  (async () => {
+    await null; // the task may use the returned object
+    while (!signal.aborted) {
+      [due, urgent] = [new AbortController(), new AbortController()];
+      const start = performance.now();
+      let restMs = MIN_REST_MS;
+      try {
+        await task();
+        restMs = Math.min(MAX_REST_MS, Math.max(restMs, 4 * (performance.now() - start)));
+      } catch (error) {
+        if (isAbort(error)) return;
+        if (!(error instanceof ApiError)) throw error;
+        onError(error);
+        restMs = RETRY_MS;
+        if (error.status === 0 || error.status >= 500) due.abort();
+      }
+      await sleep(restMs, AbortSignal.any([signal, urgent.signal]));
+      await sleep(Infinity, AbortSignal.any([signal, urgent.signal, due.signal]));
+    }
+  })();
+  return { soon: () => due?.abort(), now: () => urgent?.abort() };
+}
+
+function watchScope(user) {
+  if (user.mayReadPrefix("")) return {};
+  if (user.readable.length !== 1) return null;
+  const [{ bytes, isPrefix }] = user.readable;
+  return { [isPrefix ? "prefix" : "key"]: bytes };
 }
 
 /** Return the last revision that was received completely, or null if the watch has ended. */

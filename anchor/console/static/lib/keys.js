@@ -71,11 +71,3 @@ export function shellWord(key) {
   if (text === toText(bytesOf(key))) return `'${text.replaceAll("'", "'\\''")}'`;
   return `$'${text.replace(/\\(?!x[0-9a-f]{2})|'/g, "\\$&")}'`;
 }
-
-/** Return whether one of a user's grants covers a key, or with `isPrefix` all keys below it. */
-export function isGranted(grants, key, isPrefix = false) {
-  return grants.some((grant) => {
-    const name = fromJson(grant.prefix ?? grant.key, grant.encoding);
-    return "prefix" in grant ? key.startsWith(name) : !isPrefix && key === name;
-  });
-}

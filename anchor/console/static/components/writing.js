@@ -1,0 +1,19 @@
+// What the dialogs that change keys have in common.
+
+import { ApiError } from "../lib/api.js";
+import { field, input } from "./controls.js";
+
+/** Return an `element` for the message that a write leaves in the history, and `read()`. */
+export function messageField(value = "") {
+  const control = input({ value, placeholder: "Optional: why are you making this change?" });
+  return { element: field("Message", control), read: () => control.value };
+}
+
+/** Return the error of a conditional transaction in the terms of a form. */
+export function explainFailure(error) {
+  if (!(error instanceof ApiError)) return error;
+  const detail = error.status === 0 || error.code === "commit_unknown"
+    ? `${error.message}. The change may or may not have been made; it is safe to try again`
+    : error.message.replace(/^(if|then|else)\[\d+\]: |^X-Message: /, "");
+  return new ApiError(error.status, { ...error.problem, detail });
+}

@@ -1,0 +1,136 @@
+// Previews the undo of a revision, and carries it out in one conditional transaction.
+
+import { dialog } from "../../components/dialog.js";
+import { diffView } from "../../components/diff.js";
+import { badge, command, notice } from "../../components/display.js";
+import { errorState, loadingState } from "../../components/states.js";
+import { toast } from "../../components/toast.js";
+import { explainFailure, messageField } from "../../components/writing.js";
+import { requestJson } from "../../lib/api.js";
+import { percentEncode } from "../../lib/bytes.js";
+import { reloader } from "../../lib/changes.js";
+import { h } from "../../lib/dom.js";
+import { formatTime, plural } from "../../lib/format.js";
+import { bytesOf, shellWord, spell } from "../../lib/keys.js";
+import { href } from "../../lib/links.js";
+import { MAX_KEYS, checkConflicts, planUndo, toTransaction, valueOf } from "./undo-plan.js";
+
+const OPEN_DIFFS = 5;
+const MAX_NAME_BYTES = 200; // keeps the default message within its limit
+const VERBS = { put: "written", delete: "deleted", expire: "expired" };
+
+/** Open the dialog for the keys of a Filter. */
+export function openUndo(revision, filter, { user, signal: viewSignal, onUndo }) {
+  const closed = new AbortController();
+  const signal = AbortSignal.any([viewSignal, closed.signal]);
+  const where = filter.name && ` in ${spell(filter.name.slice(0, MAX_NAME_BYTES))}`;
+  const title = `Undo revision ${revision}${where}`;
+  const [preview, message] = [h(".stack", loadingState("Checking the keys…")), messageField(title)];
+  let plan = null;
+
+  function draw(remark) {
+    const obstacle = findObstacle(plan, filter, user);
+    const pending = plan.steps.filter((step) => step.state === "pending");
+    const parts = [obstacle ?? [remark, summary(pending), pending.map(stepView)], footnotes(plan)];
+    preview.replaceChildren(...parts.flat(2).filter(Boolean));
+    submit.textContent = `Change ${plural(pending.length, "key")}`;
+    setReady(!obstacle);
+  }
+
+  function setReady(isReady) {
+    submit.hidden = submit.disabled = message.element.hidden = !isReady;
+    submit.previousElementSibling.textContent = isReady ? "Cancel" : "Close";
+    if (!isReady) submit.previousElementSibling.focus();
+  }
+
+  async function undo() {
+    // A condition cannot see that a key was created and deleted again, but the history can.
+    const states = () => plan.steps.map((step) => step.state).join();
+    const previewed = states();
+    await checkConflicts(plan, signal);
+    if (states() === previewed) {
+      const headers = { "X-Message": percentEncode(message.read()) };
+      const result = await requestJson("POST", "/txn", { json: toTransaction(plan), headers })
+        .catch((error) => Promise.reject(explainFailure(error)));
+      if (result.succeeded) {
+        toast(`Changed ${plural(result.results.length, "key")} at revision ${result.revision}`);
+        onUndo();
+        return true;
+      }
+      await checkConflicts(plan, signal);
+    }
+    draw(notice("warn", "A key has changed since the preview, so nothing was written. " +
+      "This is what is left to do."));
+    return false;
+  }
+
+  const body = [preview, message.element];
+  dialog({ title, body, confirmLabel: "Undo", danger: true, wide: true, action: undo })
+    .then(() => closed.abort());
+  const submit = preview.closest("form").querySelector("[type=submit]");
+  setReady(false);
+  const onError = (error) => preview.replaceChildren(errorState(error, loader.now));
+  const loader = reloader(async () => {
+    plan = await planUndo(revision, filter.scope, signal);
+    draw();
+  }, { signal, onError });
+}
+
+/** Return the explanation of why a plan cannot be carried out, or null if it can. */
+function findObstacle({ revision, steps, isTooLarge }, filter, user) {
+  if (isTooLarge) {
+    const option = filter.name && ` --prefix=${shellWord(filter.name)}`;
+    const text = `The console undoes up to ${MAX_KEYS} keys and 3 MiB, in one transaction. ` +
+      "This revision is larger, so use the command line:";
+    return [notice("info", text), command(`./anchor.pyz undo ${revision}${option}`)];
+  }
+  const conflicts = steps.filter((step) => step.state === "conflict");
+  if (conflicts.length) {
+    const text = `An undo never overwrites a later change, and ${plural(conflicts.length, "key")} ` +
+      "changed after this revision. To discard all later changes to a prefix, use ";
+    const revert = h("code", `./anchor.pyz revert PREFIX --to ${revision - 1}`);
+    return [notice("bad", text, revert, "."), h("ul.history-conflicts", conflicts.map(conflictView))];
+  }
+  const pending = steps.filter((step) => step.state === "pending");
+  if (!pending.length) return [notice("info", "There is nothing left to undo.")];
+  const denied = pending.find((step) => !user.mayWrite(bytesOf(step.key)));
+  return denied ? [notice("bad", `You need write permission for ${spell(denied.key)}.`)] : null;
+}
+
+function conflictView({ key, later: { revision, type, time, author } }) {
+  const link = h("a", { href: href("history", { revision }) }, `revision ${revision}`);
+  return h("li", h("span.mono", spell(key)),
+    h("span.muted", `${VERBS[type]} at `, link, time && ` (${formatTime(time)}, by ${author})`));
+}
+
+function actionOf({ before, after }) {
+  return !before ? ["delete", "bad"] : after ? ["update", "info"] : ["create", "good"];
+}
+
+function summary(steps) {
+  const counts = ["create", "update", "delete"]
+    .map((action) => [steps.filter((step) => actionOf(step)[0] === action).length, action])
+    .filter(([count]) => count)
+    .map(([count, action]) => `${count} to ${action}`);
+  return h("p", `${plural(steps.length, "key")} in one transaction: ${counts.join(", ")}. ` +
+    "The undo is a new change, which can be undone too.");
+}
+
+function stepView(step, index) {
+  const ontoggle = ({ currentTarget: details }) => {
+    if (!details.open || details.childElementCount > 1) return;
+    details.append(diffView(valueOf(step.after), valueOf(step.before), ["Now", "After the undo"]));
+  };
+  return h("details.history-change", { open: index < OPEN_DIFFS, ontoggle },
+    h("summary", badge(...actionOf(step)), h("span.mono", spell(step.key)),
+      step.after?.ends && h("span.small.muted", "removes its TTL or session")));
+}
+
+function footnotes({ steps, skipped, isRestricted, isTooLarge }) {
+  const done = steps.filter((step) => step.state === "done").length;
+  return [
+    skipped && !isTooLarge && `Skipped because of a TTL or session: ${plural(skipped, "key")}.`,
+    done && `Already back in the earlier state: ${plural(done, "key")}.`,
+    isRestricted && "Only the keys that you may read are included; others may have changed too.",
+  ].filter(Boolean).map((text) => h("p.small.muted", text));
+}
