@@ -9,6 +9,7 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 from contextlib import contextmanager
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 CACHE = Path(__file__).parent.parent / ".cache" / "debian"
+# The C library must match the machine's loader. The others are 170 MB of graphics drivers.
+_OMITTED_LIBRARIES = {"libc6", "libgl1-mesa-dri", "libllvm15", "libllvm19", "libz3-4"}
 
 
 class NotFoundError(LookupError):
@@ -37,10 +40,11 @@ def require_packages(suite: str, *packages: str) -> Path:
         pytest.skip(str(error))
 
 
-def unpack_packages(suite: str, *packages: str) -> Path:
+def unpack_packages(suite: str, *packages: str, with_libraries: bool = False) -> Path:
     """Unpack packages of a suite such as ``trixie``, and return the directory that acts as ``/``.
 
-    Dependencies are not resolved, so the caller lists every package that it needs.
+    Dependencies are not resolved, so the caller lists every package that it needs, except that
+    ``with_libraries`` adds the shared libraries. The C library always comes from this machine.
     """
     tiers.require_system_tier(f"Debian's packages {' '.join(packages)}")
     if not shutil.which("apt-get"):
@@ -52,7 +56,9 @@ def unpack_packages(suite: str, *packages: str) -> Path:
             partial = root.with_suffix(".half")
             shutil.rmtree(partial, ignore_errors=True)
             partial.mkdir()
-            _unpack(_Apt(CACHE / suite), packages, partial)
+            apt = _Apt(CACHE / suite)
+            libraries = _libraries(apt, packages) if with_libraries else ()
+            _unpack(apt, (*packages, *libraries), partial)
             partial.rename(root)
     return root
 
@@ -108,6 +114,11 @@ def mirror_url() -> str:
         if origin == "Debian/Debian":
             return address
     raise NotFoundError("apt-get has no lists of Debian's packages: run apt-get update")
+
+
+def _libraries(apt: _Apt, packages: tuple[str, ...]) -> list[str]:
+    needed = re.findall(r"^Inst (z?lib\S+)", apt("install", "--simulate", *packages), re.MULTILINE)
+    return [name for name in needed if name not in _OMITTED_LIBRARIES]
 
 
 def _unpack(apt: _Apt, packages: tuple[str, ...], root: Path) -> None:

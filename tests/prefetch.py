@@ -15,6 +15,7 @@ import pytest
 
 from tests import seaweedfs
 from tests.benchmarks.comparison import client
+from tests.console import chromium
 from tests.etcd import servers
 from tests.etcd.control_plane import kubeadm
 from tests.etcd.patroni.programs import Programs
@@ -32,6 +33,7 @@ STEPS = {
     "Patroni": Programs,
     "SeaweedFS": seaweedfs.program,
     "age": age_program,
+    "Chromium": chromium.unpack,
     "the base image": python_slim,
     "the load generator": client.program,
     "the heavy client": partial(build_program, SOURCE),

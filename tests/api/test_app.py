@@ -56,6 +56,7 @@ def test_a_read_returns_the_value_and_the_node_state(client: TestClient, store: 
         "content-length": "5",
         "etag": '"2"',
         "vary": "Accept",
+        "x-content-type-options": "nosniff",
         "x-revision": "2",
         "x-applied-index": "9",
         "x-consistency": "linearizable",

@@ -10,13 +10,18 @@ from contextlib import closing
 import pytest
 
 from tests.cluster.processes import running_cluster
-from tests.console.chromium import running_browser
+from tests.console.chromium import running_browser, unpack
 from tests.console.clusters import cluster_with_tokens
 from tests.console.tabs import Tabs
+from tests.debian import NotFoundError
 
 
 @pytest.fixture(scope="package")
 def browser():
+    try:
+        unpack()
+    except NotFoundError as error:
+        pytest.skip(str(error))
     with running_browser() as running:
         yield running
 

@@ -16,6 +16,9 @@ that it does not know.
 
 ``Accept-Language`` distinguishes browsers from programs. Node.js sends it too, but with
 ``Sec-Fetch-Mode`` and without ``Sec-Fetch-Site``, which no browser does. Programs are not checked.
+
+The web console shares its origin with the API, whose responses contain what clients have stored. A
+browser is therefore told to treat each of them as inert data, whatever it contains.
 """
 
 from __future__ import annotations
@@ -37,8 +40,11 @@ FOREIGN_PAGE = "foreign_page"
 
 _LINKABLE_PATHS = frozenset(
     {"/", "/health", "/leader", "/livez", "/members", "/metrics", "/readyz", "/status", "/version"}
+    | {"/ui", "/ui/"}
 )
 """Paths that other sites may link to. They reveal nothing about keys, even by their status."""
+
+_DATA_POLICY = "default-src 'none'; frame-ancestors 'none'; sandbox"
 
 _EXPOSED_HEADERS = (
     "ETag, Retry-After, X-Applied-Index, X-Consistency, X-Raft-Leader, X-Raft-Term, X-Replayed, "
@@ -104,9 +110,13 @@ class OriginPolicy:
     def process_response(
         self, req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
     ) -> None:
-        """Add the headers that control which pages may read the response."""
+        """Add the headers that control which pages may read the response, and that none runs it."""
         if not is_browser(req.env):
             return
+        resp.set_header("X-Content-Type-Options", "nosniff")
+        resp.set_header("X-Frame-Options", "DENY")
+        if resp.get_header("Content-Security-Policy") is None:  # the console's files have their own
+            resp.set_header("Content-Security-Policy", _DATA_POLICY)
         origin = req.env.get("HTTP_ORIGIN", "")
         if origin in self._origins:
             resp.set_header("Access-Control-Allow-Origin", origin)

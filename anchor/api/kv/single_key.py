@@ -56,7 +56,8 @@ _CONSISTENCIES = {consistency.value.encode(): consistency for consistency in Con
 _CONSISTENCY_LINES = {
     consistency: f"X-Consistency: {consistency.value}\r\n".encode() for consistency in Consistency
 }
-_RAW_LINE = b"Content-Type: application/octet-stream\r\n"
+# A raw value must not run as a page or script, even if a proxy hides that a browser asked for it.
+_RAW_LINE = b"Content-Type: application/octet-stream\r\nX-Content-Type-Options: nosniff\r\n"
 _JSON_LINE = b"Content-Type: application/json\r\n"
 # The raw value and its JSON form share an ETag; the Accept header tells them apart.
 _READ_LINES = (

@@ -3,9 +3,7 @@
 import { notice } from "../components/display.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
-import { currentRoute } from "../lib/links.js";
-
-const ADDRESS = /^(\[[\da-f:.]+\]|[\w.-]+):\d+$/i;
+import { consoleUrl, currentRoute } from "../lib/links.js";
 
 /** Return the banner for the session's state, or null if all is well. */
 export function banner({ failure, members }) {
@@ -19,12 +17,12 @@ function unreachable(failure, members) {
   const name = members?.node_id ?? location.host;
   const problem = failure.status ? sentence(failure.message) : `${name} is not responding.`;
   const others = (members?.members ?? []).filter(
-    (member) => member.id !== members.node_id && ADDRESS.test(member.http_address),
+    (member) => member.id !== members.node_id && consoleUrl(member.http_address),
   );
-  const links = others.map((member, index) => {
-    const url = `${location.protocol}//${member.http_address}/ui/${location.hash}`;
-    return [index > 0 && ", ", h("a", { href: url }, member.id)];
-  });
+  const links = others.map(({ id, http_address: address }, index) => [
+    index > 0 && (index === others.length - 1 ? " or " : ", "),
+    h("a", { href: consoleUrl(address) }, id),
+  ]);
   const alternative = others.length > 0 && [" Meanwhile, you can open it on ", links, "."];
   return notice("bad", h("strong", problem), " This page reconnects by itself.", alternative);
 }

@@ -12,3 +12,9 @@ export function currentRoute() {
   const [, name, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)$/s);
   return { name, params: new URLSearchParams(query) };
 }
+
+/** Return the URL of the current view on another member, or null if its address is malformed. */
+export function consoleUrl(address) {
+  const isAddress = /^(\[[\da-f:.]+\]|[\w.-]+):\d+$/i.test(address);
+  return isAddress ? `${location.protocol}//${address}/ui/${location.hash}` : null;
+}

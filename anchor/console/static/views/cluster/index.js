@@ -1,8 +1,46 @@
-// The Cluster view.
+// The Cluster view: health, members, charts, the findings of doctor, and events.
 
-import { emptyState } from "../../components/states.js";
+import { errorState, loadingState } from "../../components/states.js";
+import { getJson } from "../../lib/api.js";
+import { h, patch } from "../../lib/dom.js";
+import { poll } from "../../lib/schedule.js";
+import { loadTest } from "./bench.js";
+import { createCharts } from "./charts.js";
+import { checksCard } from "./checks.js";
+import { eventsCard } from "./events.js";
+import { healthCard } from "./health.js";
+import { membersCard } from "./members.js";
+import { Samples } from "./samples.js";
+
+const INTERVAL_MS = 1000;
+const TIMEOUT_MS = 10_000;
+const samples = new Samples(); // outlives the view, so the charts keep their past
 
 /** Show the view in `root`. */
-export function mount(root) {
-  root.append(emptyState({ title: "Nothing to show" }));
+export function mount(root, context) {
+  const { signal } = context;
+  const [health, members] = [h("div", loadingState()), h("div")];
+  const charts = createCharts(samples);
+  const checks = checksCard(signal);
+  const details = h(".stack", { hidden: true }, members, charts.element,
+    h(".columns", checks.element, eventsCard(context)));
+  root.append(health, loadTest(context), details);
+  let cluster = null;
+
+  const draw = (failure) => {
+    patch(health, cluster ? healthCard(cluster, samples.last, failure) : errorState(failure));
+    if (!cluster) return;
+    details.hidden = false;
+    members.classList.toggle("stale", Boolean(failure));
+    patch(members, membersCard(cluster, samples.last));
+    charts.draw();
+  };
+  const update = async (roundSignal) => {
+    const previous = cluster;
+    cluster = await getJson("/cluster", { signal: roundSignal, timeoutMs: TIMEOUT_MS });
+    samples.add(cluster, Date.now());
+    if (previous && previous.summary !== cluster.summary) checks.refresh();
+    draw(null);
+  };
+  poll(update, { intervalMs: INTERVAL_MS, signal, onError: draw });
 }

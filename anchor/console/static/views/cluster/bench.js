@@ -1,0 +1,95 @@
+// The load test: a confirmation with its plan, then its progress and its histograms.
+
+import { button } from "../../components/controls.js";
+import { dialog } from "../../components/dialog.js";
+import { card, meter, notice, stat } from "../../components/display.js";
+import { ApiError, isAbort, requestJson, streamJson } from "../../lib/api.js";
+import { h, patch } from "../../lib/dom.js";
+import { formatBytes, formatCount, formatMs, plural, sentence } from "../../lib/format.js";
+
+/** Add the button to the view's actions, and return the element that shows the test. */
+export function loadTest({ user, actions, signal }) {
+  const element = h("div", { hidden: true });
+  let running = null;
+
+  const show = (...content) => {
+    const close = button(running ? "Stop" : "Close", { small: true, onclick: dismiss });
+    element.hidden = false;
+    patch(element, card({ title: "Load test", actions: close }, h(".stack", content)));
+  };
+  function dismiss() {
+    running?.abort();
+    element.hidden = true;
+    start.focus();
+  }
+  async function onclick() {
+    if (running) return;
+    const test = (running = new AbortController());
+    const options = { signal: AbortSignal.any([signal, test.signal]) };
+    try {
+      const result = (await isConfirmed(options)) && (await run(options, show));
+      running = null;
+      if (result) show(outcome(result));
+    } catch (error) {
+      running = null;
+      if (error instanceof ApiError) show(notice("bad", sentence(error.message)));
+      else if (!isAbort(error)) throw error;
+    }
+  }
+  const start = button("Run a load test", { icon: "play", onclick });
+  const { admin, write } = user.permissions;
+  if (admin || write.some((grant) => "prefix" in grant)) actions.append(start);
+  return element;
+}
+
+async function isConfirmed(options) {
+  const { plan } = await requestJson("POST", "/bench", { ...options, json: { dry_run: true } });
+  const phases = plan.may_read ? "write and then read" : "write";
+  const body = [
+    h("p", `${plural(plan.clients, "client")} inside this node ${phases} for up to `,
+      `${plan.duration_seconds} s each. They write at most ${formatBytes(plan.max_bytes)} below a `,
+      "prefix of their own, and delete their keys afterwards."),
+    notice("warn", "The load is real. It slows other clients, and the writes stay in the history."),
+  ];
+  return dialog({ title: "Run a load test?", body, confirmLabel: "Run the test" });
+}
+
+async function run(options, show) {
+  const headers = { Accept: "application/x-ndjson" };
+  show(h("p", "Starting…"), meter(0));
+  for await (const lines of streamJson("POST", "/bench", { ...options, headers, json: {} })) {
+    const line = lines.at(-1);
+    if ("cleaned_up" in line) return line;
+    if (!line.progress) continue;
+    const { phase, fraction, per_second: rate } = line.progress;
+    show(h("p", sentence(`${phase}: ${formatCount(rate)} per second`)), meter(fraction));
+  }
+  throw new ApiError(0, { detail: "the node ended the test without a result" });
+}
+
+function outcome({ writes, reads, error, cleaned_up: isClean }) {
+  return [
+    error && notice("bad", sentence(error.detail)),
+    !isClean && notice("warn", "The test's keys could not be deleted. They expire by themselves."),
+    h(".columns", phase("Writes", writes, "--series-2"), phase("Reads", reads, "--series-1")),
+  ];
+}
+
+function phase(name, result, color) {
+  if (!result) return null;
+  const { per_second: rate, latency_ms: latency, errors, last_error: error, histogram } = result;
+  const highest = Math.max(...histogram.map(({ count }) => count));
+  const bars = histogram.map(({ up_to_ms: limit, count }) => [
+    h("span", `≤ ${formatMs(limit)}`),
+    meter(count / highest),
+    h("span", formatCount(count)),
+  ]);
+  return h(
+    "section.stack",
+    { "aria-label": name },
+    h(".stats", stat(`${name} per second`, formatCount(rate)),
+      stat("p50", formatMs(latency?.p50)), stat("p99", formatMs(latency?.p99))),
+    errors > 0 && notice("warn", `${plural(errors, "request")} failed: ${error?.detail}.`),
+    h(".bench-histogram", { style: { "--accent": `var(${color})` } }, bars),
+  );
+}

@@ -1,0 +1,40 @@
+// The cluster's health in one sentence, and its main figures.
+
+import { stat, toneIcon } from "../../components/display.js";
+import { h } from "../../lib/dom.js";
+import { formatBytes, formatCount, formatMs, formatTime } from "../../lib/format.js";
+
+const STATES = {
+  healthy: ["good", "Healthy"],
+  degraded: ["warn", "Degraded"],
+  no_leader: ["bad", "No leader"],
+  no_quorum: ["bad", "No quorum"],
+  no_cluster: ["info", "No cluster yet"],
+};
+
+/** Return the card for a response of /cluster. After a `failure`, that response is out of date. */
+export function healthCard(cluster, sample, failure) {
+  const [tone, title] = (!failure && STATES[cluster.health]) || ["warn", "Unknown"];
+  const summary = failure
+    ? `${cluster.node_id} has not reported the cluster's health since ${formatTime(sample.time)}.`
+    : cluster.summary;
+  return h(
+    "section.card.health",
+    { "aria-label": "Health", class: `tone-${tone}` },
+    h(".health-summary", { role: "status" }, toneIcon(tone), h("h2", title), h("p", summary)),
+    h(".stats", figures(cluster, failure ? {} : sample)),
+  );
+}
+
+function figures(cluster, sample) {
+  const statuses = cluster.members.map((member) => member.status).filter(Boolean);
+  const largest = (value) => Math.max(...statuses.map(value));
+  return [
+    stat("Reads per second", formatCount(sample.reads)),
+    stat("Writes per second", formatCount(sample.writes)),
+    stat("Write latency, p99", formatMs(sample.writeP99)),
+    stat("Revision", formatCount(largest((status) => status.revision))),
+    stat("Data size", formatBytes(largest((status) => status.disk.used_bytes))),
+    stat("Sessions", formatCount(largest((status) => status.sessions))),
+  ];
+}
