@@ -1,0 +1,145 @@
+"""Sends the requests of a load test over the network, each client on a connection of its own.
+
+The clients are spread over the endpoints. They write and parse HTTP/1.1 themselves and never retry:
+``http.client`` takes more CPU time for a request than a node does, so a test would measure it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import time
+from typing import TYPE_CHECKING
+
+from anchor.bench.engine import RequestError
+from anchor.client import ClientError, Refused
+from anchor.client.connections import NotSent, describe_error
+from anchor.client.core.responses import PARSE_ERRORS
+from anchor.client.core.retry import CONNECT_SECONDS
+from anchor.client.endpoints import host_and_port
+
+if TYPE_CHECKING:
+    from anchor.client import Client
+    from anchor.client.sync_io import Connection
+
+_RENEW_TIMEOUT_SECONDS = 3.0
+_CHUNK_BYTES = 64 << 10
+_MAX_RESPONSE_BYTES = 4 << 20
+_HEAD = re.compile(rb"HTTP/1\.1 ([0-9]{3}) .*\r\ncontent-length: *([0-9]{1,9})\r\n", re.I | re.S)
+
+
+class NetworkTarget:
+    """A :class:`anchor.bench.engine.Target` with the endpoints and credentials of a client."""
+
+    def __init__(self, client: Client, consistency: str) -> None:
+        self._client = client
+        self._consistency = consistency
+
+    def open_session(self, ttl_seconds: int) -> str:
+        """Raises ClientError."""
+        response = self._client.administer("POST", "/sessions", {"ttl_seconds": ttl_seconds})
+        return str(response.get("session"))
+
+    def keep_alive(self, session: str) -> None:
+        self._call("POST", f"/sessions/{session}/keepalive", _RENEW_TIMEOUT_SECONDS)
+
+    def close_session(self, session: str) -> None:
+        self._call("DELETE", f"/sessions/{session}", None)
+
+    def _call(self, method: str, path: str, timeout: float | None) -> None:
+        try:
+            self._client.administer(method, path, timeout=timeout)
+        except Refused as error:
+            raise RequestError(error.status, error.code, error.detail) from None
+        except ClientError as error:
+            raise RequestError(0, "unreachable", str(error)) from None
+
+    def connect(self, client: int) -> _Connection:
+        return _Connection(self._client, client, self._consistency)
+
+
+class _Connection:
+    """Connects to one endpoint, and moves on to the next when that fails."""
+
+    def __init__(self, client: Client, position: int, consistency: str) -> None:
+        self._client = client
+        self._position = position
+        self._consistency = consistency
+        self._connection: Connection | None = None
+        self._headers = b""
+        for _ in client.endpoints:  # if none responds, the first request reports it
+            with contextlib.suppress(RequestError):
+                self._connect()
+                return
+
+    def _connect(self) -> Connection:
+        endpoints = self._client.endpoints
+        endpoint = endpoints[self._position % len(endpoints)]
+        self._position += 1
+        try:
+            connection = self._client.connect(endpoint, min(CONNECT_SECONDS, self._client.timeout))
+        except (NotSent, ClientError) as error:
+            raise RequestError(0, "unreachable", str(error)) from None
+        host, port = host_and_port(endpoint)
+        headers = {
+            "Host": f"[{host}]:{port}" if ":" in host else f"{host.encode('idna').decode()}:{port}",
+            "X-Consistency": self._consistency,
+            **connection.auth_headers,
+        }
+        self._headers = "".join(f"{name}: {text}\r\n" for name, text in headers.items()).encode()
+        self._connection = connection
+        return connection
+
+    def request(self, method: bytes, target: bytes, body: bytes) -> None:
+        connection = self._connection or self._connect()
+        sock = connection.timed
+        sock.deadline = time.monotonic() + self._client.timeout
+        length = b"Content-Length: %d\r\n" % len(body) if method == b"PUT" else b""
+        try:
+            sock.sendall(b"%s %s HTTP/1.1\r\n%s%s\r\n%s" % (method, target, self._headers, length, body))
+            status, head, content = _read_response(connection)
+        except OSError as error:
+            self.close()
+            reason = "no response in time" if isinstance(error, TimeoutError) else describe_error(error)
+            raise RequestError(0, "unreachable", f"{connection.endpoint}: {reason}") from None
+        if b"\r\nconnection: close\r\n" in head.lower():
+            self.close()
+        if status != 200:
+            raise _to_error(status, content)
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+
+def _read_response(connection: Connection) -> tuple[int, bytes, bytearray]:
+    """Return the status, the head and the body. Raises OSError."""
+    received = bytearray()
+
+    def receive() -> None:
+        chunk = connection.timed.recv(_CHUNK_BYTES)
+        if not chunk:
+            raise ConnectionError("closed without a complete response")
+        if len(received) > _MAX_RESPONSE_BYTES:
+            raise ConnectionError("the response is too long")
+        received.extend(chunk)
+
+    while (end := received.find(b"\r\n\r\n")) < 0:
+        receive()
+    head = bytes(received[: end + 2])
+    match = _HEAD.match(head)
+    if match is None:
+        raise ConnectionError("the response is not HTTP/1.1 with a Content-Length")
+    while len(received) < end + 4 + int(match[2]):
+        receive()
+    return int(match[1]), head, received[end + 4 :]
+
+
+def _to_error(status: int, content: bytearray) -> RequestError:
+    try:
+        problem = json.loads(content)
+        return RequestError(status, str(problem["code"]), str(problem["detail"]))
+    except PARSE_ERRORS:
+        return RequestError(status, f"http_{status}", "the response is not from an anchor node")
