@@ -81,6 +81,7 @@ The routes
 ``GET``, ``HEAD /history``, ``/diff``      200, a page of changes or of differences as JSON
 ``GET``, ``HEAD /revision``                200, JSON
 ``GET``, ``HEAD /du``                      200, JSON
+``POST /bench``                            200, JSON or a stream of progress; 409, 507
 ``GET``, ``HEAD /sessions``                200, a page of sessions as JSON
 ``POST /sessions``                         201, JSON
 ``POST /sessions/{session}/keepalive``     200, JSON; 404, 410

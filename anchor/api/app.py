@@ -34,6 +34,7 @@ from anchor.api.admin.whoami import WhoAmIResource
 from anchor.api.auth.audit import AuditLog
 from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.console import add_console
+from anchor.api.diagnostics.bench import BenchResource
 from anchor.api.diagnostics.cluster import ClusterResource
 from anchor.api.diagnostics.du import UsageResource
 from anchor.api.diagnostics.http_load import HttpLoad
@@ -136,6 +137,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/diff", DiffResource(store, limits))
     app.add_route("/revision", RevisionResource(store, limits))
     app.add_route("/du", UsageResource(store, limits))
+    app.add_route("/bench", BenchResource(store, limits))
     app.add_route("/txn", TransactionResource(store, limits))
     app.add_route("/compact", CompactResource(store, limits))
     app.add_route("/status", StatusResource(store))

@@ -56,6 +56,11 @@ class TimedSocket:
             self.apply_deadline()
             rest = rest[self._sock.send(rest) :]
 
+    def recv(self, size: int) -> bytes:
+        """Return up to ``size`` bytes, or b"" at the end. Raises TimeoutError at the deadline."""
+        self.apply_deadline()
+        return self._sock.recv(size)
+
     def makefile(self, _mode: str) -> io.BufferedReader:
         """Return a file for reading, which raises TimeoutError at the deadline."""
         return io.BufferedReader(_DeadlineReader(self._sock.makefile("rb", buffering=0), self))

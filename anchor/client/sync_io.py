@@ -48,7 +48,7 @@ class Connection(http.client.HTTPConnection):
         super().__init__(*host_and_port(endpoint))
         self.endpoint = endpoint
         self.sock = self.timed = sock
-        self._auth_headers = auth_headers  # the Authorization header, if any
+        self.auth_headers = auth_headers  # the Authorization header, if any
 
     async def write_request(self, request: Request, deadline: float) -> None:
         self.send_request(request, deadline)
@@ -80,7 +80,7 @@ class Connection(http.client.HTTPConnection):
     def send_request(self, request: Request, deadline: float) -> None:
         """Send a request, and set the deadline for it and its response."""
         self.timed.deadline = deadline
-        request = request.with_headers(**self._auth_headers)
+        request = request.with_headers(**self.auth_headers)
         self.request(request.method, request.path, request.body, request.all_headers)
 
     def fileno(self) -> int:

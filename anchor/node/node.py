@@ -37,6 +37,7 @@ from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
 from anchor.node.batching.shared_rounds import SharedRounds
 from anchor.node.batching.wan_pipelining import IntervalPolicy, WanPipelining
 from anchor.node.bootstrap.stale_directory import StaleDirectoryMonitor
+from anchor.node.diagnostics.bench import room
 from anchor.node.diagnostics.du.meter import UsageMeter
 from anchor.node.diagnostics.inspection import Inspection
 from anchor.node.diagnostics.load.report import create_meter
@@ -177,6 +178,7 @@ class Node(Queries):
         )
         self.space, self.defragment = self._disk_space.space, self._disk_space.defragment
         self.measure_usage = UsageMeter(loop, deps, self.space, self.read).measure
+        self.inspection.register("bench", lambda _: room(self.space, deps.machine, deps.history))
         deps.receptions.run_exclusive = self.snapshots.run_exclusive
         self._snapshot_sender = SnapshotSender(
             deps.transport, self.snapshots, self, deps.snapshot_rate

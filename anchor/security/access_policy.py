@@ -70,6 +70,7 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/diff": {"GET": Requirement.AUTHENTICATED},
     "/revision": {"GET": Requirement.AUTHENTICATED},
     "/du": {"GET": Requirement.AUTHENTICATED},
+    "/bench": {"POST": Requirement.AUTHENTICATED},
     "/txn": {"POST": Requirement.AUTHENTICATED},
     "/compact": {"POST": Requirement.COMPACTION},
     "/status": {"GET": Requirement.STATE},

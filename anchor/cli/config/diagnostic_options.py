@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from anchor.bench import plan
 from anchor.cli.config import value_types
 from anchor.cli.config.options import Option
 
@@ -34,4 +35,17 @@ DOCTOR_OPTIONS: tuple[Option, ...] = (
 )  # fmt: skip
 
 # For ``bench``.
-BENCH_OPTIONS: tuple[Option, ...] = ()
+BENCH_OPTIONS: tuple[Option, ...] = (
+    Option("duration", "TIME",
+           value_types.milliseconds(int(1000 * plan.MIN_DURATION_SECONDS),
+                                    1000 * plan.MAX_DURATION_SECONDS, 1000),
+           _GROUP, "how long to write, and then to read (default 3s)"),
+    Option("clients", "N", value_types.integer(1, plan.MAX_CLIENTS), _GROUP,
+           "concurrent connections, spread over the endpoints (default 16)"),
+    Option("value-bytes", "SIZE", value_types.byte_count(0, plan.MAX_VALUE_BYTES), _GROUP,
+           "size of each value (default 100)"),
+    Option("max-bytes", "SIZE", value_types.byte_count(1, plan.HIGHEST_MAX_BYTES), _GROUP,
+           "stop writing after this much (default 16MiB, or less to spare the history)"),
+    Option("prefix", "PREFIX", str, _GROUP,
+           "where to create the test's own prefix (default: where you may write)"),
+)  # fmt: skip

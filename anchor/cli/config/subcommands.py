@@ -66,7 +66,11 @@ DIAGNOSTICS = {
     ),
     "bench": Subcommand(
         "bench", (0, 0), "run a short load test",
-        options=diagnostic_options.BENCH_OPTIONS,
+        "Writes and then reads keys below a new, random prefix, and prints the throughput, "
+        "percentiles and a latency histogram of each. The keys are deleted afterwards, also if "
+        "bench is killed. The writes stay in the history, so their number is limited. Exits with 1 "
+        "if a request failed (see 'help diagnostics').",
+        ("--dry-run",), diagnostic_options.BENCH_OPTIONS,
     ),
 }  # fmt: skip
 
@@ -286,4 +290,4 @@ SHELLS = ("bash", "zsh", "fish")
 
 WITH_JSON = ("log", "diff", *DIAGNOSTICS, "status", "members", "leader")
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
-WITH_CONSISTENCY = {"get", "ls", "log", "diff", "export", "du"}
+WITH_CONSISTENCY = {"bench", "get", "ls", "log", "diff", "export", "du"}

@@ -67,8 +67,7 @@ def _request_plan(client: Client, command: RunSubcommand) -> dict[str, Any]:
     fields = {field: options[name] for name, field in _FIELDS.items() if name in options}
     if "duration" in options:
         fields["duration_seconds"] = options["duration"] / 1000
-    if command.consistency:
-        fields["consistency"] = command.consistency
+    fields["consistency"] = command.consistency
     parent = os.fsencode(options.get("prefix", ""))
     prefix = _prefix_fields(parent) if "prefix" in options else {}
     try:
