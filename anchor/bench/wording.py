@@ -41,7 +41,9 @@ def describe_limit(plan: Mapping[str, Any]) -> str:
 def describe_throughput(phase: Mapping[str, Any]) -> str:
     """Return the rate and the counts of a phase, finished or not."""
     failed = f", {phase['errors']:,} failed" if phase["errors"] else ""
-    return f"{phase['per_second']:,.0f}/s  ({phase['requests']:,} in {phase['seconds']:.2f} s{failed})"
+    return (
+        f"{phase['per_second']:,.0f}/s  ({phase['requests']:,} in {phase['seconds']:.2f} s{failed})"
+    )
 
 
 def describe_cleanup(result: Mapping[str, Any]) -> str:

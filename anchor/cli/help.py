@@ -36,7 +36,7 @@ _SWITCH_HELP = {
     "--prefix": "treat KEY as a prefix",
     "--exact": "treat PREFIX as one whole key",
     "--values": "also show how each value changed",
-    "--dry-run": "list the keys that would change, and change nothing",
+    "--dry-run": "show what would be done, and change nothing",
     "--all": "all keys, instead of those with PREFIX",
     "--allow-empty-values": "accept an etcd export in which all values are empty",
     "--state": "permission to read status, events and metrics",

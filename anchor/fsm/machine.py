@@ -165,6 +165,10 @@ class StateMachine(KeyReader):
         """Return the uncompressed size of the history. Takes a few µs."""
         return history_bytes(self._store, self._applied)
 
+    def buffered_bytes(self) -> int:
+        """Return the size of the applied changes that the store does not have yet."""
+        return self._store.buffered_bytes()
+
     def trimmed_history(self) -> tuple[int, tuple[bytes, bytes]]:
         """Return the total bytes of history removed so far, and the key range that held them."""
         applied = self._applied

@@ -53,6 +53,10 @@ class WriteBuffer:
         """Return the buffered changes to keys with ``prefix``."""
         return {key: record for key, record in self._changes.items() if key.startswith(prefix)}
 
+    def buffered_bytes(self) -> int:
+        """Return the size of the buffered keys and records."""
+        return sum(map(len, self._changes)) + sum(map(len, filter(None, self._changes.values())))
+
     def iterate_stored(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Like ``iterate``, but without the buffered changes."""
         return self._store.iterate(prefix, start)

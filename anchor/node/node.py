@@ -178,7 +178,7 @@ class Node(Queries):
         )
         self.space, self.defragment = self._disk_space.space, self._disk_space.defragment
         self.measure_usage = UsageMeter(loop, deps, self.space, self.read).measure
-        self.inspection.register("bench", lambda _: room(self.space, deps.machine, deps.history))
+        self.inspection.register("bench", lambda _: room(self.space, self, deps.history))
         deps.receptions.run_exclusive = self.snapshots.run_exclusive
         self._snapshot_sender = SnapshotSender(
             deps.transport, self.snapshots, self, deps.snapshot_rate

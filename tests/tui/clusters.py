@@ -39,7 +39,8 @@ def status(node_id: str, leader_id: str | None, others: dict[str, int]) -> dict[
         "protocol_version": 3,
         "uptime_seconds": 86_400.0 * number,
         "disk": {
-            "free_bytes": 77 << 30, "reserve_bytes": 32 << 20, "used_bytes": (180 + number) << 20,
+            "free_bytes": 77 << 30, "reserve_bytes": 32 << 20, "used_bytes": (90 + number) << 20,
+            "directory_bytes": (180 + number) << 20,
             "quota_bytes": 0, "full": False, "over_quota": False,
         },
         "requests": {

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
@@ -78,3 +80,29 @@ def test_locks_are_shown_as_they_change_hands(tmp_path: Path) -> None:
             shows(live, "KEYS  nightly/", " s left", "  session ")
             waiter.release()
             shows(live, "There are no keys here")
+
+
+def test_nodes_with_the_same_data_report_about_the_same_sizes(tmp_path: Path) -> None:
+    """One node has its data in a table, and the others in a buffer or a memtable."""
+    with running_cluster(tmp_path, 3) as cluster:
+        endpoints = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes]
+        with Client(endpoints, timeout=60.0) as client:
+            client.put("noise", os.urandom(100_000))
+            cluster.wait_until_caught_up()
+            restarted = next(node for node in cluster.nodes if node is not cluster.leader())
+            restarted.stop()
+            restarted.start()
+            cluster.wait_until_healthy()
+
+            def sizes(name: str) -> list[int]:
+                return [client.status(each)["disk"][name] or 0 for each in endpoints]
+
+            eventually("the value is counted", lambda: min(sizes("used_bytes")) >= 100_000)
+            assert max(sizes("used_bytes")) < 120_000
+            eventually(
+                "the directories are measured", lambda: min(sizes("directory_bytes")) > 16 << 20
+            )
+        with LiveDashboard(endpoints, lambda *_: "") as live:
+            eventually(
+                "all rows show it", lambda: len(re.findall(r" 1[67]\.\d MiB", shows(live))) == 3
+            )

@@ -5,20 +5,24 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from anchor.node.consistency import Consistency
+from anchor.replica.errors import NodeError
+
 if TYPE_CHECKING:
-    from anchor.fsm import Compact, StateMachine
+    from anchor.fsm import Compact
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
+    from anchor.node.reads.queries import Queries
 
 _AGE_MARGIN = 1.1  # a busy node's oldest change is always just about to be compacted
 
 
-def room(space: DiskSpaceMonitor, machine: StateMachine, history: Compact) -> dict[str, int | None]:
+def room(space: DiskSpaceMonitor, store: Queries, history: Compact) -> dict[str, int | None]:
     """Return the room on the disk, below the quota and in the history; None means no limit."""
     return {
         "disk_bytes": space.free_bytes - space.reserve_bytes,
         "quota_bytes": _quota_room(space),
         "history_bytes": history.kept_bytes,
-        "revisions": _spare_revisions(machine, history),
+        "revisions": _spare_revisions(store, history),
     }
 
 
@@ -28,15 +32,20 @@ def _quota_room(space: DiskSpaceMonitor) -> int | None:
     return 0 if space.is_over_quota else space.quota_bytes - space.used_bytes
 
 
-def _spare_revisions(machine: StateMachine, history: Compact) -> int | None:
+def _spare_revisions(store: Queries, history: Compact) -> int | None:
     """Return the writes after which a quiet store starts to lose changes older than ``--history``.
 
     Such changes are kept only because they are among the most recent revisions.
     """
-    retained = machine.revision - machine.compacted
+    from anchor.client.history.points import Point  # noqa: PLC0415 - slows the start
+
+    retained = store.revision - store.compacted
     if not 0 < retained <= 2 * history.kept_revisions:
         return None
-    oldest_ms = machine.time_of(machine.compacted + 1)
+    try:
+        oldest_ms = store.resolve_point(Point(store.compacted + 1), Consistency.STALE, 1.0).time_ms
+    except NodeError:  # it was compacted just now
+        return None
     if oldest_ms is not None and 1000 * time.time() - oldest_ms < _AGE_MARGIN * history.kept_ms:
         return None
     return max(0, history.kept_revisions - retained)

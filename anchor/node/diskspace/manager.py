@@ -14,6 +14,7 @@ from gevent.event import AsyncResult
 from gevent.lock import BoundedSemaphore
 
 from anchor.node.diskspace.compactor import StateCompactor
+from anchor.node.diskspace.directory_size import DirectorySize
 from anchor.node.diskspace.history_trim import HistoryTrimmer
 from anchor.node.diskspace.monitor import DiskSpaceMonitor
 from anchor.node.diskspace.reclaim import SpaceReclaimer
@@ -44,7 +45,11 @@ class DiskSpaceManager:
         """``spawn`` runs a slow function in a new greenlet."""
         machine = deps.machine
         self.space = DiskSpaceMonitor(
-            deps.directory, deps.quota_bytes, deps.events, history_bytes=machine.history_bytes
+            deps.directory,
+            deps.quota_bytes,
+            deps.events,
+            history_bytes=machine.history_bytes,
+            buffered_bytes=machine.buffered_bytes,
         )
         self._machine = machine
         self._raft = deps.raft
@@ -55,6 +60,7 @@ class DiskSpaceManager:
         self._history_trimmer = HistoryTrimmer(machine, self.space, writes)
         self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
         self._reclaimer = SpaceReclaimer(deps.directory, snapshots, self._compactor, machine)
+        self._directory_size = DirectorySize(deps.directory.path, self.space)
         self._is_transferring = False
         self._is_cleaning_up = False
         self._snapshots = snapshots
@@ -79,6 +85,8 @@ class DiskSpaceManager:
             self._spawn(self._clean_up)
         self._history_trimmer.poll()
         applied_index = self._machine.applied_index
+        if self._directory_size.is_due(applied_index):
+            self._spawn(self._directory_size.measure)
         if self._compactor.is_due(applied_index):
             self._spawn(lambda: self._compactor.free_space(applied_index))
         elif self._compactor.is_history_due():

@@ -12,9 +12,10 @@ a compaction has replaced, or the log has not been truncated yet. Writes that ad
 which throttles clients to what the machine can sustain. If the cleanup does not free enough space
 within ``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
 
-The quota applies to RocksDB's estimate of the live data: tables and memtables, minus overwritten
-and deleted values and the history. Over the quota, writes are rejected and deletions accepted. Each
-node checks its own data when it admits a request; the quota is not part of the state machine.
+The quota applies to RocksDB's estimate of the live data: tables, memtables and buffered changes,
+minus overwritten and deleted values and the history. Over the quota, writes are rejected and
+deletions accepted. Each node checks its own data when it admits a request; the quota is not part of
+the state machine.
 :mod:`anchor.node.diskspace.compactor` frees the space of deleted data.
 """
 
@@ -47,21 +48,25 @@ QUOTA_RESUME_SHARE = 0.95  # fraction of the quota at which writes resume (hyste
 class DiskSpaceMonitor:
     """The free space and quota of one node. Call ``poll`` first, and then frequently."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the sources of its measurements
         self,
         directory: DataDirectory,
         quota_bytes: int,
         events: Events,
         clock: Callable[[], float] = time.monotonic,
+        *,
         history_bytes: Callable[[], int] = lambda: 0,
+        buffered_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
-        """``history_bytes`` returns the uncompressed size of the history."""
+        """The functions return the uncompressed size of the history and of unwritten changes."""
         self._directory = directory
         self._events = events
         self._history_bytes = history_bytes
+        self._buffered_bytes = buffered_bytes
         self._clock = clock
         self.quota_bytes = quota_bytes
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
+        self.directory_bytes: int | None = None  # set by ``directory_size.py``
         self.level = FreeSpace.PLENTY
         self.is_over_quota = False
         self.rejects_writes = False  # whether any writes are rejected; read for every write
@@ -139,7 +144,8 @@ class DiskSpaceMonitor:
         if self._clock() - self._measured_at >= MEASURE_SECONDS:
             self._measured_at = self._clock()
             history_bytes = int(self._history_bytes() * self._directory.state.compression_ratio())
-            self.used_bytes = max(0, self._directory.state.live_bytes() - history_bytes)
+            live_bytes = self._directory.state.live_bytes() + self._buffered_bytes()
+            self.used_bytes = max(0, live_bytes - history_bytes)
             self.reserve_bytes = self._directory.reserve_bytes()
             self.table_bytes = self._directory.state.table_bytes()
             self.key_count = self._directory.state.key_count()
@@ -263,6 +269,7 @@ class DiskSpaceMonitor:
         return {
             "free_bytes": self.free_bytes,
             "reserve_bytes": self.reserve_bytes,
+            "directory_bytes": self.directory_bytes,
             "used_bytes": self.used_bytes,
             "quota_bytes": self.quota_bytes,
             "full": self.is_full,

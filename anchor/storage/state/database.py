@@ -48,6 +48,7 @@ class RocksState:
         self._cache.resize(self.key_count())
         self._write_options = rocks.without_wal()
         self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
+        self._written_bytes = self._flushed_bytes = 0  # since it was opened
         self.large_records = LargeRecords()
         # The open point-in-time views.
         self.views: WeakSet[object] = WeakSet()
@@ -114,6 +115,7 @@ class RocksState:
                 batch.delete_range(start, end)
                 if self.has_stubs and start.startswith(KEY_PREFIX):
                     batch.delete_range(BODY_PREFIX + start, BODY_PREFIX + end)
+        self._written_bytes += batch.size_in_bytes()
         point("apply.before")
         try:
             self._rocks.write(batch, self._write_options)
@@ -168,7 +170,9 @@ class RocksState:
     def flush(self) -> None:
         """Make all writes so far durable."""
         point("flush.before")
+        written_bytes = self._written_bytes
         rocks.flush(self._rocks, self.path)
+        self._flushed_bytes = written_bytes
         point("flush.after")
         self._cache.resize(self.key_count())
 
@@ -196,7 +200,12 @@ class RocksState:
 
         Deletions count only after they are compacted.
         """
-        return rocks.measure(self._rocks, "estimate-live-data-size", "cur-size-all-mem-tables")
+        # RocksDB reports the memory of its memtables, which grows by 1 MiB for the first few bytes.
+        memtable_bytes = min(
+            rocks.measure(self._rocks, "cur-size-all-mem-tables"),
+            self._written_bytes - self._flushed_bytes,
+        )
+        return rocks.measure(self._rocks, "estimate-live-data-size") + memtable_bytes
 
     def compression_ratio(self) -> float:
         """Return the tables' size as a fraction of their records' size. Takes a few µs."""

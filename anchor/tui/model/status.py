@@ -45,6 +45,7 @@ class Requests:
 class Disk:
     """A node's disk usage and limits."""
 
+    directory_bytes: int | None = None
     used_bytes: int | None = None
     free_bytes: int | None = None
     reserve_bytes: int | None = None

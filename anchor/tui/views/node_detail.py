@@ -116,7 +116,11 @@ def _machine_details(status: Status) -> list[Detail]:
     quota = f" of {format_size(disk.quota_bytes)} allowed" if disk.quota_bytes else ""
     protocol = "" if status.protocol_version is None else f", protocol {status.protocol_version}"
     return [
-        ("data", f"{format_size(disk.used_bytes)}{quota}"),
+        (
+            "data",
+            UNKNOWN if disk.used_bytes is None else f"about {format_size(disk.used_bytes)}{quota}",
+        ),
+        ("disk used", format_size(disk.directory_bytes)),
         ("disk free", format_size(disk.free_bytes)),
         ("in reserve", format_size(disk.reserve_bytes)),
         ("sessions", format_count(status.sessions)),

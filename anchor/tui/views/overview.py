@@ -163,7 +163,7 @@ def round_trip(peer: Peer | None) -> str:
 
 
 def _disk(member: Member) -> str:
-    return format_size(member.status.disk.used_bytes if member.status else None)
+    return format_size(member.status.disk.directory_bytes if member.status else None)
 
 
 def _sparks(model: ViewModel, cells: int) -> list[str]:

@@ -61,14 +61,21 @@ def _wrapped(line: str, width: int) -> Iterator[str]:
 
 
 def _hex(value: bytes, width: int) -> Iterator[str]:
-    """Format like ``hexdump -C``, with as many 8-byte groups per line as fit."""
-    groups = max(1, (width - 8) // (4 * _HEX_BYTES + 2))
-    step = _HEX_BYTES * groups
+    """Format like ``hexdump -C``, with as many 8-byte groups per line as fit, or else fewer bytes."""
+    size = next((size for size in (_HEX_BYTES, 4, 2) if _hex_width(size, 1) <= width), 1)
+    groups = 1
+    while size == _HEX_BYTES and _hex_width(size, groups + 1) <= width:
+        groups += 1
+    step = size * groups
     for start in range(0, len(value), step):
         part = value[start : start + step]
         digits = "  ".join(
-            part[offset : offset + _HEX_BYTES].hex(" ")
-            for offset in range(0, len(part), _HEX_BYTES)
+            part[offset : offset + size].hex(" ") for offset in range(0, len(part), size)
         )
         text = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)
-        yield f"{start:06x}  {digits:<{groups * (3 * _HEX_BYTES + 1) - 2}}  {text}"
+        yield f"{start:04x} {digits:<{groups * (3 * size + 1) - 2}} {text}"
+
+
+def _hex_width(size: int, groups: int) -> int:
+    """Return the width of a line. Four digits suffice for an offset below ``MAX_DISPLAY_BYTES``."""
+    return 4 + groups * (4 * size + 1)

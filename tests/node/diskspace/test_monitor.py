@@ -292,6 +292,7 @@ def test_status_reports_free_used_and_quota_bytes() -> None:
     assert space.status() == {
         "free_bytes": 100 * MIB,
         "reserve_bytes": 32 * MIB,
+        "directory_bytes": None,
         "used_bytes": 3 * MIB,
         "quota_bytes": 10 * MIB,
         "full": False,

@@ -74,7 +74,7 @@ def test_charts_show_small_values_and_leave_gaps_for_unknown_ones() -> None:
         (b'{"a": [1]}', "JSON", ["{", '  "a": [', "    1", "  ]", "}"]),
         (b"{no json", "text", ["{no json"]),
         (b"a\tb\nc", "text", ["a    b", "c"]),
-        (b"\xffA", "hex", ["000000  ff 41                    .A"]),
+        (b"\xffA", "hex", ["0000 ff 41                   .A"]),
         (b"", "text", [""]),
     ],
 )
@@ -100,3 +100,12 @@ def test_the_editor_splits_and_joins_lines_at_the_cursor() -> None:
     for key in ("right", "enter", "x", "down", "home", "backspace", "tab"):
         editor.press(key)
     assert editor.text == "a\nxb    cd"
+
+
+def test_a_hex_dump_shows_every_byte_twice_at_any_width() -> None:
+    value = bytes(range(65, 91)) * 3
+    for width in range(9, 200):
+        lines = format_value(value, "hex", width)
+        assert max(map(len, lines)) <= width
+        assert "".join(line.split()[-1] for line in lines).encode() == value
+        assert bytes.fromhex("".join("".join(line.split()[1:-1]) for line in lines)) == value

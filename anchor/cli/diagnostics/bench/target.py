@@ -97,11 +97,15 @@ class _Connection:
         sock.deadline = time.monotonic() + self._client.timeout
         length = b"Content-Length: %d\r\n" % len(body) if method == b"PUT" else b""
         try:
-            sock.sendall(b"%s %s HTTP/1.1\r\n%s%s\r\n%s" % (method, target, self._headers, length, body))
+            sock.sendall(
+                b"%s %s HTTP/1.1\r\n%s%s\r\n%s" % (method, target, self._headers, length, body)
+            )
             status, head, content = _read_response(connection)
         except OSError as error:
             self.close()
-            reason = "no response in time" if isinstance(error, TimeoutError) else describe_error(error)
+            reason = (
+                "no response in time" if isinstance(error, TimeoutError) else describe_error(error)
+            )
             raise RequestError(0, "unreachable", f"{connection.endpoint}: {reason}") from None
         if b"\r\nconnection: close\r\n" in head.lower():
             self.close()
