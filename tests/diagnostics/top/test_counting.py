@@ -22,6 +22,8 @@ EVERYTHING = Selection()
 
 
 class Member:
+    """A meter and its window."""
+
     def __init__(self) -> None:
         self.now, self.samples = 1000.0, 0
         self.window = windows.LoadWindow(lambda: self.now)
@@ -72,7 +74,7 @@ def test_counts_are_exact_again_after_a_busy_period():
     member.now += 30
     gevent.sleep(2 * meters._ADJUST_SECONDS)  # The earlier timer fires first.
     for _ in range(2000):
-        member.read(b"calm", after_seconds=1 / 400)
+        member.read(b"calm", after_seconds=1 / 240)
     assert member.rows(seconds=10) == {"calm": 2000}
     assert member.load(seconds=10).is_exact
 

@@ -14,7 +14,7 @@ import termios
 import time
 import tty
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from anchor.cli.history.printer import Style
 from anchor.cli.stdout import write_unescaped
@@ -41,7 +41,7 @@ class Screen:
         """The current number of lines."""
         return shutil.get_terminal_size().lines
 
-    def __enter__(self) -> Screen:
+    def __enter__(self) -> Self:
         with suppress(termios.error):
             self._modes = termios.tcgetattr(_STDIN)
         write_unescaped(b"\n" * (self.height - 1))  # Earlier output moves into the scrollback.

@@ -56,7 +56,7 @@ def busiest(table: Table) -> Table:
     rows = list(table.items())
     kept: Table = {}
     for first in (0, 2):
-        rows.sort(key=lambda row: -row[1][first] - row[1][first + 1])  # noqa: B023 - used at once
+        rows.sort(key=lambda row: -row[1][first] - row[1][first + 1])
         kept.update(rows[:KEPT_ROWS])
     return kept
 
