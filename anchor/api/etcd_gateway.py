@@ -116,7 +116,7 @@ class UnaryGateway:
         response_bytes: int = 0,
     ) -> None:
         """Count a call of the current client for ``GET /top``."""
-        if weight := self._load.sample(request_bytes + response_bytes):
+        if weight := self._load.meter.sample(request_bytes + response_bytes):
             self._load.record(weight, None, name, request, response_bytes)
 
     def auth_error_response(self, error: Exception, token: bytes | None) -> Response:

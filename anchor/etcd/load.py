@@ -30,12 +30,11 @@ _COUNTED = _KEY_CALLS | _OTHER_READS | _OTHER_WRITES
 
 
 class EtcdLoad:
-    """Records the calls of one API. Call ``record`` if ``sample`` returns a weight."""
+    """Records the calls of one API. Call ``record`` with the weight that ``meter`` returns."""
 
     def __init__(self, meter: LoadMeter, api: str) -> None:
-        self._meter = meter
+        self.meter = meter
         self._api = api
-        self.sample = meter.sample
 
     def record(
         self,
@@ -53,11 +52,11 @@ class EtcdLoad:
             request = _parse(name, request)
         if isinstance(request, pb.TxnRequest):
             accesses = once_per_key(_transaction_accesses(request), response_bytes)
-            self._meter.record_many(weight, client, accesses, lambda access: access)
+            self.meter.record_many(weight, client, accesses, lambda access: access)
         elif isinstance(request, pb.RangeRequest | pb.PutRequest | pb.DeleteRangeRequest):
-            self._meter.record(weight, client, _access(request, response_bytes))
+            self.meter.record(weight, client, _access(request, response_bytes))
         else:
-            self._meter.record(weight, client, Access(None, False, name in _OTHER_WRITES, 0))
+            self.meter.record(weight, client, Access(None, False, name in _OTHER_WRITES, 0))
 
 
 def _parse(name: str, message: bytes) -> Message | None:

@@ -6,14 +6,17 @@ between neighbouring phases, so other load on the machine affects both alike. Li
 """
 
 import argparse
+import inspect
 import itertools
 import os
+import re
 import select
 import socket
 import statistics
 import struct
 import sys
 import tempfile
+import textwrap
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -34,23 +37,30 @@ def phase() -> int:
     return int(time.monotonic() / PHASE_SECONDS)
 
 
-def run_node() -> int:
-    """Run a node that counts only in odd phases."""
+def run_node(*, is_counting: bool) -> int:
+    """Run a node that counts only in odd phases. In even ones, the code for it is cut out."""
     from anchor.__main__ import main  # noqa: PLC0415, I001 - first, because it patches for gevent
     from anchor.api.frontend import balancing  # noqa: PLC0415
     from anchor.api.server.dispatch import Dispatcher  # noqa: PLC0415
     import gevent  # noqa: PLC0415
 
     def alternate(dispatcher):
-        sample, server = dispatcher._sample, dispatcher._grpc_server
-        count = server and server.count
-        sample.__self__.samples_per_second /= 2  # The budget refills in the even phases too.
+        server, meter = dispatcher._grpc_server, dispatcher._meter
+        counting, plain = (Dispatcher._serve_fast, Dispatcher._respond_from_loop), []
+        for method in counting:
+            source = re.sub(r"\n +meter(\.distance -| )= .*", "", inspect.getsource(method))
+            namespace = dict(method.__globals__)
+            source = textwrap.dedent(source).replace("meter.distance <= 0", "False")
+            exec(f"from __future__ import annotations\n{source}", namespace)  # noqa: S102
+            plain.append(namespace[method.__name__])
+        load = server and server.load
+        meter.samples_per_second /= 2  # The budget refills in the even phases too.
         while True:
             gevent.sleep(PHASE_SECONDS - time.monotonic() % PHASE_SECONDS + 0.001)
-            # The built-in functions do nothing of note, at a fraction of the cost of a Python call.
-            dispatcher._sample = sample if phase() % 2 else (0).__and__
+            for method in counting if phase() % 2 and is_counting else plain:
+                setattr(Dispatcher, method.__name__, method)
             if server is not None:
-                server.count = count if phase() % 2 else slice
+                server.load = load if phase() % 2 and is_counting else None
 
     Dispatcher.refresh_date = alternate  # type: ignore[method-assign, assignment]
     balancing.FEW_CLIENTS, balancing.MANY_CLIENTS = 0, -1
@@ -99,7 +109,9 @@ def measure(node, path: str, seconds: float) -> dict[int, float]:
     with ExitStack() as stack:
         address = node.host, node.http_port
         socks = [stack.enter_context(socket.create_connection(address)) for _ in range(connections)]
-        batches = {sock: shared if batches_of is http_batches else batches_of(size) for sock in socks}
+        batches = {
+            sock: shared if batches_of is http_batches else batches_of(size) for sock in socks
+        }
         received = dict.fromkeys(socks, b"")
         for sock in socks:
             sock.sendall(next(batches[sock]))
@@ -130,9 +142,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--paths", nargs="+", choices=PATHS, default=list(PATHS))
     parser.add_argument("--seconds", type=float, default=60, help="for each path")
+    parser.add_argument("--control", action="store_true", help="never count, to show the noise")
     arguments = parser.parse_args()
     os.environ["TEST_FORK"] = "0"
-    launcher = [sys.executable, "-c", f"from {__spec__.name} import run_node; exit(run_node())"]
+    start = f"exit(run_node(is_counting={not arguments.control}))"
+    launcher = [sys.executable, "-c", f"from {__spec__.name} import run_node; {start}"]
     for path in arguments.paths:
         with (
             tempfile.TemporaryDirectory() as directory,

@@ -46,17 +46,17 @@ class HttpLoad:
     """Records HTTP requests. It is also the Falcon middleware that records Falcon's requests."""
 
     def __init__(self, meter: LoadMeter) -> None:
-        self._meter = meter
-        self.sample = meter.sample
+        self.meter = meter
 
-    def record(self, weight: float, host: str, head: RequestHead, response: Response) -> None:
-        """Record a request for one key, for which ``sample`` has returned a weight."""
+    def record(self, host: str, head: RequestHead, response: Response) -> None:
+        """Record a request for one key whose head and bodies have used up the meter's distance."""
+        weight = self.meter.weight(head[3] + head[4] + len(response.body))
         method, target, _, body_bytes = head[:4]
         status, is_write = response.status, method not in {b"GET", b"HEAD"}
         key = None if status in _MALFORMED_OR_ANONYMOUS else _key_in(target)
         size_bytes = len(response.body) if method == b"GET" and status == 200 else body_bytes
         access = Access(key, False, is_write, size_bytes)
-        self._meter.record(weight, current_client(HTTP, host), access)
+        self.meter.record(weight, current_client(HTTP, host), access)
 
     def process_response(
         self, req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
@@ -78,16 +78,16 @@ class HttpLoad:
     def _record(
         self, client: Client, access: Access, transaction: Transaction | None, response_bytes: int
     ) -> None:
-        weight = self._meter.sample(access.size_bytes + response_bytes)
+        weight = self.meter.sample(access.size_bytes + response_bytes)
         if not weight:
             return
         if transaction is not None:
             accesses = once_per_key(transaction_accesses(transaction), response_bytes)
-            self._meter.record_many(weight, client, accesses, lambda each: each)
+            self.meter.record_many(weight, client, accesses, lambda each: each)
         elif access.is_write:
-            self._meter.record(weight, client, access)
+            self.meter.record(weight, client, access)
         else:
-            self._meter.record(weight, client, access._replace(size_bytes=response_bytes))
+            self.meter.record(weight, client, access._replace(size_bytes=response_bytes))
 
 
 def record_import(meter: LoadMeter, commands: list[bytes], size_bytes: int) -> None:

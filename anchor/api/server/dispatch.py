@@ -95,7 +95,7 @@ class Dispatcher:
         self._counters = context.counters
         self._grpc_server = grpc_server
         self._status_counts = self._counters.by_status
-        self._sample, self._record = context.load.sample, context.load.record
+        self._meter, self._record = context.load.meter, context.load.record
         self._date_line = b""
 
     def _submit_from_loop(self, connection: Connection, data: bytes) -> bool:
@@ -138,9 +138,10 @@ class Dispatcher:
             connection.retry_on_greenlet(data)
             return
         self._status_counts[response.status] += 1
-        weight = self._sample(len(data) + len(response.body))
-        if weight and (head := parse_head(data, self._limits.max_value_bytes)) is not None:
-            self._record(weight, connection.host, head, response)
+        meter = self._meter
+        meter.distance -= len(data) + len(response.body) + meter.request_cost
+        if meter.distance <= 0 and (head := parse_head(data, self._limits.max_value_bytes)):
+            self._record(connection.host, head, response)
         close = not self._worker.alive
         payload = serialize_response(
             response, self._date_line, without_body=method == b"HEAD", close=close
@@ -298,8 +299,10 @@ class Dispatcher:
             self._counters.record(GATEWAY_ROUTE, response.status)
         else:
             self._status_counts[response.status] += 1
-            if weight := self._sample(end + len(response.body)):  # type: ignore[arg-type]  # Only the gateway streams.
-                self._record(weight, connection.host, head, response)  # type: ignore[arg-type]
+            meter = self._meter  # Only the gateway's responses are streamed, so this one is not.
+            meter.distance -= end + len(response.body) + meter.request_cost  # type: ignore[arg-type]
+            if meter.distance <= 0:
+                self._record(connection.host, head, response)  # type: ignore[arg-type]
         if connection.body_bytes:
             connection.release_body()
         close = close or len(buffer) < end or not self._worker.alive

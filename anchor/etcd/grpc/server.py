@@ -236,7 +236,7 @@ class GrpcServer:
         call.uncounted = None
         if message is None or load is None:
             return
-        if weight := load.sample(len(message) + response_bytes):
+        if weight := load.meter.sample(len(message) + response_bytes):
             load.record(weight, connection.client.host, call.handler.name, message, response_bytes)
 
     def run_in_worker(self, connection: Connection, call: Call, message: bytes) -> None:
@@ -408,7 +408,14 @@ class _CallbackCall:
 
     def respond(self, response: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""
-        self._server.count(self._connection, self._call, len(response))
+        call, load = self._call, self._server.load
+        if load is not None:  # This is ``GrpcServer.count`` without its two calls.
+            meter, size = load.meter, len(call.uncounted or b"") + len(response)
+            meter.distance -= size + meter.request_cost
+            if meter.distance <= 0:
+                host, name = self._connection.client.host, call.handler.name
+                load.record(meter.weight(size), host, name, call.uncounted, len(response))
+        call.uncounted = None
         if self._call.is_running:
             self._call.is_running = False
             self._connection.release_request(self._call)

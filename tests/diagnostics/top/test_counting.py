@@ -74,7 +74,7 @@ def test_counts_are_exact_again_after_a_busy_period():
     member.now += 30
     gevent.sleep(2 * meters._ADJUST_SECONDS)  # The earlier timer fires first.
     for _ in range(2000):
-        member.read(b"calm", after_seconds=1 / 240)
+        member.read(b"calm", after_seconds=1 / 190)
     assert member.rows(seconds=10) == {"calm": 2000}
     assert member.load(seconds=10).is_exact
 

@@ -1,8 +1,8 @@
 """Counts the recent load on a node by key, prefix and client, for ``GET /top``.
 
 A protocol adapter calls ``meter.sample(size_bytes)`` once for each request that it has served. If
-that returns a weight, it works out which keys the request touched and calls ``meter.record``. The
-first call is all that most requests of a busy node pay.
+that returns a weight, it works out which keys the request touched and calls ``meter.record``. Most
+requests of a busy node pay only for one subtraction and one comparison.
 
 ===============  ==========================================================================
 ``meter.py``     decides which requests are sampled, in every process that serves clients

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-SAMPLES_PER_SECOND = 250
+SAMPLES_PER_SECOND = 200
 BURST_SAMPLES = 2000
 _REQUEST_COST = 1024  # in bytes; it balances the estimates of requests against those of bytes
 _DEBT_PER_DOUBLING = 50
@@ -59,20 +59,25 @@ class LoadMeter:
         self._budget = float(BURST_SAMPLES)
         self._refilled_at = clock()
         self._interval = 0.0  # the mean distance between two samples; 0 samples every request
-        self._distance = 0.0  # to the next sample
+        self.request_cost = _REQUEST_COST
+        self.distance = 0  # to the next sample
         # Without it, the first requests after a busy period would be sampled like that period's.
         self._adjust_timer = Timer(_ADJUST_SECONDS, self._adjust)
 
     def sample(self, size_bytes: int) -> float:
-        """Return 0, or the weight with which the caller must ``record`` a request of this size."""
-        self._distance = distance = self._distance - size_bytes - _REQUEST_COST
-        if distance > 0.0:
-            return 0.0
-        interval = self._interval
-        if not interval:
+        """Return 0, or the weight with which the caller must ``record`` a request of this size.
+
+        The fast paths do these two steps themselves, because the call would cost as much again.
+        """
+        self.distance -= size_bytes + self.request_cost
+        return self.weight(size_bytes) if self.distance <= 0 else 0.0
+
+    def weight(self, size_bytes: int) -> float:
+        """Return the weight of the request that has used up the distance, and draw the next."""
+        if not self._interval:
             return 1.0
-        self._distance = interval * self._rng.expovariate(1.0)
-        return -1.0 / math.expm1(-(size_bytes + _REQUEST_COST) / interval)
+        self._draw_distance()
+        return -1.0 / math.expm1(-(size_bytes + self.request_cost) / self._interval)
 
     def record(self, weight: float, client: Client, access: Access) -> None:
         """Record a sampled request."""
@@ -100,9 +105,12 @@ class LoadMeter:
         refill = (now - self._refilled_at) * self.samples_per_second
         self._budget, self._refilled_at = min(self._budget + refill, BURST_SAMPLES), now
         if self._budget >= 0:
-            self._interval = self._distance = 0.0
+            self._interval, self.distance = 0.0, 0
             return
         doublings = min(-self._budget / _DEBT_PER_DOUBLING, _MAX_DOUBLINGS)
         self._interval = _REQUEST_COST * 2.0**doublings
-        self._distance = self._interval * self._rng.expovariate(1.0)
+        self._draw_distance()
         self._adjust_timer.set()
+
+    def _draw_distance(self) -> None:
+        self.distance = math.ceil(self._interval * self._rng.expovariate(1.0))
