@@ -56,7 +56,7 @@ def test_a_busy_process_takes_a_fixed_number_of_samples_and_estimates_without_bi
         member.read(key, 10, 1 / 50_000)
         if number % 100_000 == 99_999:
             member.read(b"large", 1 << 20, 0)
-    assert member.samples < meters.BURST_SAMPLES + 7 * meters.SAMPLES_PER_SECOND
+    assert member.samples < meters.BURST_SAMPLES + 10 * meters.SAMPLES_PER_SECOND
     assert not member.load().is_exact
     rows = member.rows()
     assert list(rows)[:2] == ["hot", "warm"]

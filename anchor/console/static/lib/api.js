@@ -25,6 +25,14 @@ export function setToken(value) {
   token = value;
 }
 
+/** Resolve to the id of the token in use, or null without one or without the Web Crypto API. */
+export async function currentTokenId() {
+  if (!token || !crypto.subtle) return null;
+  const hash = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(token));
+  const start = new Uint8Array(hash, 0, 6);
+  return Array.from(start, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
 /** Return whether an error only reports that the caller aborted the request. */
 export function isAbort(error) {
   return error?.name === "AbortError";
