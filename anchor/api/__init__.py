@@ -93,6 +93,7 @@ The routes
 ``POST /leader``                           200, JSON, once another member leads
 ``GET``, ``HEAD /status``                  200, JSON
 ``GET``, ``HEAD /cluster``                 200, JSON: the status of every member
+``GET``, ``HEAD /doctor``                  200, JSON: the findings of all checks
 ``GET``, ``HEAD /whoami``                  200, JSON; 401 only for invalid credentials
 ``GET``, ``HEAD /top``                     200, JSON
 ``GET``, ``HEAD /events``                  200, JSON or a stream of events

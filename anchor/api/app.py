@@ -36,6 +36,7 @@ from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.console import add_console
 from anchor.api.diagnostics.bench import BenchResource
 from anchor.api.diagnostics.cluster import ClusterResource
+from anchor.api.diagnostics.doctor import DoctorResource
 from anchor.api.diagnostics.du import UsageResource
 from anchor.api.diagnostics.http_load import HttpLoad
 from anchor.api.diagnostics.sessions import SessionListing
@@ -142,6 +143,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/compact", CompactResource(store, limits))
     app.add_route("/status", StatusResource(store))
     app.add_route("/cluster", ClusterResource(store))
+    app.add_route("/doctor", DoctorResource(store))
     app.add_route("/whoami", WhoAmIResource(authorizer))
     app.add_route("/top", TopResource(store))
     events = EventsResource(store)

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NoReturn
 from anchor.cli import logs, preflight
 from anchor.cli.config import address_checks
 from anchor.cli.config.default_workers import worker_count
+from anchor.cli.parse.launch import describe_launch
 from anchor.cli.preflight import StartError
 from anchor.cli.process import sanitize
 from anchor.settings import DISK_FULL_EXIT_CODE, VERSION, split_address
@@ -75,7 +76,7 @@ def run(plan: RunNode) -> int:
     from anchor.api.server import application
 
     with contextlib.closing(listener):
-        starter = _node_starter(settings, application.fatal, credentials, manager)
+        starter = _node_starter(plan, application.fatal, credentials, manager)
         directory = str(settings.directory)
         security = application.ClientSecurity(
             _tls_acceptor(settings, credentials),
@@ -135,9 +136,11 @@ def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> 
 
 
 def _node_starter(
-    settings: Settings, fatal: Fatal, credentials: Credentials | None, manager: ServiceManager
+    plan: RunNode, fatal: Fatal, credentials: Credentials | None, manager: ServiceManager
 ) -> Callable[[], Store]:
     """Return the function that starts the node in the forked and monkey-patched worker."""
+    settings = plan.settings
+    launch = describe_launch(plan, sys.argv[0], os.environ)
     _read_admin_hash(settings)  # report an invalid file before forking
 
     def start_node() -> Store:
@@ -145,7 +148,7 @@ def _node_starter(
         from anchor.storage import DiskFullError
 
         try:
-            node = open_node(settings, fatal, VERSION, credentials)
+            node = open_node(settings, fatal, VERSION, credentials, launch)
         except DiskFullError as error:
             fatal(str(error), DISK_FULL_EXIT_CODE)
             raise

@@ -305,3 +305,4 @@ class Client:
     administer = _blocking(_Operations.administer)
 
     _call = _blocking(_Operations._call)  # noqa: SLF001 - lets subclasses send other requests
+    _send_once = _blocking(_Operations._send_once)  # noqa: SLF001 - for the diagnostics

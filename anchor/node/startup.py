@@ -16,6 +16,7 @@ from anchor.node.backups.options import BackupOptions
 from anchor.node.bootstrap import stale_directory
 from anchor.node.bootstrap.expect import cluster_id_of
 from anchor.node.dependencies import JoinOptions, NodeDependencies
+from anchor.node.diagnostics.doctor import report as doctor
 from anchor.node.events import Events
 from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.monitoring.timing import TimedMachine
@@ -31,6 +32,8 @@ from anchor.system import allocator
 from anchor.transport import LocalMember, Transport, TransportOptions
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from anchor.security.credentials import Credentials
     from anchor.settings import Settings
     from anchor.transport import Identification
@@ -45,13 +48,17 @@ ENTRIES_PER_STATE_WRITE = 32
 
 
 def open_node(
-    settings: Settings, fatal: Fatal, version: str, credentials: Credentials | None = None
+    settings: Settings,
+    fatal: Fatal,
+    version: str,
+    credentials: Credentials | None = None,
+    launch: Mapping[str, object] = doctor.UNKNOWN_LAUNCH,
 ) -> Node:
     """Open the data directory, bind the peer port and start a node.
 
     ``fatal`` is called with a message, from any greenlet, if the node must stop. ``credentials``
-    enables mutual TLS between peers. Raises StorageError or TransportError, and then leaves nothing
-    open.
+    enables mutual TLS between peers. ``launch`` tells ``doctor`` how the node was started. Raises
+    StorageError or TransportError, and then leaves nothing open.
     """
     allocator.configure()
     os.umask(0o077)  # keeps the files that RocksDB creates private
@@ -62,7 +69,9 @@ def open_node(
     try:
         tls = _peer_tls(settings, credentials)
         identifications = _identify_peers(directory, settings, tls)
-        return _build(settings, directory, identifications, tls, fatal, version)
+        return _build(
+            settings, directory, identifications, tls, fatal, version, credentials, launch
+        )
     except BaseException:
         directory.close()
         raise
@@ -96,6 +105,8 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
     tls: PeerTls | None,
     fatal: Fatal,
     version: str,
+    credentials: Credentials | None,
+    launch: Mapping[str, object],
 ) -> Node:
     events = Events()
     if tls is not None:
@@ -154,6 +165,8 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
         backups=BackupOptions.from_settings(settings),
     )
     node = Node(dependencies, fatal)
+    reporter = doctor.Reporter(node, transport, settings, credentials, launch)
+    node.inspection.register(doctor.TOPIC, reporter)
     node.membership.single_node.check_peers(identifications)
     handler.attach(node)
     transport.start()

@@ -79,6 +79,7 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/top": {"GET": Requirement.AUTHENTICATED},
     "/events": {"GET": Requirement.STATE},
     "/metrics": {"GET": Requirement.STATE},
+    "/doctor": {"GET": Requirement.STATE},
     "/join": {"POST": Requirement.ADMINISTRATION},
     "/remove": {"POST": Requirement.ADMINISTRATION},
     # Clients use these two for discovery.

@@ -19,7 +19,7 @@ import pytest
 from anchor.cli.local_cluster import node_arguments, not_ready_reason
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
-from anchor.cli.parse.node import _COMMON_SETTINGS
+from anchor.cli.parse.node import COMMON_SETTINGS
 from tests.cli.processes import ROOT, environment
 from tests.ports import consecutive_ports
 
@@ -412,7 +412,7 @@ def test_child_flags_reproduce_the_planned_settings() -> None:
     reparsed = parse_command_line(node_arguments(node, []), {}, "anchor")
     assert isinstance(reparsed, RunNode)
     assert reparsed.settings == node
-    assert {flag[2:].partition("=")[0] for flag in node_arguments(node, [])} >= {*_COMMON_SETTINGS}
+    assert {flag[2:].partition("=")[0] for flag in node_arguments(node, [])} >= {*COMMON_SETTINGS}
 
 
 def test_children_log_text_unless_json_is_requested() -> None:

@@ -62,6 +62,11 @@ DIAGNOSTICS = {
     ),
     "doctor": Subcommand(
         "doctor", (0, 0), "check the cluster and suggest fixes",
+        "Checks the quorum, lag, disks, network, clocks, settings, versions, TLS and backups of "
+        "all members, and prints a command for each warning or failure. It changes nothing and "
+        "needs no leader. Exits with 1 if a check fails or no node responds. The bundle is a "
+        ".tar.gz file with the findings and each member's status, settings, metrics and events. "
+        "The default --timeout is 20s (see 'help diagnostics').",
         options=diagnostic_options.DOCTOR_OPTIONS,
     ),
     "bench": Subcommand(

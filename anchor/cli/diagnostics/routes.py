@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from anchor.client import Client
+    from anchor.client.connections import Response
 
 
 def fetch(client: Client, route: str, **parameters: str | bytes | int | None) -> dict[str, Any]:
@@ -34,6 +35,12 @@ def fetch(client: Client, route: str, **parameters: str | bytes | int | None) ->
     query = urlencode(given, quote_via=quote)
     request = Request("GET", f"{route}?{query}" if query else route, headers=headers)
     return json_object(client._call(request, None))  # noqa: SLF001 - no public method sets headers
+
+
+def fetch_from(client: Client, endpoint: str, path: str, seconds: float) -> Response:
+    """Return one node's response, which needs no leader, without retries. Raises ClientError."""
+    request = Request("GET", path, headers={"X-Consistency": "stale"})
+    return client._send_once(endpoint, request, seconds)  # noqa: SLF001 - not a public call
 
 
 @contextmanager

@@ -36,6 +36,8 @@ class RunNode:
 
     settings: Settings
     warnings: tuple[str, ...] = ()
+    options: Mapping[str, object] = field(default_factory=dict, compare=False, repr=False)
+    """The values that flags, variables and the configuration file gave, by option name."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,8 @@ from anchor.cli.config.subcommands import DIAGNOSTICS
 if TYPE_CHECKING:
     from anchor.cli.config.loader import Flags
 
-DU_TIMEOUT_MS = 60_000
-"""``du`` reads every key, which takes a few seconds per million."""
+DEFAULT_TIMEOUTS_MS = {"du": 60_000, "doctor": 20_000}
+"""``du`` takes a few seconds per million keys, and ``doctor`` may wait twice for a slow member."""
 
 
 def diagnostic_errors(subcommand: str, flags: Flags) -> list[str]:
@@ -28,4 +28,5 @@ def diagnostic_fields(subcommand: str, flags: Flags) -> dict[str, Any]:
         return {}
     names = (option.name for option in DIAGNOSTICS[subcommand].options)
     options = {name: flags.options[name].value for name in names if name in flags.options}
-    return {"options": options} | ({"timeout_ms": DU_TIMEOUT_MS} if subcommand == "du" else {})
+    timeout_ms = DEFAULT_TIMEOUTS_MS.get(subcommand)
+    return {"options": options} | ({"timeout_ms": timeout_ms} if timeout_ms else {})

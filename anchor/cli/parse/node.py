@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 MIN_HEARTBEATS_PER_ELECTION_TIMEOUT = 3
 """An election timeout must span several heartbeats, or one lost packet triggers an election."""
 
-_COMMON_SETTINGS = {
+COMMON_SETTINGS = {
     "election-timeout": "election_timeout_ms",
     "heartbeat": "heartbeat_ms",
     "request-timeout": "request_timeout_ms",
@@ -71,7 +71,7 @@ def _common_settings(sources: Sources) -> dict[str, Any]:
         is_used = name in sources.given and sources.get(name) is not False
         if is_used and sources.is_unset("backup-to") and sources.all_read:
             sources.add_problem(f"{sources.label(name)}: requires --backup-to LOCATION")
-    values = {setting: sources.get(option) for option, setting in _COMMON_SETTINGS.items()}
+    values = {setting: sources.get(option) for option, setting in COMMON_SETTINGS.items()}
     return {
         "host": sources.get("host", "127.0.0.1"),
         **{setting: value for setting, value in values.items() if value is not None},
@@ -132,7 +132,8 @@ def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
     )
     # After an error the addresses may be invalid, so they are not checked.
     address_warnings = [] if sources.problems else _address_warnings(sources, settings)
-    return RunNode(settings, (*warnings, *address_warnings))
+    options = {name: given.value for name, given in sources.given.items()}
+    return RunNode(settings, (*warnings, *address_warnings), options)
 
 
 def _is_alone(sources: Sources) -> bool:

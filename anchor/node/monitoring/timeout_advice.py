@@ -73,12 +73,11 @@ class TimeoutAdvisor:
             return ""
         if not is_urgent and self._clock() - self._last_ok_at < WARN_AFTER_SECONDS:
             return ""
-        needed = ADVISED_ROUND_TRIPS * round_trips_ms[slowest]
-        advised = _format_duration(next((ms for ms in ADVISED_MS if ms >= needed), ADVISED_MS[-1]))
+        advised = advised_timeout(ADVISED_ROUND_TRIPS * round_trips_ms[slowest])
         return self._warn_once(
             advised,
             f"{slowest} takes {round_trips_ms[slowest]:.0f}ms to respond, too long for an "
-            f"--election-timeout of {_format_duration(self._own_ms)}: set it to {advised} on all "
+            f"--election-timeout of {format_duration(self._own_ms)}: set it to {advised} on all "
             "members",
         )
 
@@ -87,11 +86,11 @@ class TimeoutAdvisor:
         if not different:
             return ""
         peer_timeouts = ", ".join(
-            f"{_format_duration(ms)} on {voter}" for voter, ms in different.items()
+            f"{format_duration(ms)} on {voter}" for voter, ms in different.items()
         )
         return self._warn_once(
             peer_timeouts,
-            f"the --election-timeout is {peer_timeouts} and {_format_duration(self._own_ms)} "
+            f"the --election-timeout is {peer_timeouts} and {format_duration(self._own_ms)} "
             "here: set the same value on all members",
         )
 
@@ -103,6 +102,11 @@ class TimeoutAdvisor:
         return advice
 
 
-def _format_duration(milliseconds: int) -> str:
+def advised_timeout(needed_ms: float) -> str:
+    """Return a round election timeout of at least this length, as a command-line value."""
+    return format_duration(next((ms for ms in ADVISED_MS if ms >= needed_ms), ADVISED_MS[-1]))
+
+
+def format_duration(milliseconds: int) -> str:
     """Format a duration as a command-line value."""
     return f"{milliseconds / 1000:g}s" if milliseconds >= 1000 else f"{milliseconds}ms"

@@ -155,10 +155,13 @@ class ClusterOperations(BaseOperations):
         return {} if response.body == b"OK" else json_object(response)
 
     async def _call_once(self, endpoint: str, request: Request, seconds: float) -> dict[str, Any]:
+        return json_object(await self._send_once(endpoint, request, seconds))
+
+    async def _send_once(self, endpoint: str, request: Request, seconds: float) -> Response:
         """Send a request to one endpoint, without retries."""
         try:
             endpoint = self._endpoints.endpoint_for(endpoint)
-            return json_object(await self._caller.call_once(endpoint, request, seconds))
+            return await self._caller.call_once(endpoint, request, seconds)
         except (NotSent, ConnectionBroken) as error:
             raise Unreachable(str(error)) from None
         except TryAgain as retry:

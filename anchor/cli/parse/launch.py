@@ -1,0 +1,89 @@
+"""Describes how a node was started, so that ``doctor`` can compare settings and give commands."""
+
+from __future__ import annotations
+
+import os
+import sys
+from dataclasses import fields
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from anchor.cli.config.options import NODE_OPTIONS, SUPERVISED_VARIABLE
+from anchor.cli.parse.node import COMMON_SETTINGS
+from anchor.cli.parse.service import SETTINGS_FILE
+from anchor.settings import Settings
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from anchor.cli.parse.actions import RunNode
+
+_SECRET_OPTIONS = {"backup-then"}  # such a command often has credentials
+_NOT_REPEATED = {"config", "replace", "tui"}  # a file's options are listed themselves
+_UNITS = {
+    "TIME": {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1},
+    "SIZE": {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1},
+}
+_METAVARS = {option.name: option.metavar for option in NODE_OPTIONS}
+
+
+def describe_launch(plan: RunNode, program: str, environ: Mapping[str, str]) -> dict[str, object]:
+    """Return a JSON object without secrets. ``program`` is ``sys.argv[0]``.
+
+    ``options`` are the flags that start this node again from any directory, and ``settings`` also
+    has the defaults. Both hold the text of each flag's value, or True for a switch.
+    """
+    defaults = {field.name: field.default for field in fields(Settings)}
+    options = {
+        name: value
+        for name, value in {**plan.options, "dir": plan.settings.directory}.items()
+        if name not in _NOT_REPEATED and value != defaults.get(COMMON_SETTINGS.get(name, ""))
+    }
+    common = {name: getattr(plan.settings, field) for name, field in COMMON_SETTINGS.items()}
+    common["remove-dead-after"] = common["remove-dead-after"] or None  # 0 is no valid flag value
+    return {
+        "deployment": _deployment(plan, environ),
+        "program": _command_for(Path(program).absolute()),
+        "options": _as_text(options),
+        "settings": _as_text(options | common),
+    }
+
+
+def _command_for(program: Path) -> list[str]:
+    if program.name == "__main__.py":
+        return [sys.executable, "-m", "anchor"]
+    return [str(program)] if os.access(program, os.X_OK) else [sys.executable, str(program)]
+
+
+def _deployment(plan: RunNode, environ: Mapping[str, str]) -> str:
+    if environ.get(SUPERVISED_VARIABLE):
+        return "local_cluster"
+    if plan.options.get("config") == SETTINGS_FILE and "INVOCATION_ID" in environ:
+        return "systemd"
+    if "KUBERNETES_SERVICE_HOST" in environ and environ.get("POD_NAME") == plan.settings.node_id:
+        return "kubernetes"
+    return "process"
+
+
+def _as_text(options: Mapping[str, object]) -> dict[str, str | bool]:
+    """Format the options that are set, in the order of the help text."""
+    values = ((name, options.get(name)) for name in _METAVARS)
+    return {
+        name: _format(name, value)
+        for name, value in values
+        if value is not None and value is not False and value != ()
+    }
+
+
+def _format(name: str, value: object) -> str | bool:
+    if name in _SECRET_OPTIONS:
+        return "***"
+    if value is True:
+        return True
+    if isinstance(value, Path):
+        return str(value.absolute())
+    if isinstance(value, tuple):
+        return ",".join(value)
+    if isinstance(value, int) and value and (units := _UNITS.get(_METAVARS[name])):
+        return next(f"{value // size}{unit}" for unit, size in units.items() if not value % size)
+    return str(value)

@@ -1,0 +1,155 @@
+"""Checks whether the cluster serves now, and whether it would survive another failure."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from typing import TYPE_CHECKING
+
+from anchor.node.diagnostics.doctor.checks.timing import longer_timeout
+from anchor.node.diagnostics.doctor.deployments import client_command, deployment_of
+from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, listed, passed
+from anchor.node.diagnostics.inspection import UNSUPPORTED
+from anchor.system.plurals import counted
+
+if TYPE_CHECKING:
+    from anchor.node.diagnostics.doctor.cluster import Cluster
+
+
+def check_quorum(cluster: Cluster) -> list[Finding]:
+    """Fail without a majority of the voters or without a leader; warn if leaders do not last."""
+    node_id, unready = cluster.node_id, cluster.local["unready"]
+    if "membership" in unready and cluster.local["status"]["role"] != "learner":
+        fix = Fix(
+            "Look the reason up under 'A node does not join'", "anchor.pyz help troubleshooting"
+        )
+        message = f"{node_id} does not serve: {unready['membership']}"
+        return [Finding(Result.FAIL, message, [node_id], fix, is_provisional=True)]
+    down = [voter for voter in cluster.voters if voter not in cluster.alive]
+    share = f"{len(cluster.voters) - len(down)} of {counted(len(cluster.voters), 'voter')}"
+    if cluster.spare_voters < 0:
+        advice = (
+            f"Restore the network, or start {listed(down)}. Only if their disks are lost, recover "
+            f"as 'help backups' describes. On the host of {down[0]}, run"
+        )
+        fix = Fix(advice, deployment_of(cluster).start(down[0]))
+        message = f"{node_id} reaches only {share}, which is no quorum"
+        return [Finding(Result.FAIL, message, down, fix)]
+    if cluster.leader_id is None:
+        advice = "Fix the other findings first. If elections time out, restart the members in turn"
+        message = f"there is no leader, although {node_id} reaches {share}"
+        return [
+            Finding(Result.FAIL, message, (), longer_timeout(cluster, advice), is_provisional=True)
+        ]
+    if flapping := [i for i, document in cluster.documents.items() if document["is_flapping"]]:
+        advice = "Give the members more CPU time and faster disks, or restart them in turn"
+        message = f"the leader changes often; {cluster.leader_id} leads for now"
+        return [Finding(Result.WARN, message, flapping, longer_timeout(cluster, advice))]
+    return passed(f"{cluster.leader_id} leads, and {node_id} reaches {share}")
+
+
+def check_members(cluster: Cluster) -> list[Finding]:
+    """Warn about each member that sent no report, unless its version is the reason."""
+    problems = []
+    for member_id, report in cluster.reports.items():
+        if report.error in {"", UNSUPPORTED} or member_id not in cluster.members:
+            continue
+        is_alive = member_id in cluster.alive
+        if is_alive:
+            message = f"{member_id} is connected, but sent no report: {report.detail}"
+            advice = f"Read the log of {member_id}. If it hangs, stop it, and run on its host"
+        else:
+            address = cluster.members[member_id]["address"]
+            message = f"{cluster.node_id} cannot reach {member_id} at {address}: {report.detail}"
+            advice = (
+                f"If {member_id} is gone for good, use 'member remove {member_id}'. Otherwise "
+                "check the network, and start it on its host"
+            )
+        fix = Fix(advice, deployment_of(cluster).start(member_id))
+        may_be_new = cluster.members[member_id].get("last_contact_ms") is None
+        problems.append(Finding(Result.WARN, message, [member_id], fix, is_alive or may_be_new))
+    return problems or passed(
+        f"{counted(len(cluster.members), 'member responds', 'members respond')}"
+    )
+
+
+def check_spare_members(cluster: Cluster) -> list[Finding]:
+    """Warn if the next failure of a voter would stop the cluster."""
+    if (spare := cluster.spare_voters) > 0:
+        return passed(f"{counted(spare, 'more voter')} may fail")
+    if not cluster.voters:
+        return passed(f"not checked, because {cluster.node_id} is in no cluster")
+    down = [voter for voter in cluster.voters if voter not in cluster.alive]
+    learners = [i for i in sorted(cluster.alive) if cluster.members[i]["role"] == "learner"]
+    message = "the cluster stops if one more voter fails"
+    if down:
+        message = message if spare == 0 else "too many voters have failed already"
+        fix = Fix(f"Start {down[0]} on its host", deployment_of(cluster).start(down[0]))
+    elif learners:
+        command = client_command(cluster, "member", "promote", learners[0])
+        fix = Fix(f"Make the learner {learners[0]} a voter", command)
+    else:
+        fix = _new_voter(cluster)
+    if not down:
+        message = f"with {counted(len(cluster.voters), 'voter')}, any failure stops the cluster"
+    return [Finding(Result.WARN, message, down, fix)]
+
+
+def _new_voter(cluster: Cluster) -> Fix:
+    stem = re.sub(r"[0-9]+$", "", cluster.node_id)[:60]
+    names = (f"{stem}{number}" for number in itertools.count(len(cluster.members) + 1))
+    name = next(name for name in names if name not in cluster.members)
+    advice = "Run three voters, on separate hosts"
+    if cluster.local["certificate"]:
+        advice += f". Create a certificate for {name} with 'secure add'"
+    return Fix(f"{advice}. To start {name}, run", deployment_of(cluster).add_voter(name))
+
+
+def check_lag(cluster: Cluster) -> list[Finding]:
+    """Warn about members that are seconds behind the leader. A count of entries would not do.
+
+    Under load, a healthy member is thousands of entries behind for a few milliseconds.
+    """
+    if (leader_id := cluster.leader_id) is None:
+        return passed("not checked, because there is no leader")
+    commit_index = max(each["status"]["commit_index"] for each in cluster.documents.values())
+    problems = []
+    for member_id, document in cluster.documents.items():
+        behind = commit_index - document["status"]["applied_index"]
+        if document["status"]["leader_id"] is None:
+            message = f"{member_id} has no contact with the leader, {leader_id}"
+            fix = _reconnect(cluster, member_id, leader_id)
+        elif "caught_up" in document["unready"] and behind > 0:
+            entries = counted(behind, "entry", "entries")
+            message = f"{member_id} is {entries} behind: {document['unready']['caught_up']}"
+            fix = _catch_up(cluster, member_id, leader_id)
+        else:
+            continue
+        problems.append(Finding(Result.WARN, message, [member_id], fix, is_provisional=True))
+    return problems or passed("no member lags behind the leader")
+
+
+def _reconnect(cluster: Cluster, member_id: str, leader_id: str) -> Fix:
+    advice = f"Open the peer port between {member_id} and {leader_id}"
+    peers = cluster.documents[member_id]["status"]["peers"]
+    for peer in peers:
+        if peer["connected"] and peer["id"] in cluster.voters and peer["id"] != leader_id:
+            command = client_command(cluster, "leader", "transfer", peer["id"])
+            return Fix(f"{advice}. Until then, let {peer['id']} lead", command)
+    deployment = deployment_of(cluster, member_id)
+    return Fix(f"{advice}. {deployment.restart_advice} if it stays behind", deployment.restart())
+
+
+def _catch_up(cluster: Cluster, member_id: str, leader_id: str) -> Fix:
+    leader, status = cluster.documents.get(leader_id), cluster.documents[member_id]["status"]
+    if (
+        leader is not None
+        and leader["launch"]["settings"].get("snapshot-rate", "0") != "0"
+        and status["last_log_index"] + 1 < leader["status"]["first_log_index"]
+    ):
+        deployment = deployment_of(cluster, leader_id)
+        advice = f"It waits for a snapshot. {deployment.restart_advice} without the rate limit"
+        return Fix(advice, deployment.restart({"snapshot-rate": "0"}))
+    deployment = deployment_of(cluster, member_id)
+    advice = f"Check the disk, CPU and network of {member_id}. {deployment.restart_advice}"
+    return Fix(f"{advice} if it makes no progress", deployment.restart())

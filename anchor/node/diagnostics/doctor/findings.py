@@ -1,0 +1,74 @@
+"""The output of the checks, and the formats of the quantities in their messages."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+
+class Result(IntEnum):
+    """The outcome of a check, from best to worst."""
+
+    PASS = 0
+    WARN = 1
+    FAIL = 2
+
+
+class Fix(NamedTuple):
+    """One line for a POSIX shell, and the sentence that introduces it, without a final stop."""
+
+    advice: str
+    command: str
+
+
+class Finding(NamedTuple):
+    """A problem, or the statement that a check found none.
+
+    A provisional problem may be a passing state, such as an election. It is reported only if it is
+    still there a moment later.
+    """
+
+    result: Result
+    message: str
+    members: Sequence[str] = ()
+    fix: Fix | None = None
+    is_provisional: bool = False
+
+    def to_json(self, check: str) -> dict[str, object]:
+        """Return the finding as ``GET /doctor`` lists it."""
+        return {
+            "check": check,
+            "result": self.result.name.lower(),
+            "members": sorted(self.members),
+            "message": self.message,
+            "advice": self.fix and self.fix.advice,
+            "command": self.fix and self.fix.command,
+        }
+
+
+def passed(message: str) -> list[Finding]:
+    """Return the findings of a check that found no problem."""
+    return [Finding(Result.PASS, message)]
+
+
+def listed(names: Iterable[str]) -> str:
+    """Return ``a``, ``a and b`` or ``a, b and c``. There must be at least one name."""
+    *others, last = sorted(names)
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def format_seconds(seconds: float) -> str:
+    """Format a duration for a message, such as ``0.4 ms`` or ``3.5 h``."""
+    units = (("days", 86_400), ("h", 3600), ("min", 60), ("s", 0.5), ("ms", 0))
+    unit, size = next(each for each in units if max(seconds, 0) >= 2 * each[1])
+    number = max(seconds, 0) / (max(size, 1) if size else 0.001)
+    return f"{number:.{0 if number >= 10 else 1}f} {unit}"
+
+
+def format_bytes(size_bytes: int) -> str:
+    """Format a size for a message."""
+    unit, shift = ("GiB", 30) if size_bytes >= 1 << 30 else ("MiB", 20)
+    return f"{size_bytes / (1 << shift):.1f} {unit}"

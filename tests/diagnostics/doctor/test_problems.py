@@ -1,0 +1,284 @@
+"""Causes each problem on a real cluster, and fixes it with the command that ``doctor`` gives."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from anchor.security import pki_directory
+from anchor.security.certificates import CERTIFICATE_DAYS
+from tests.cluster.harness.clocks import HostClock
+from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster
+from tests.cluster.processes import (
+    Cluster,
+    NodeProcess,
+    bootstrap_single_node,
+    eventually,
+    running_cluster,
+)
+from tests.cluster.shims import compile_shim
+from tests.cluster.storage.test_disks import mounted
+from tests.diagnostics.doctor.fixing import (
+    EXPECTED,
+    apply,
+    doctor,
+    examine,
+    failing,
+    problems_in,
+    wait_for,
+)
+from tests.ports import free_ports
+from tests.security.pki import create_pki
+
+pytestmark = pytest.mark.system
+
+
+@contextmanager
+def managed(cluster):
+    try:
+        yield cluster
+    finally:
+        print(cluster.logs())
+        cluster.kill_all()
+
+
+def test_members_that_are_down_and_a_lost_quorum(tmp_path):
+    with running_cluster(tmp_path, 3) as cluster:
+        one, two, three = cluster.nodes
+        three.pause()
+        assert wait_for(one, "members", "warn", "cannot reach")["members"] == ["node3"]
+        three.kill()
+        spare = wait_for(one, "spare_members", "warn")
+        wait_for(one, "quorum", "pass")
+        assert failing(one) == EXPECTED | {"members", "spare_members"}
+
+        two.kill()
+        quorum = wait_for(one, "quorum", "fail", "only 1 of 3 voters")
+        done = doctor(reversed(cluster.nodes))
+        assert done.returncode == 1
+        assert done.stdout.startswith(b"FAIL  quorum")
+        assert done.stdout.endswith(b"not checked: node2, node3\n")
+
+        apply(quorum, cluster)
+        wait_for(one, "quorum", "pass")
+        apply(spare, cluster)
+        cluster.wait_until_healthy()
+        assert failing(one) == EXPECTED
+
+
+def test_too_few_voters(tmp_path):
+    with running_cluster(tmp_path, 1) as cluster:
+        [one] = cluster.nodes
+        finding = wait_for(one, "spare_members", "warn", "with 1 voter")
+        two, three = (
+            NodeProcess(name, free_ports(2), tmp_path / name, [one.address], "--learner")
+            for name in ("node2", "node3")
+        )
+        cluster.nodes += [two, three]
+        # The suggested ports may belong to another test.
+        ports = f"--port {two.port} --http-port {two.http_port}"
+        finding["command"], count = re.subn(
+            r"--port \d+ --http-port \d+", ports, finding["command"]
+        )
+        assert count == 1
+        apply(finding, cluster)
+        wait_for(one, "spare_members", "warn", "with 2 voters")
+        three.start()
+        eventually(
+            "the learner has joined", lambda: (three.status() or {}).get("role") == "learner"
+        )
+        apply(wait_for(one, "spare_members", "warn"), cluster)
+        wait_for(one, "spare_members", "pass", "1 more voter may fail")
+
+
+def test_a_wrong_clock_a_slow_disk_and_lag(tmp_path):
+    libraries = (compile_shim(name, tmp_path) for name in ("clock_jumps", "fsync_faults"))
+    clock, fault = HostClock(tmp_path / "clock", 0), tmp_path / "fault"
+    with managed(Cluster(tmp_path, 3)) as cluster:
+        one, two, three = cluster.nodes
+        one.start()
+        two.start()
+        three.start(
+            LD_PRELOAD=":".join(map(str, libraries)),
+            CLOCK_OFF_BY=str(clock.path),
+            FSYNC_FAULT=str(fault),
+        )
+        cluster.wait_until_healthy()
+
+        clock.set(-300)
+        assert wait_for(one, "clock_skew", "warn", "5.0 min behind")["members"] == ["node3"]
+        clock.set(5)
+        assert wait_for(three, "clock_skew", "warn", "s ahead of")["members"] == ["node3"]
+        clock.set(0)
+        wait_for(one, "clock_skew", "pass")
+
+        fault.write_text("slow 110")
+        slow = wait_for(one, "disk_latency", "warn")
+        assert slow["members"] == ["node3"]
+
+        fault.write_text("hang")
+        eventually("a write commits", lambda: one.request("PUT", "/kv/a", b"1")[0] == 200)
+        eventually("another does", lambda: one.request("PUT", "/kv/a", b"2")[0] == 200)
+
+        def lags():
+            findings = {each["check"]: each for each in problems_in(examine(one))}
+            return "lag" in findings and findings
+
+        findings = eventually("the member lags", lags)
+        assert (findings["lag"]["members"], findings["disk_latency"]["result"]) == (
+            ["node3"],
+            "fail",
+        )
+
+        fault.unlink()
+        (volume := tmp_path / "faster disk").mkdir()
+        apply(slow, cluster, VOLUME=volume)
+        assert (volume / "node3").is_dir()
+        cluster.wait_until_healthy()
+        assert failing(one) == EXPECTED
+
+
+def test_a_full_disk(tmp_path):
+    disk = tmp_path / "small"
+    with (
+        mounted(disk, "-t", "tmpfs", "-o", "size=64m", "tmpfs"),
+        managed(Cluster(tmp_path, 1)) as cluster,
+    ):
+        [node] = cluster.nodes
+        node.directory = disk / "node1"
+        cluster.start()
+        wait_for(node, "disk_space", "pass")
+
+        def leave(share_of_reserve):
+            with (disk / "filler").open("ab") as filler:
+                wanted = share_of_reserve * node.status()["disk"]["reserve_bytes"]
+                filler.write(bytes(shutil.disk_usage(disk).free - int(wanted)))
+
+        eventually("the ballast is allocated", lambda: shutil.disk_usage(disk).used >= 4 << 20)
+        leave(1.9)
+        wait_for(node, "disk_space", "warn", "nearly full")
+        leave(0.7)
+        apply(wait_for(node, "disk_space", "fail", "rejects writes"), cluster, VOLUME=tmp_path)
+        assert "disk_space" not in failing(node)
+
+
+def test_an_exceeded_quota_and_a_pinned_protocol(tmp_path):
+    flags = ("--stay-at-protocol", "4", "--bootstrap-expect", "1")
+    with managed(Cluster(tmp_path, 1, *flags)) as cluster:
+        [node] = cluster.nodes
+        bootstrap_single_node(node, 4)
+        node.start()
+        cluster.wait_until_healthy()
+        for number in range(4):
+            assert node.request("PUT", f"/kv/{number}", os.urandom(1 << 20))[0] == 200
+        node.stop()  # the size is exact once the data is in tables
+        node._flags += ("--quota-bytes", "4350KiB")
+        node.start()
+        cluster.wait_until_healthy()
+        assert "quota" in failing(node), node.status()["disk"]
+        wait_for(node, "quota", "warn")
+        assert node.request("PUT", "/kv/more", os.urandom(3 << 19))[0] == 200
+        apply(wait_for(node, "quota", "fail", "rejects writes"), cluster)
+        assert "quota" not in failing(node)
+        assert node.request("PUT", "/kv/last", b"fits")[0] == 200
+
+        apply(wait_for(node, "versions", "warn", "at protocol 4"), cluster)
+        wait_for(node, "versions", "pass", "protocol 5")
+
+
+def test_a_distant_voter_and_settings_that_differ(tmp_path):
+    cluster = Cluster(tmp_path, 2)
+    near, far = cluster.nodes
+    relay = [sys.executable, "-m", "tests.transport.relay", str(far.port), "1000000", "0.105"]
+    with (
+        subprocess.Popen(relay, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as link,
+        managed(cluster),
+    ):
+        far._flags += ("--advertise", f"127.0.0.1:{int(link.stdout.readline())}")
+        far._flags += ("--history", "1h", "--remove-dead-after", "36h")
+        cluster.start()
+        assert "--history is " in wait_for(near, "settings", "warn", "--history")["message"]
+        wait_for(near, "settings", "warn", "--remove-dead-after is unset on node1 but 36h on node2")
+
+        apply(wait_for(near, "round_trips", "warn", "from node1 to node2"), cluster)
+        cluster.wait_until_healthy()
+        wait_for(near, "round_trips", "warn")
+        for _ in range(2):
+            for finding in problems_in(examine(near)):
+                if finding["check"] == "settings":
+                    apply(finding, cluster)
+                    cluster.wait_until_healthy()
+                    break
+        wait_for(near, "round_trips", "pass", "the slowest takes")
+        assert failing(near) == EXPECTED | {"spare_members"}
+
+
+def test_an_expiring_certificate_and_the_permission(tmp_path):
+    certificates = create_pki(tmp_path / "secure", "node1")
+
+    def issue(days_left):
+        issued = datetime.now(UTC) - timedelta(days=CERTIFICATE_DAYS - days_left)
+        pair = pki_directory._load_ca(certificates).for_node("node1", now=issued)
+        (certificates / "node1" / "node.key").write_bytes(pair.key)
+        (certificates / "node1" / "node.crt").write_bytes(pair.certificate)
+
+    issue(20)
+    with running_secure_cluster(certificates, 1) as cluster:
+        [node] = cluster.nodes
+        finding = wait_for(node, "certificates", "warn", "node1/node.crt expires in 20 days")
+        issue(3)
+        wait_for(node, "certificates", "fail")
+        apply(finding, cluster)
+        wait_for(node, "certificates", "pass")
+
+        tokens = (new_token(node, "app", ""), new_token(node, "monitor", sees_state=True))
+        assert [request_as(node, each["token"], "GET", "/doctor") for each in tokens] == [403, 200]
+        assert request_as(node, "", "GET", "/doctor") == 401
+
+        other_ca = create_pki(tmp_path / "other", "node1") / "ca.crt"
+        done = doctor([node], "--json", "--ca", other_ca, "--timeout", "2s")
+        [finding] = json.loads(done.stdout)["findings"]
+        assert (done.returncode, finding["check"]) == (1, "connection")
+        assert "--ca" in finding["command"]
+
+
+def test_backups_that_fail_or_are_overdue(tmp_path):
+    location, clock = tmp_path / "not mounted", HostClock(tmp_path / "clock", 0)
+    shim = {
+        "LD_PRELOAD": str(compile_shim("clock_jumps", tmp_path)),
+        "CLOCK_OFF_BY": str(clock.path),
+    }
+    flags = ("--backup-to", str(location), "--backup-every", "1s", "--backup-then", "false")
+    with running_cluster(tmp_path, 1, *flags) as cluster:
+        [node] = cluster.nodes
+        apply(wait_for(node, "backups", "fail", "cannot use"), cluster)
+        finding = wait_for(node, "backups", "fail", "--backup-then command fails")
+
+        started = tmp_path / "started"
+        hanging = f"sh -c 'touch {started}; exec sleep 600'"
+        apply(finding, cluster, shim, BACKUP_THEN=hanging)
+        eventually("the command hangs", started.exists)
+        assert "backups" not in failing(node)
+        clock.set(3 * 3600)
+        apply(wait_for(node, "backups", "warn", "3.0 h old"), cluster, BACKUP_THEN="true")
+        wait_for(node, "backups", "pass", "the newest backup is")
+
+
+def test_an_archive_that_falls_behind(tmp_path):
+    (location := tmp_path / "backups").mkdir()
+    with running_cluster(
+        tmp_path, 1, "--backup-to", str(location), "--backup-continuous"
+    ) as cluster:
+        [node] = cluster.nodes
+        wait_for(node, "archive", "pass", "up to date")
+        location.rename(elsewhere := tmp_path / "elsewhere")
+        location.write_text("not a directory")
+        assert node.request("PUT", "/kv/a", b"1")[0] == 200
+        apply(wait_for(node, "archive", "warn", "is behind"), cluster, BACKUP_TO=elsewhere)
+        wait_for(node, "archive", "pass", "up to date")
