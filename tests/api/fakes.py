@@ -48,6 +48,7 @@ from anchor.replica.errors import Compacted, FutureRevision, Overloaded, Partial
 from anchor.storage import StorageError
 from anchor.storage.backup.file_format import BackupHeader
 from anchor.system.budget import Budget
+from tests.diagnostics.doctor.reports import healthy_report
 from tests.fsm.counting import counter_of, finish
 from tests.fsm.stores import DictStore
 
@@ -151,6 +152,7 @@ class FakeStore:
         self.inspection = Inspection(
             SimpleNamespace(id="node1", configuration=Configuration()), None
         )
+        self.inspection.register("doctor", lambda _: healthy_report("node1", ["node1"]))
         self.sessions_from = partial(sessions_from, self.machine)
         self._apply(EntryKind.NOOP)
 

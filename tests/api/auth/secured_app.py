@@ -128,6 +128,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("POST", "/compact", '{"revision":2}', {}, {*ADMINS, "compactor"}),
     ("GET", "/status", "", {}, {*STATE}),
     ("GET", "/cluster", "", {}, {*STATE}),
+    ("GET", "/doctor", "", {}, {*STATE}),
     ("GET", "/whoami", "", {}, {*KNOWN, None}),
     ("GET", "/events", "", {}, {*STATE}),
     ("GET", "/metrics", "", {}, {*STATE}),

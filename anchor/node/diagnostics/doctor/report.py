@@ -59,7 +59,6 @@ class Reporter:
             "voters": sorted(configuration.voters),
             "voters_outgoing": sorted(configuration.voters_outgoing),
             "is_flapping": node.stats.elections.is_flapping,
-            "leader_commit_index": node.stats.leader_commit_index,
             "directory": str(settings.directory.absolute()),
             "fsync_seconds": fsync_seconds,
             "disk_stalls": node.replica.disk_stalls,

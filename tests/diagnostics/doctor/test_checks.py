@@ -1,0 +1,209 @@
+"""The checks as functions of reports: thresholds, rare states, and every deployment's commands."""
+
+from dataclasses import replace
+
+import pytest
+
+from anchor.cli.local_cluster import node_arguments
+from anchor.cli.parse.launch import describe_launch
+from anchor.cli.parse.parser import parse_command_line
+from anchor.node.diagnostics.doctor import examination
+from anchor.node.diagnostics.doctor.checks import CHECKS
+from anchor.node.diagnostics.doctor.cluster import Cluster
+from anchor.node.diagnostics.doctor.deployments import deployment_of
+from anchor.node.diagnostics.doctor.findings import Result
+from anchor.node.diagnostics.inspection import Report
+from tests.cluster.processes import ROOT
+from tests.diagnostics.doctor.fixing import commands_in, plans_of
+from tests.diagnostics.doctor.reports import healthy_report
+
+IDS = ("node1", "node2", "node3")
+
+
+def launch_of(*arguments, **environ):
+    plan = parse_command_line(arguments, environ, "anchor.pyz")
+    return describe_launch(plan, "anchor.pyz", environ) | {"program": ["anchor.pyz"]}
+
+
+def launches(deployment):
+    if deployment == "local_cluster":
+        plan = parse_command_line(["--cluster=3", "--dir=/data"], {}, "anchor.pyz")
+        peers = ["localhost:1", "localhost:2"]
+        return [
+            launch_of(*node_arguments(each, peers), ANCHOR_SUPERVISED="plain")
+            for each in plan.nodes
+        ]
+    flags = ("--host=0.0.0.0", "--peers=a:1,b:1", "--bootstrap-expect=3")
+    return [
+        launch_of(f"--id={i}", f"--advertise=host-{i}", f"--dir=/data/{i}", *flags)
+        | {"deployment": deployment}
+        for i in IDS
+    ]
+
+
+def reports_with(changes, started=(None, None, None)):
+    """Apply changes such as ``{"node2.status.term": 3}``. ``*`` is all members."""
+    documents = {i: healthy_report(i, IDS, launch) for i, launch in zip(IDS, started, strict=True)}
+    errors = {}
+    for path, value in changes.items():
+        member_id, *names = path.split(".")
+        if not names:
+            errors[member_id] = value
+            peers = documents["node1"]["status"]["peers"]
+            peers[IDS.index(member_id) - 1]["connected"] = value != "unreachable"
+            continue
+        for target in documents.values() if member_id == "*" else [documents[member_id]]:
+            for name in names[:-1]:
+                target = target[name]  # noqa: PLW2901 - descends
+            target[names[-1]] = value
+    return [
+        Report(i, None, errors[i], "why")
+        if i in errors
+        else Report(i, document, "", "", 999.9, 0.2)
+        for i, document in documents.items()
+    ]
+
+
+def problems(changes, started=(None, None, None)):
+    findings = examination.run_checks(Cluster("node1", reports_with(changes, started)))
+    return [(name, finding) for name, finding in findings if finding.result]
+
+
+ARCHIVE = {"lag_seconds": 61, "failure": None, "waiting_for": "a full backup"}
+BEHIND = {"node3.unready": {"caught_up": "why"}, "node3.status.applied_index": 2}
+PROBLEMS = [
+    ("quorum", "FAIL", {"node2": "unreachable", "node3": "unreachable"}),
+    ("quorum", "FAIL", {"*.status.leader_id": None}),
+    ("quorum", "FAIL", {"node1.unready": {"membership": "joining"}, "node1.voters": []}),
+    ("quorum", "FAIL", {"node1.voters_outgoing": ["node1", "node3"], "node3": "unreachable"}),
+    ("quorum", "WARN", {"node2.is_flapping": True}),
+    ("members", "WARN", {"node2": "failed"}),
+    ("spare_members", "WARN", {"node2": "unreachable"}),
+    ("spare_members", "WARN", {"node1.voters": ["node1", "node2"]}),
+    ("lag", "WARN", BEHIND),
+    ("lag", "WARN", {"node3.status.leader_id": None}),
+    (
+        "lag",
+        "WARN",
+        BEHIND
+        | {"node1.status.first_log_index": 99, "node1.launch.settings.snapshot-rate": "1MiB"},
+    ),
+    ("disk_latency", "WARN", {"node2.fsync_seconds": 0.1}),
+    ("disk_latency", "FAIL", {"node2.disk_stalls": True, "*.fsync_seconds": None}),
+    ("disk_space", "WARN", {"node2.status.disk.used_bytes": 9 << 30}),
+    ("disk_space", "FAIL", {"node2.status.disk.full": True, "node2.status.disk.free_bytes": 0}),
+    ("quota", "WARN", {"*.status.disk.quota_bytes": 1100 << 10}),
+    ("round_trips", "WARN", {"node2.min_round_trip_seconds": {"node3": 0.21}}),
+    ("round_trips", "FAIL", {"node2.min_round_trip_seconds": {"node3": 0.34}}),
+    ("clock_skew", "WARN", {"node1.received_at": 1001.3, "node1.responded_at": 1001.3}),
+    ("settings", "WARN", {"node2.launch.settings.remove-dead-after": "1h"}),
+    ("versions", "WARN", {"node2": "unsupported"}),
+    ("versions", "WARN", {"node2.status.version": "0.10.0"}),
+    ("versions", "WARN", {"node2.is_pinned": True, "*.status.protocol_version": 4}),
+    ("tls", "WARN", {"*.certificate": None}),
+    ("tls", "WARN", {"node2.certificate": None}),
+    ("tls", "WARN", {"node2.is_permissive": True}),
+    ("certificates", "WARN", {"node2.certificate.days_left": 30, "node2.certificate.is_ca": True}),
+    ("certificates", "FAIL", {"node2.certificate.days_left": -1}),
+    ("backups", "WARN", {"*.backup": None}),
+    ("backups", "WARN", {"*.backup.age_seconds": 7201}),
+    ("backups", "WARN", {"*.backup.age_seconds": None, "node1.status.uptime_seconds": 601}),
+    ("backups", "FAIL", {"node1.backup.failures": {"command": "why"}}),
+    ("archive", "WARN", {"*.status.archive": ARCHIVE}),
+    ("archive", "FAIL", {"*.status.archive": ARCHIVE | {"failure": "why"}}),
+]
+
+
+@pytest.mark.parametrize("deployment", ["process", "local_cluster", "systemd", "kubernetes"])
+def test_each_problem_is_found_and_has_a_valid_command(deployment):
+    assert problems({}, launches(deployment)) == []
+    commands = set()
+    for check, result, changes in PROBLEMS:
+        found = problems(changes, launches(deployment))
+        assert (check, Result[result]) in [(name, each.result) for name, each in found], changes
+        commands |= {finding.fix.command for _, finding in found}
+    for command in commands:
+        plans_of(command)
+
+
+def test_every_check_is_tested_and_documented():
+    manual = (ROOT / "anchor/manual/diagnostics.md").read_text()
+    assert {check for check, *_ in PROBLEMS} == CHECKS.keys()
+    assert [name for name in CHECKS if f"| `{name}` |" not in manual] == []
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"node1.status.commit_index": 1_000_000},
+        {"node2.fsync_seconds": 0.09, "node2.min_round_trip_seconds": {"node3": 0.2}},
+        {"node2.backup.age_seconds": 99_999, "node3.backup.age_seconds": None},
+        {"*.backup.age_seconds": None},
+        {"node1.status.archive": ARCHIVE, "node2.status.archive": ARCHIVE | {"lag_seconds": 5}},
+        {"*.launch.settings.backup-to": "/a", "node2.launch.settings.backup-to": "/b"},
+        {"node2.is_pinned": True},
+    ],
+)
+def test_harmless_states_pass(changes):
+    assert problems(changes) == []
+
+
+def test_a_late_report_is_no_clock_skew():
+    reports = reports_with({"node2.received_at": 1003.0, "node2.responded_at": 1003.0})
+    reports[1] = reports[1]._replace(round_trip_seconds=3.2)
+    assert CHECKS["clock_skew"](Cluster("node1", reports))[0].result is Result.PASS
+
+
+def test_the_minority_is_told_to_change_unless_its_value_is_the_better_one():
+    changes = {"*.launch.settings.election-timeout": "1s", "node1.election_timeout_ms": 2000}
+    changes["node1.launch.settings.election-timeout"] = "2s"
+    assert [finding.members for _, finding in problems(changes)] == [["node1"]]
+    found = problems(changes | {"node2.min_round_trip_seconds": {"node3": 0.25}})
+    assert [name for name, _ in found] == ["round_trips", "settings", "settings"]
+    assert all(finding.fix.command.endswith("--election-timeout 2s") for _, finding in found)
+
+
+def test_a_passing_state_is_checked_again(monkeypatch):
+    monkeypatch.setattr(examination, "CONFIRMATION_SECONDS", 0)
+    rounds = [reports_with({"*.status.leader_id": None}), reports_with({})]
+    inspection = type("Inspection", (), {"collect": lambda *_: rounds.pop(0)})()
+    assert examination.examine(inspection, "node1", with_reports=False)["result"] == "pass"
+
+
+def test_a_restart_command_repeats_all_settings_from_any_source(tmp_path):
+    (config := tmp_path / "node.toml").write_text('history = "90m"\nlearner = true\n')
+    arguments = [
+        "--id=-node", f"--config={config}", f"--dir={tmp_path}/it's $data", "--peers=[::1]:1,b:2",
+        "--secure=/secure", "--client-cert-auth", "--snapshot-bytes=100kB", "--workers=0",
+        "--backup-to=s3://bucket/a", "--backup-continuous", "--backup-then=true", "--replace",
+    ]  # fmt: skip
+    environ = {"ANCHOR_QUOTA_BYTES": "2GiB"}
+    launch = launch_of(*arguments, **environ)
+    command = deployment_of(Cluster("node1", reports_with({}, [launch] * 3))).restart()
+    original = parse_command_line(arguments, environ, "anchor.pyz").settings
+    assert plans_of(command)[0].settings == replace(original, replace=False)
+
+
+def test_any_node_of_a_local_cluster_gives_the_command_for_the_whole_cluster():
+    cluster = Cluster("node1", reports_with({}, launches("local_cluster")))
+    [command] = {deployment_of(cluster, member_id).restart() for member_id in IDS}
+    assert [
+        (each.port, each.http_port, str(each.directory)) for each in plans_of(command)[0].nodes
+    ] == [(7001 + number, 8001 + number, f"/data/{name}") for number, name in enumerate(IDS)]
+
+
+def test_another_host_is_started_with_its_own_names_and_only_on_its_data():
+    cluster = Cluster("node1", reports_with({"node3": "unreachable"}, launches("process")))
+    command = deployment_of(cluster).start("node3")
+    assert commands_in(command)[0] == ["ls", "/data/node3/lock"]
+    settings = plans_of(command)[0].settings
+    assert (settings.node_id, settings.address) == ("node3", "host-node3:7001")
+    assert settings.peers == ("host-node1:7001", "host-node2:7001")
+
+
+def test_the_deployment_is_recognized(monkeypatch, tmp_path):
+    (config := tmp_path / "anchor.toml").write_text('id = "a-0"\n')
+    monkeypatch.setattr("anchor.cli.parse.launch.SETTINGS_FILE", config)
+    pod = {"KUBERNETES_SERVICE_HOST": "set", "POD_NAME": "a-0"}
+    found = [launch_of(f"--config={config}", **each) for each in ({}, {"INVOCATION_ID": "1"}, pod)]
+    assert [each["deployment"] for each in found] == ["process", "systemd", "kubernetes"]
