@@ -1,8 +1,112 @@
-// The Access view.
+// The Access view: the list of users beside the user that the parameter `user` selects.
 
-import { emptyState } from "../../components/states.js";
+import { button, searchInput } from "../../components/controls.js";
+import { badge, card, command } from "../../components/display.js";
+import { emptyState, live } from "../../components/states.js";
+import { currentTokenId, getJson } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { formatCount, plural } from "../../lib/format.js";
+import { href } from "../../lib/links.js";
+import { Actions } from "./actions.js";
+import { userDetails } from "./details.js";
+import { summaryOf } from "./grants.js";
+
+const INTERVAL_MS = 3000;
+const MAX_LISTED = 200;
 
 /** Show the view in `root`. */
-export function mount(root) {
-  root.append(emptyState({ title: "Nothing to show" }));
+export function mount(root, ctx) {
+  if (!ctx.user.isSecure) {
+    root.append(withoutSecurity());
+    return;
+  }
+  const container = h(".stack");
+  let search = "";
+  const { refresh, redraw } = live(container, {
+    load: async (signal) => ({
+      ...(await getJson("/users", { signal })),
+      tokenId: await currentTokenId(),
+    }),
+    render: (data) => page(data, ctx, actions, search),
+    intervalMs: INTERVAL_MS,
+    signal: ctx.signal,
+  });
+  const actions = new Actions(ctx, refresh);
+  const oninput = (event) => {
+    search = event.currentTarget.value.trim().toLowerCase();
+    redraw();
+  };
+  ctx.actions.append(
+    searchInput("Search users", { oninput }),
+    button("New user", { kind: "primary", icon: "plus", onclick: () => actions.createUser() }),
+  );
+  ctx.onParams(() => {
+    redraw();
+    // At phone width the details replace the list, and the link that had the focus is hidden.
+    if (!document.activeElement.checkVisibility() || document.activeElement === document.body) {
+      const shown = ctx.params.has("user") ? ".access-back" : ".access-user";
+      container.querySelector(shown)?.focus();
+    }
+  });
+  root.append(container);
+}
+
+function page({ users, tokenId }, ctx, actions, search) {
+  const selected = ctx.params.get("user") ?? ctx.user.name;
+  const user = users.find(({ name }) => name === selected);
+  const missing = emptyState({ icon: "user", title: "There is no such user" });
+  const back = h("a.access-back", { href: href("access") }, "‹ All users");
+  const isSelf = selected === ctx.user.name;
+  const details = user ? userDetails(user, { isSelf, tokenId }, actions) : card({}, missing);
+  return h(
+    ".access-layout",
+    { key: "layout", class: ctx.params.has("user") && "has-selection" },
+    userList(users, selected, ctx.user.name, search),
+    h(".stack.access-details", { key: selected }, back, details),
+  );
+}
+
+function userList(users, selected, ownName, search) {
+  const matches = ({ name, tokens }) =>
+    name.toLowerCase().includes(search) || tokens.some(({ id }) => id === search);
+  const found = users.filter(matches);
+  const items = found.slice(0, MAX_LISTED).map((user) => {
+    const { name, tokens } = user;
+    const link = h(
+      "a.access-user",
+      { href: href("access", { user: name }), "aria-current": name === selected },
+      h("span.access-name", h("span.truncate", name), name === ownName && badge("you")),
+      h("span.muted.small", tokens.length ? plural(tokens.length, "token") : "no token"),
+      h("span.access-summary.muted.small.truncate", summaryOf(user)),
+    );
+    return h("li", { key: name }, link);
+  });
+  const more = found.length - items.length;
+  const subtitle = search ? `${found.length} of ${users.length}` : formatCount(users.length);
+  const noMatch = { icon: "search", title: "No user matches", text: "Try a name or a token's id." };
+  return card(
+    { title: "Users", subtitle, flush: true, class: "access-users" },
+    found.length ? h("ul", items) : emptyState(noMatch),
+    more > 0 && h("p.access-note", `Search to find the other ${formatCount(more)}.`),
+  );
+}
+
+function withoutSecurity() {
+  const state = {
+    icon: "shield",
+    title: "Access control is off",
+    text: "This node runs without --secure. Every client that reaches it may read and change " +
+      "everything, and there are no users or tokens.",
+  };
+  const step = (text, example) => h("li", h("p", text), command(example));
+  const steps = h(
+    "ol.access-steps",
+    step("Create a certificate for each node, and the administrator's token.",
+      "anchor.pyz secure new ./secure --node node1=localhost"),
+    step("Start each node with its directory. The console then asks for secure/admin.token.",
+      "anchor.pyz --id node1 --secure ./secure/node1"),
+    step("A running cluster can switch without downtime, as the manual describes.",
+      "anchor.pyz help security"),
+  );
+  return card({}, emptyState(state), steps);
 }

@@ -1,0 +1,88 @@
+// One user's permissions and tokens.
+
+import { button } from "../../components/controls.js";
+import { badge, card, timestamp, toneIcon } from "../../components/display.js";
+import { emptyState } from "../../components/states.js";
+import { table } from "../../components/table.js";
+import { h } from "../../lib/dom.js";
+import { formatAgo } from "../../lib/format.js";
+import { spell } from "../../lib/keys.js";
+import { href } from "../../lib/links.js";
+import { FLAGS, rulesOf, scopeOf } from "./grants.js";
+
+/**
+ * Return the heading and the cards of a user, which is an item of the response of /users.
+ *
+ * @param {object} user
+ * @param {{isSelf: boolean, tokenId: string|null}} login How the user relates to this tab's login.
+ * @param {import("./actions.js").Actions} actions
+ */
+export function userDetails(user, { isSelf, tokenId }, actions) {
+  const heading = h(
+    ".row.access-heading",
+    h("h2.wrap", user.name),
+    isSelf && badge("you"),
+    h(".spacer"),
+    button("Delete user", { icon: "trash", small: true, onclick: () => actions.deleteUser(user) }),
+  );
+  return [heading, permissionsCard(user, actions), tokensCard(user, tokenId, actions)];
+}
+
+function permissionsCard(user, actions) {
+  const onclick = () => actions.editPermissions(user);
+  const edit = button("Edit permissions", { icon: "edit", small: true, onclick });
+  const flags = user.admin ? ["admin"] : Object.keys(FLAGS).filter((flag) => user[flag]);
+  const general = [
+    ...flags.map((flag) => [FLAGS[flag].label, FLAGS[flag].hint]),
+    ...user.roles.map((role) => [`Role ${role}`, "Adds the role's permissions; see etcdctl role."]),
+  ].map(([label, hint]) => h("li", toneIcon("good"), h("strong", label), h("span.muted", hint)));
+  const rules = user.admin ? [] : rulesOf(user);
+  const none = { icon: "lock", title: "No permissions", text: "This user cannot use any key." };
+  return card(
+    { title: "Permissions", actions: edit, flush: true },
+    general.length > 0 && h("ul.access-flags", general),
+    rules.length > 0 && rulesTable(rules),
+    general.length + rules.length === 0 && emptyState(none),
+  );
+}
+
+function rulesTable(rules) {
+  const scope = (rule) => {
+    const link = href("keys", { [rule.isPrefix ? "prefix" : "key"]: spell(rule.name) });
+    return h("a", { href: link, class: rule.name && "mono" }, scopeOf(rule));
+  };
+  const mark = (isGranted) => (isGranted ? badge("Yes", "good") : h("span.access-no", "No"));
+  const columns = [
+    { label: "Keys", cell: scope, grow: true },
+    { label: "Read", cell: (rule) => mark(rule.read) },
+    { label: "Write", cell: (rule) => mark(rule.write) },
+  ];
+  return table({ label: "Permissions on keys", columns, rows: rules });
+}
+
+function tokensCard(user, tokenId, actions) {
+  const onclick = () => actions.createToken(user);
+  const create = button("New token", { icon: "plus", small: true, onclick });
+  const revoke = ({ id }) =>
+    button("Revoke", {
+      small: true,
+      "aria-label": `Revoke ${id}`,
+      onclick: () => actions.revokeToken(user, id, id === tokenId),
+    });
+  const name = ({ id }) => h(".row", h("code", id), id === tokenId && badge("this login", "info"));
+  const age = ({ created }) => (created ? timestamp(1000 * created, formatAgo) : "unknown");
+  const columns = [
+    { label: "ID", cell: name, grow: true },
+    { label: "Created", cell: age },
+    { label: "Actions", cell: revoke, hideLabel: true },
+  ];
+  const empty = emptyState({
+    icon: "key",
+    title: "No tokens",
+    text: "This user can log in only with a client certificate or an etcd password.",
+  });
+  return card(
+    { title: "Tokens", actions: create, flush: true },
+    table({ label: "Tokens", columns, rows: user.tokens, key: ({ id }) => id, empty }),
+  );
+}

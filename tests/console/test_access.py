@@ -1,0 +1,167 @@
+"""The Access view: users, permissions and tokens."""
+
+import json
+
+from playwright.sync_api import expect
+
+from tests.cluster.harness.secure import new_token, request_as
+from tests.console.clusters import cluster_with_tokens
+from tests.console.tabs import MARKUP, assert_fits
+
+
+def user_on(node, name):
+    status, _, body = node.request("GET", f"/users/{name}")
+    return json.loads(body) if status == 200 else None
+
+
+def change(node, name, **fields):
+    assert node.request("POST", f"/users/{name}", json.dumps(fields).encode())[0] == 200
+
+
+def click(scope, name):
+    scope.get_by_role("button", name=name, exact=True).click()
+
+
+def dialog(page, title):
+    return page.get_by_role("dialog", name=title)
+
+
+def fill_rule(form, kind, name, *, read=True, write=False):
+    rule = form.get_by_role("group", name="Rule", exact=True).last
+    rule.get_by_label("Kind of rule").select_option(label=kind)
+    if name:
+        rule.get_by_label("Key or prefix").fill(name)
+    rule.get_by_label("Read").set_checked(read)
+    rule.get_by_label("Write").set_checked(write)
+
+
+def take_token(page, name):
+    shown = dialog(page, f"Token for {name}")
+    token = shown.locator(".command code").inner_text()
+    page.keyboard.press("Escape")
+    expect(page.locator("dialog")).to_have_count(0)
+    stored = page.evaluate("JSON.stringify([localStorage, sessionStorage])")
+    assert token not in page.content() + page.url + stored
+    return token
+
+
+def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, secure_cluster):
+    node = secure_cluster.nodes[0]
+    page = tabs.open(node, "access")
+    click(page, "New user")
+    form = dialog(page, "New user")
+    for name, rule, error in (
+        ("no spaces", "", "A name has up to 64 letters"),
+        ("admin", "", "The user admin already exists"),
+        ("access@new", "access/*", "There are no wildcards"),
+    ):
+        form.get_by_label("Name").fill(name)
+        fill_rule(form, "Prefix", rule)
+        page.get_by_label("Name").press("Enter")
+        expect(form.get_by_role("alert")).to_contain_text(error)
+    fill_rule(form, "Prefix", f"access/{MARKUP}", write=True)
+    click(form, "Add a rule")
+    fill_rule(form, "Key", r"access/\xff")
+    click(form, "Add a rule")  # A blank rule grants nothing.
+    form.get_by_label("See the state").check()
+    click(form, "Create user")
+    token = take_token(page, "access@new")
+    user, prefix = user_on(node, "access@new"), {"prefix": f"access/{MARKUP}"}
+    assert user["read"] == [prefix, {"key": "YWNjZXNzL/8=", "encoding": "base64"}]
+    assert (user["write"], user["state"], user["admin"]) == ([prefix], True, False)
+    assert request_as(node, token, "GET", "/kv/access/%FF") == 404
+    page.reload()
+    rules = page.get_by_role("table", name="Permissions on keys").locator("tbody tr")
+    expect(rules).to_have_text([f"access/{MARKUP}*YesYes", r"access/\xffYesNo"])
+
+    click(page, "New token")
+    click(dialog(page, "New token"), "Create token")
+    second = take_token(page, "access@new")
+    first_id = user["tokens"][0]["id"]
+    click(page, f"Revoke {first_id}")
+    page.keyboard.press("Enter")  # The focus starts on Cancel.
+    assert request_as(node, token, "GET", "/status") == 200
+    click(page, f"Revoke {first_id}")
+    click(dialog(page, "Revoke the token"), "Revoke")
+    expect(page.get_by_text(first_id)).to_have_count(0)
+    assert [request_as(node, each, "GET", "/status") for each in (token, second)] == [401, 200]
+
+    click(page, "Delete user")
+    expect(dialog(page, "Delete access@new?")).to_contain_text("revokes its 1 token")
+    click(page, "Delete")
+    expect(page.get_by_role("link", name="access@new")).to_have_count(0)
+    assert request_as(node, second, "GET", "/status") == 401
+
+
+def test_an_edit_confirms_what_it_revokes_and_keeps_concurrent_changes(tabs, secure_cluster):
+    node = secure_cluster.nodes[1]
+    a, b, c = ({"prefix": f"access/{name}/"} for name in "abc")
+    change(node, "access-edited", grant={"read": [a, b], "write": [a, b], "compact": True})
+    page = tabs.open(node, "access?user=access-edited", phone=True)
+    expect(page.get_by_text("No tokens")).to_be_visible()
+    click(page, "Edit permissions")
+    form = dialog(page, "Permissions of")
+    form.get_by_role("button", name="Remove the rule").first.click()
+    fill_rule(form, "Prefix", "", read=False)
+    click(form, "Save")
+    expect(form.get_by_role("alert")).to_contain_text("Choose Read or Write for access/b/")
+    fill_rule(form, "All keys", "")
+    change(node, "access-edited", grant={"write": [c]}, revoke={"read": [a]})
+    click(form, "Save")
+    question = dialog(page, "Revoke permissions?")
+    losses = ["Read and write access/a/*", "Read and write access/b/*"]
+    expect(question.get_by_role("listitem")).to_have_text(losses)
+    click(question, "Cancel")
+    assert user_on(node, "access-edited")["read"] == [b]
+    click(form, "Save")
+    click(question, "Revoke")
+    expect(page.get_by_role("cell", name="all keys")).to_be_visible()
+    user = user_on(node, "access-edited")
+    assert (user["read"], user["write"], user["compact"]) == ([{"prefix": ""}], [c], True)
+    assert_fits(page)
+
+    click(page, "Edit permissions")
+    assert node.request("DELETE", "/users/access-edited")[0] == 200
+    click(form, "Save")
+    expect(form.get_by_role("alert")).to_contain_text("There is no user access-edited")
+    assert user_on(node, "access-edited") is None
+    click(form, "Cancel")
+    page.get_by_role("link", name="All users").click()
+    page.get_by_label("Search users").fill("no such name")
+    expect(page.get_by_text("No user matches")).to_be_visible()
+
+
+def test_the_last_administrator_stays_and_other_users_cannot_see_the_view(
+    tabs, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    with cluster_with_tokens(tmp_path, 1) as cluster:
+        (node,) = cluster.nodes
+        other = tabs.open(node, "access", token=new_token(node, "ann", "a/")["token"])
+        expect(other.get_by_text("Permission needed")).to_be_visible()
+        expect(other.get_by_role("link", name="Access")).to_have_count(0)
+        page = tabs.open(node, "access")
+        own = page.get_by_role("row").filter(has_text="this login").get_by_role("button")
+        own.click()
+        expect(page.get_by_role("dialog")).to_contain_text("will be logged out")
+        click(page, "Revoke")
+        expect(page.get_by_role("dialog")).to_contain_text("would remove the last administrator")
+        click(page, "Cancel")
+        page.get_by_role("link", name="ann").click()
+        click(page, "Edit permissions")
+        page.get_by_label("Administrator", exact=True).check()
+        click(page, "Save")
+        click(page, "Make administrator")
+        expect(other.get_by_role("button", name="New user")).to_be_visible()
+        page.go_back()
+        own.click()
+        click(page, "Revoke")
+        expect(page.get_by_label("Token", exact=True)).to_be_visible()
+
+
+def test_an_open_node_explains_how_to_enable_access_control(tabs, cluster):
+    page = tabs.open(cluster.nodes[0], "access", phone=True)
+    expect(page.get_by_role("heading", name="Access control is off")).to_be_visible()
+    expect(page.get_by_text("anchor.pyz secure new")).to_be_visible()
+    expect(page.get_by_role("button", name="New user")).to_have_count(0)
+    assert_fits(page)
