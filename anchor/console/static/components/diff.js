@@ -10,6 +10,7 @@ const FIRST_ROWS = 100;
 const MORE_ROWS = 1000;
 const CONTEXT_CHARACTERS = 200; // of a long line, on either side of its change
 const CHANGED_CHARACTERS = 1000;
+const MAX_WORD = 24;
 
 /**
  * Return the differences between two values. Null stands for a key that does not exist.
@@ -44,8 +45,8 @@ function diffRow(row, format) {
     const line = row[side];
     if (!line) return h("td.absent", { class: side });
     const text = line.text.replace(/\r?\n$/, "");
-    const start = Math.min(text.length, wholeCharacter(text, head, -1));
-    const end = Math.max(start, wholeCharacter(text, line.text.length - tail, 1));
+    const start = wordStart(text, Math.min(text.length, head));
+    const end = wordEnd(text, Math.max(start, line.text.length - tail));
     const changed = clip(text.slice(start, end), CHANGED_CHARACTERS);
     const parts = row.type === "same" ? clip(text, CHANGED_CHARACTERS) : [
       start > CONTEXT_CHARACTERS && "…",
@@ -64,9 +65,14 @@ function endingOf(line) {
   return line.endsWith("\r\n") ? "CRLF" : line.endsWith("\n") ? "LF" : "no newline";
 }
 
-/** Move an index by a step if it is between the halves of a surrogate pair. */
-function wholeCharacter(text, index, step) {
-  return /[\udc00-\udfff]/.test(text[index] ?? "") ? index + step : index;
+// A change is marked in whole words, which also keeps surrogate pairs together.
+function wordStart(text, index) {
+  const before = text.slice(Math.max(0, index - MAX_WORD), index);
+  return index - before.match(/[\w\u00c0-\uffff]*$/)[0].length;
+}
+
+function wordEnd(text, index) {
+  return index + text.slice(index, index + MAX_WORD).match(/^[\w\u00c0-\uffff]*/)[0].length;
 }
 
 function clip(text, length) {

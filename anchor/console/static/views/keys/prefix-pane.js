@@ -1,16 +1,21 @@
-// The selected prefix: how many keys it has, and what the user can do with it.
+// The selected prefix: its size, its latest changes, and what the user can do with it.
 
 import { button } from "../../components/controls.js";
-import { emptyState, errorState, loadingState } from "../../components/states.js";
+import { stat, timestamp } from "../../components/display.js";
+import { errorState, loadingState } from "../../components/states.js";
+import { table } from "../../components/table.js";
 import { reloader } from "../../lib/changes.js";
 import { h, patch } from "../../lib/dom.js";
-import { formatBytes, plural } from "../../lib/format.js";
-import { bytesOf, spell } from "../../lib/keys.js";
+import { formatBytes, formatCount } from "../../lib/format.js";
+import { bytesOf, fromJson, spell } from "../../lib/keys.js";
+import { href } from "../../lib/links.js";
 import { confirmPrefixDeletion } from "./deletion.js";
 import { heading, viewLink } from "./heading.js";
-import { listKeys } from "./requests.js";
+import { listKeys, recentChanges } from "./requests.js";
 
-/** Show a prefix in `container`. Return `changed(keys)` and `reload()`, which keep it up to date. */
+const SHOWN_CHANGES = 12;
+
+/** Show a prefix in `container`. Return `changed(keys)` and `reload()` to keep it up to date. */
 export function showPrefix(container, prefix, context) {
   const { user, signal } = context;
   const mayRead = user.mayReadPrefix(bytesOf(prefix));
@@ -24,13 +29,9 @@ export function showPrefix(container, prefix, context) {
   const body = h(".keys-summary", loadingState());
 
   async function load() {
-    const { items, next } = await listKeys({ prefix }, signal);
-    const size = formatBytes(items.reduce((sum, item) => sum + item.size, 0));
-    const keys = plural(items.length, mayRead ? "key" : "readable key");
-    const summary = next === null
-      ? { title: keys, text: items.length > 0 && `The values take ${size}.` }
-      : { title: `More than ${keys}`, text: "The Usage view counts all of them." };
-    patch(body, emptyState({ icon: "folder", ...summary }));
+    const page = await listKeys({ prefix }, signal);
+    const changes = await recentChanges(prefix, SHOWN_CHANGES, signal);
+    patch(body, figures(page, mayRead), changes.length > 0 && changeTable(changes, prefix));
   }
 
   container.replaceChildren(heading(prefix, controls), body);
@@ -40,4 +41,30 @@ export function showPrefix(container, prefix, context) {
     changed: (keys) => (!keys || keys.some((key) => key.startsWith(prefix))) && loader.soon(),
     reload: loader.now,
   };
+}
+
+/** The figures are those of one page, because the Usage view counts a large prefix. */
+function figures({ items, next }, mayRead) {
+  const more = next === null ? "" : "+";
+  const bytes = items.reduce((sum, item) => sum + item.size, 0);
+  return h(".stats",
+    stat(mayRead ? "Keys" : "Readable keys", formatCount(items.length) + more),
+    stat("Size of the values", formatBytes(bytes) + more),
+    stat("Expiring keys", formatCount(items.filter((item) => item.ends).length) + more));
+}
+
+function changeTable(changes, prefix) {
+  const link = ({ revision, key, key_encoding }) => {
+    const name = fromJson(key, key_encoding);
+    const url = href("history", { prefix: spell(prefix), revision });
+    return h("a.mono", { href: url }, spell(name.slice(prefix.length) || name));
+  };
+  const columns = [
+    { label: "Time", cell: (change) => timestamp(change.time) },
+    { label: "Author", cell: (change) => change.author },
+    { label: "Change", cell: (change) => change.type },
+    { label: "Key", cell: link, grow: true },
+  ];
+  const key = (change) => `${change.revision}:${change.key}`;
+  return [h("h3", "Latest changes"), table({ label: "Latest changes", columns, rows: changes, key })];
 }

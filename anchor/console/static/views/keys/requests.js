@@ -53,6 +53,12 @@ export async function readChange(key, revision, signal) {
   }
 }
 
+/** Return the newest changes to the readable keys of a prefix. */
+export async function recentChanges(prefix, limit, signal) {
+  const query = { prefix: bytesOf(prefix), order: "desc", readable: true, limit };
+  return (await getJson("/history", { query, signal })).changes;
+}
+
 /**
  * Write a key if it is still `base`, an Entry or null. `lifetime` has `ttl`, `keep_ttl` or neither.
  * Return whether it `succeeded`, and the `revision` or else the `current` Entry.

@@ -1,0 +1,1 @@
+"""Tests of the Keys and History views."""

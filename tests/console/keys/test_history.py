@@ -1,0 +1,153 @@
+"""The timeline, its diffs, and undo."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.console.keys.store import (
+    delete,
+    ends_of,
+    go,
+    open_session,
+    press,
+    put,
+    put_all,
+    send,
+    submit,
+    transact,
+    value_of,
+)
+from tests.console.tabs import MARKUP, PHONE, assert_fits
+
+
+@pytest.fixture
+def node(cluster):
+    return cluster.nodes[0]
+
+
+def start_undo(page, revision):
+    go(page, f"history?revision={revision}")
+    expect(page.get_by_role("heading", name=f"Revision {revision}")).to_be_visible()
+    press(page, "Undo…")
+    return page.get_by_role("dialog")
+
+
+def test_the_timeline_is_live_and_can_be_filtered(tabs, secure_cluster):
+    node = secure_cluster.nodes[0]
+    first = put(node, "log/json", '{"a":1,"big":12345678901234567890}')
+    second = put(node, "log/json", '{"a":1,"big":12345678901234567891}', message=MARKUP)
+    page = tabs.open(node, "history?prefix=log/")
+    numbers = page.locator(".history-number")
+
+    def expect_revisions(*revisions):
+        expect(numbers).to_have_text([f"#{revision}" for revision in revisions])
+
+    expect_revisions(second, first)
+    newest = page.locator(".history-entry").first
+    expect(newest).to_contain_text(re.compile(rf"\d\d:\d\d:\d\dadmin#{second}{re.escape(MARKUP)}"))
+    newest.press("Enter")
+    expect(page.locator("del, ins")).to_have_text(["12345678901234567890", "12345678901234567891"])
+    old, new = (page.locator(tag).bounding_box() for tag in ("del", "ins"))
+    assert (old["y"], old["x"] < new["x"]) == (new["y"], True)
+
+    third = put(node, f"log/{MARKUP}", MARKUP)
+    fourth = delete(node, "log/json")
+    expect_revisions(fourth, third, second, first)
+    page.get_by_label("Type of change").select_option("delete")
+    expect_revisions(fourth)
+    page.get_by_label("Type of change").select_option("")
+    page.get_by_label("Author or message").fill("ONERROR")
+    expect_revisions(second)
+    go(page, f"history?key=log/json&until={third}")
+    expect_revisions(second, first)
+    press(page, "Follow live")
+    expect_revisions(fourth, second, first)
+    page.get_by_label("Until").fill("soon")
+    page.keyboard.press("Enter")
+    expect(page.get_by_text("This could not be loaded")).to_be_visible()
+
+    go(page, f"history?revision={third}")
+    expect(page.locator("ins")).to_have_text(MARKUP)
+    page.set_viewport_size(PHONE)
+    assert_fits(page)
+
+
+def test_long_histories_and_large_revisions_are_paged(tabs, node):
+    put_all(node, (f"paged/{number:04}" for number in range(1200)))
+    headers, _ = send(node, "DELETE", "/kv?prefix=paged/")
+    revision = int(headers["X-Revision"])
+    page = tabs.open(node, "history?prefix=paged/")
+    entries = page.locator(".history-entry")
+    expect(entries).to_have_count(100)
+    expect(entries.first).to_contain_text("and over 498 more")
+    expect(entries.last).to_contain_text("paged/1101")
+    press(page, "Older changes")
+    expect(entries.first).to_contain_text("paged/1100")
+
+    dialog = start_undo(page, revision)
+    expect(dialog.locator("code")).to_have_text(f"./anchor.pyz undo {revision}")
+    submit(page, "Close")
+    press(page, "Show more keys")
+    expect(page.locator(".history-change")).to_have_count(40)
+
+
+def test_undo_previews_and_follows_the_rules_of_the_command_line(tabs, node):
+    put(node, "undo/binary", b"\xff\r\n")
+    put_all(node, ["undo/deleted", "undo/given-ttl", "undo/restored"])
+    put(node, "undo/had-ttl", query="?ttl=1h")
+    revision = transact(
+        node,
+        {"put": "undo/binary", "value": "text"},
+        {"put": "undo/created", "value": "new"},
+        {"delete": "undo/deleted"},
+        {"put": "undo/given-ttl", "value": "w", "ttl": "1h"},
+        {"delete": "undo/had-ttl"},
+        {"put": "undo/lock", "value": "held", "session": open_session(node)},
+        {"put": "undo/restored", "value": "w"},
+    )
+    put(node, "undo/restored")
+    page = tabs.open(node, "history")
+    dialog = start_undo(page, revision)
+    expect(dialog).to_contain_text("4 keys in one transaction: 1 to create, 2 to update, 1 to delete")
+    expect(dialog).to_contain_text("Skipped because of a TTL or session: 2 keys")
+    expect(dialog).to_contain_text("Already back in the earlier state: 1 key")
+    expect(dialog.locator("details").first).to_contain_text("ff 0d 0a")
+    assert value_of(node, "undo/created") == b"new"
+    submit(page, "Change 4 keys")
+
+    expected = {"binary": b"\xff\r\n", "created": None, "deleted": b"v", "given-ttl": b"v"}
+    expected |= {"had-ttl": None, "lock": b"held", "restored": b"v"}
+    assert {name: value_of(node, f"undo/{name}") for name in expected} == expected
+    assert ends_of(node, "undo/given-ttl") == {}
+    expect(page.get_by_role("link", name=f"Undo revision {revision}")).to_be_visible()
+    expect(start_undo(page, revision)).to_contain_text("There is nothing left to undo")
+
+
+def test_undo_never_overwrites_a_later_change(tabs, node):
+    page = tabs.open(node, "history")
+    put_all(node, ["clash/a", "clash/b"])
+    revision = transact(node, {"put": "clash/a", "value": "w"}, {"delete": "clash/b"})
+    dialog = start_undo(page, revision)
+    expect(dialog).to_contain_text("2 keys in one transaction")
+    put(node, "clash/b")
+    later = delete(node, "clash/b")
+    press(dialog, "Change 2 keys")
+    expect(dialog.get_by_role("listitem")).to_contain_text(f"clash/bdeleted at revision {later}")
+    expect(dialog.get_by_role("button")).to_have_text(["Close"])
+    assert value_of(node, "clash/a") == b"w"
+    submit(page, "Close")
+
+    def write_first(route):
+        put(node, "clash/a", "at the last moment")
+        route.continue_()
+
+    go(page, f"history?revision={revision}&key=clash/a")
+    expect(page.locator(".history-change")).to_have_count(1)
+    press(page, "Undo…")
+    page.route("**/txn", write_first)
+    press(dialog, "Change 1 key")
+    expect(dialog.get_by_role("listitem")).to_contain_text("clash/awritten at")
+    assert value_of(node, "clash/a") == b"at the last moment"
