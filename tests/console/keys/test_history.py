@@ -111,7 +111,9 @@ def test_undo_previews_and_follows_the_rules_of_the_command_line(tabs, node):
     put(node, "undo/restored")
     page = tabs.open(node, "history")
     dialog = start_undo(page, revision)
-    expect(dialog).to_contain_text("4 keys in one transaction: 1 to create, 2 to update, 1 to delete")
+    expect(dialog).to_contain_text(
+        "4 keys in one transaction: 1 to create, 2 to update, 1 to delete"
+    )
     expect(dialog).to_contain_text("Skipped because of a TTL or session: 2 keys")
     expect(dialog).to_contain_text("Already back in the earlier state: 1 key")
     expect(dialog.locator("details").first).to_contain_text("ff 0d 0a")

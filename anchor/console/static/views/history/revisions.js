@@ -5,7 +5,7 @@ import { fromJson } from "../../lib/keys.js";
 
 export const PAGE_REVISIONS = 100;
 const CHANGES_PER_REQUEST = 500;
-const MAX_REQUESTS = 20; // the node does not filter by author, message or type
+const MAX_PAGES = 20; // with changes; the node does not filter by author, message or type
 const SAMPLE_KEYS = 2;
 
 /**
@@ -25,13 +25,15 @@ export async function readRevisions(filter, since, signal) {
   const result = { revisions: [], until: null, older: null };
   let position = { until: filter.until };
   let [oldest, oldestCount] = [null, 0];
-  for (let requests = 0; requests < MAX_REQUESTS; requests++) {
+  for (let pages = 0; pages < MAX_PAGES; ) {
     const query = { ...base, ...position, limit: CHANGES_PER_REQUEST };
     const page = await getJson("/history", { query, signal });
     result.until ??= page.until;
+    if (page.changes.length) pages++;
     for (const change of page.changes) {
       if (change.revision !== oldest) {
-        if (result.revisions.length === PAGE_REVISIONS) return { ...result, older: change.revision };
+        const isFull = result.revisions.length === PAGE_REVISIONS;
+        if (isFull) return { ...result, older: change.revision };
         [oldest, oldestCount] = [change.revision, 0];
       }
       oldestCount++;
@@ -40,17 +42,16 @@ export async function readRevisions(filter, since, signal) {
     if (page.next === null) return result;
     position = { ...position, after: page.next };
     if (oldestCount >= CHANGES_PER_REQUEST) {
-      // Counting all changes of a huge revision would use up the requests.
+      // Counting all changes of a huge revision would use up the pages.
       const last = result.revisions.at(-1);
       if (last?.revision === oldest) last.isPartial = true;
       if (oldest - 1 <= page.since) return result;
       [position, oldestCount] = [{ until: oldest - 1 }, 0];
-    } else if (requests === MAX_REQUESTS - 1 && result.revisions.at(-1)?.revision === oldest) {
+    } else if (pages === MAX_PAGES && result.revisions.at(-1)?.revision === oldest) {
       result.revisions.pop(); // it may be incomplete, and the next page starts with it
     }
   }
-  const older = position.after ? oldest : position.until;
-  return { ...result, older: older ?? result.until };
+  return { ...result, older: position.after ? oldest : position.until };
 }
 
 /** Return a page with the newer revisions of a second one on top. */
@@ -72,5 +73,6 @@ function add(revisions, { revision, time, author, message, type, key, key_encodi
   }
   const group = revisions.at(-1);
   group.count++;
-  group.sample = [{ key: fromJson(key, key_encoding), type }, ...group.sample].slice(0, SAMPLE_KEYS);
+  group.sample.unshift({ key: fromJson(key, key_encoding), type });
+  group.sample.splice(SAMPLE_KEYS);
 }
