@@ -146,7 +146,7 @@ function showToken({ user, id, token }) {
   const warning = "Copy the token now. It cannot be shown again, because only its hash is stored.";
   const body = [
     notice("warn", warning),
-    command(token, "Copy the token"),
+    h(".access-token", command(token, "Copy the token")),
     h("p.muted.small", "Its ID is ", h("code", id), ". Clients send it as a bearer token."),
   ];
   dialog({ title: `Token for ${user}`, body });
