@@ -93,7 +93,8 @@ def _figures(row: _Row, seconds: float) -> tuple[str, ...]:
 
 
 def _key(row: _Row) -> str:
-    return show_key(bytes_of(row)) + "..." * row["truncated"] + "*" * row["is_prefix"]
+    marks = ("..." if row["truncated"] else "") + ("*" if row["is_prefix"] else "")
+    return show_key(bytes_of(row)) + marks
 
 
 def _prefix(row: _Row) -> str:

@@ -39,7 +39,7 @@ def range_access(key: bytes, range_end: bytes, size_bytes: int = 0, *, is_write:
         return Access(key or None, False, is_write, size_bytes)
     if range_end == FROM_KEY:
         return Access(b"", True, is_write, size_bytes)
-    shared = commonprefix([key, range_end])  # noqa: RUF071 - these are keys, not paths
+    shared = commonprefix([key, range_end]) or b""  # noqa: RUF071 - these are keys, not paths
     longer = key[: len(shared) + 1]  # A later page of a listing still ends with its prefix.
     return Access(longer if prefix_end(longer) == range_end else shared, True, is_write, size_bytes)
 
