@@ -19,6 +19,8 @@ VARIABLES = {
     "BACKUP_THEN": "true", "BACKUP_TO": "/backups", "CA": "ca.crt", "CHART": "chart",
     "ENDPOINTS": "localhost:1", "NEW_HOST": "host9", "RELEASE": "anchor", "VOLUME": "/volume",
 }  # fmt: skip
+# What a service's file would have.
+_INSTALLED = {"ANCHOR_ID": "installed", "ANCHOR_SECURE": "/secure", "ANCHOR_BACKUP_TO": "/backups"}
 _PROGRAMS = ("anchor.pyz", "sudo", "ls", "mv", "mkdir", "helm", "kubectl")
 
 
@@ -41,8 +43,7 @@ def plans_of(line):
     plans = []
     for words in commands_in(line):
         if words[:3] in (["sudo", each, "install"] for each in ("anchor.pyz", "./anchor.pyz")):
-            # The service's file has the ID and the other settings.
-            plans.append(parse_command_line(words[2:], {"ANCHOR_ID": "installed"}, "anchor.pyz"))
+            plans.append(parse_command_line(words[2:], _INSTALLED, "anchor.pyz"))
         elif words[0] == "anchor.pyz":
             plans.append(parse_command_line(words[1:], {}, "anchor.pyz"))
     assert not [plan for plan in plans if isinstance(plan, UsageErrors)], (line, plans)

@@ -1,5 +1,7 @@
 """Reports of healthy members, for tests without a cluster."""
 
+from anchor.node.diagnostics.doctor.report import UNKNOWN_LAUNCH
+
 
 def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), launch=None):
     def addresses(name):
@@ -15,13 +17,14 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "archive": None, "version": "0.3.0", "protocol_version": 5, "uptime_seconds": 100.0,
     }  # fmt: skip
     options = {"id": member_id, "dir": f"/data/{member_id}"}
+    process = {**UNKNOWN_LAUNCH, "options": options, "settings": {}}
     return {
         "status": status, "unready": {}, "voters": list(member_ids), "voters_outgoing": [],
         "is_flapping": False, "directory": options["dir"], "fsync_seconds": 0.001,
         "disk_stalls": False, "election_timeout_ms": 1000, "min_round_trip_seconds": {},
-        "is_pinned": False, "host": "0.0.0.0", "is_permissive": False,
+        "is_pinned": False, "host": "10.0.0.1", "is_permissive": False,
         "certificate": {"days_left": 800, "is_ca": False, "file": "/n.crt", "ca_directory": None},
         "backup": {"interval_seconds": 3600, "age_seconds": 60, "failures": {}},
-        "launch": launch or {"deployment": "process", "program": ["anchor.pyz"], "options": options, "settings": {}},
+        "launch": launch or process,
         "received_at": 1000.0, "responded_at": 1000.0,
     }  # fmt: skip

@@ -27,13 +27,21 @@ def launch_of(*arguments, **environ):
 
 def launches(deployment):
     if deployment == "local_cluster":
-        plan = parse_command_line(["--cluster=3", "--dir=/data"], {}, "anchor.pyz")
+        plan = parse_command_line(
+            ["--cluster=3", "--dir=/data", "--backup-to=/b"], {}, "anchor.pyz"
+        )
         peers = ["localhost:1", "localhost:2"]
         return [
             launch_of(*node_arguments(each, peers), ANCHOR_SUPERVISED="plain")
             for each in plan.nodes
         ]
-    flags = ("--host=0.0.0.0", "--peers=a:1,b:1", "--bootstrap-expect=3")
+    flags = (
+        "--host=0.0.0.0",
+        "--peers=a:1,b:1",
+        "--bootstrap-expect=3",
+        "--backup-to=/b",
+        "--secure=/secure",
+    )
     return [
         launch_of(f"--id={i}", f"--advertise=host-{i}", f"--dir=/data/{i}", *flags)
         | {"deployment": deployment}

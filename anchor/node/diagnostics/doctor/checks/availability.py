@@ -15,6 +15,8 @@ from anchor.system.plurals import counted
 if TYPE_CHECKING:
     from anchor.node.diagnostics.doctor.cluster import Cluster
 
+BRIEF_SILENCE_MS = 5000  # a busy host can pause a member for seconds
+
 
 def check_quorum(cluster: Cluster) -> list[Finding]:
     """Fail without a majority of the voters or without a leader; warn if leaders do not last."""
@@ -66,8 +68,9 @@ def check_members(cluster: Cluster) -> list[Finding]:
                 "check the network, and start it on its host"
             )
         fix = Fix(advice, deployment_of(cluster).start(member_id))
-        may_be_new = cluster.members[member_id].get("last_contact_ms") is None
-        problems.append(Finding(Result.WARN, message, [member_id], fix, is_alive or may_be_new))
+        silent_ms = cluster.members[member_id].get("last_contact_ms") or 0  # none if it is new
+        may_return = is_alive or silent_ms < BRIEF_SILENCE_MS
+        problems.append(Finding(Result.WARN, message, [member_id], fix, may_return))
     return problems or passed(
         f"{counted(len(cluster.members), 'member responds', 'members respond')}"
     )
