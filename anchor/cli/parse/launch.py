@@ -43,13 +43,15 @@ def describe_launch(plan: RunNode, program: str, environ: Mapping[str, str]) -> 
     common["remove-dead-after"] = common["remove-dead-after"] or None  # 0 is no valid flag value
     return {
         "deployment": _deployment(plan, environ),
-        "program": _command_for(Path(program).absolute()),
+        "program": command_for(program),
         "options": _as_text(options),
         "settings": _as_text(options | common),
     }
 
 
-def _command_for(program: Path) -> list[str]:
+def command_for(name: str) -> list[str]:
+    """Return the command that runs the program ``sys.argv[0]`` from any directory."""
+    program = Path(name).absolute()
     if program.name == "__main__.py":
         return [sys.executable, "-m", "anchor"]
     return [str(program)] if os.access(program, os.X_OK) else [sys.executable, str(program)]

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 from anchor.cli.parse.actions import RunNode, UsageErrors
+from anchor.cli.parse.launch import command_for
 from anchor.cli.parse.parser import parse_command_line
 from tests.cli.processes import run
 from tests.cluster.forking import ForkedProcess, can_fork
@@ -26,7 +27,7 @@ _PROGRAMS = ("anchor.pyz", "sudo", "ls", "mv", "mkdir", "helm", "kubectl")
 
 def commands_in(line, programs=_PROGRAMS, cwd=None, **variables):
     """Run a line in a shell, and return the arguments of these programs instead of running them."""
-    for program in (f"{sys.executable} -m anchor", " ".join(command())):
+    for program in (f"{sys.executable} -m anchor", shlex.join(command_for(command()[-1]))):
         line = line.replace(program, "anchor.pyz")
     aliases = "".join(f"alias {name}='record {name}'\n" for name in programs)
     script = f'record() {{ printf "%s\\0" "$@" >&2; printf "\\1" >&2; }}\n{aliases}{line}'

@@ -96,6 +96,11 @@ def test_too_few_voters(tmp_path):
         apply(wait_for(one, "spare_members", "warn"), cluster)
         wait_for(one, "spare_members", "pass", "1 more voter may fail")
 
+        # The subcommand prefers the findings of a node that has a quorum.
+        assert one.request("POST", "/remove", b'{"id": "node3"}')[0] == 200
+        wait_for(three, "quorum", "fail", "was removed")
+        assert json.loads(doctor([three, one], "--json").stdout)["node_id"] == "node1"
+
 
 def test_a_wrong_clock_a_slow_disk_and_lag(tmp_path):
     libraries = (compile_shim(name, tmp_path) for name in ("clock_jumps", "fsync_faults"))
@@ -246,6 +251,14 @@ def test_an_expiring_certificate_and_the_permission(tmp_path):
         [finding] = json.loads(done.stdout)["findings"]
         assert (done.returncode, finding["check"]) == (1, "connection")
         assert "--ca" in finding["command"]
+
+        clock = HostClock(tmp_path / "clock", (CERTIFICATE_DAYS + 1) * 86_400)
+        shim = {
+            "LD_PRELOAD": str(compile_shim("clock_jumps", tmp_path)),
+            "CLOCK_OFF_BY": str(clock.path),
+        }
+        done = doctor([node], "--ca", certificates / "ca.crt", "--timeout", "2s", **shim)
+        assert done.stdout.startswith(b"FAIL  certificates  no node responds"), done
 
 
 def test_backups_that_fail_or_are_overdue(tmp_path):

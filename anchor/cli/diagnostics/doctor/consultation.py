@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.diagnostics.routes import fetch_from
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
+from anchor.cli.parse.launch import command_for
 from anchor.client import ClientError, Refused, Unreachable
 from anchor.client.core.responses import UPGRADING, json_object
 
@@ -64,7 +66,7 @@ def _too_old() -> Document:
         "versions",
         "every node that responds runs an older version, which has no checks",
         "Upgrade at least one node. To see the steps, run",
-        "anchor.pyz help upgrading",
+        "help upgrading",
     )
 
 
@@ -72,12 +74,10 @@ def _unreachable(endpoints: tuple[str, ...], reason: str) -> Document:
     message = f"no node responds: {reason}"
     if "expired" in reason:
         advice = "Renew the certificate, and copy it to its host. If it is from 'secure new', run"
-        return _failure("certificates", message, advice, "anchor.pyz secure renew ./secure")
+        return _failure("certificates", message, advice, "secure renew ./secure")
     if "certificate" in reason:
         advice = "Set CA to the file with the certificate of the cluster's CA"
-        command = (
-            f'anchor.pyz doctor --endpoints {shlex.quote(",".join(endpoints))} --ca "${{CA:?}}"'
-        )
+        command = f'doctor --endpoints {shlex.quote(",".join(endpoints))} --ca "${{CA:?}}"'
         return _failure("connection", message, advice, command)
     subject = "the nodes' client addresses, such as host1:8001,host2:8001"
     advice = f"Start the nodes, or set ENDPOINTS to {subject}"
@@ -85,10 +85,11 @@ def _unreachable(endpoints: tuple[str, ...], reason: str) -> Document:
         advice = (
             f"Start the nodes, check their --host and the firewall, or set ENDPOINTS to {subject}"
         )
-    return _failure("connection", message, advice, 'anchor.pyz doctor --endpoints "${ENDPOINTS:?}"')
+    return _failure("connection", message, advice, 'doctor --endpoints "${ENDPOINTS:?}"')
 
 
-def _failure(check: str, message: str, advice: str, command: str) -> Document:
+def _failure(check: str, message: str, advice: str, subcommand: str) -> Document:
+    command = f"{shlex.join(command_for(sys.argv[0]))} {subcommand}"
     finding = {"check": check, "result": "fail", "members": [], "message": message}
     findings = [finding | {"advice": advice, "command": command}]
     return {"result": "fail", "node_id": None, "missing": [], "findings": findings}

@@ -69,6 +69,10 @@ class Process:
         """The beginning of the sentence that introduces ``restart``."""
         return f"Stop {self._id}, and start it again"
 
+    def subcommand(self, *words: str) -> str:
+        """Return a subcommand for this member's host, where the program may not be on the path."""
+        return f"{self._program} {shlex.join(words)}"
+
     def restart(self, changes: Options | None = None) -> str:
         """Return the command that runs this member with changed options."""
         return with_flags(self._program, {**self._options, **(changes or {})})
@@ -188,6 +192,9 @@ class Pod(Process):
     def restart_advice(self) -> str:
         return "Restart the pods"
 
+    def subcommand(self, *words: str) -> str:
+        return shlex.join(("anchor.pyz", *words))
+
     def restart(self, changes: Options | None = None) -> str:
         if not changes:
             return self.start(self._id)
@@ -232,4 +239,4 @@ def client_command(cluster: Cluster, *words: str) -> str:
     """Return a subcommand that is sent to the local node."""
     scheme = "https://" if cluster.local["certificate"] else "http://"
     endpoint = scheme + cluster.local["status"]["http_address"]
-    return shlex.join(("anchor.pyz", *words, "--endpoints", endpoint))
+    return deployment_of(cluster).subcommand(*words, "--endpoints", endpoint)

@@ -23,7 +23,8 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
     node_id, unready = cluster.node_id, cluster.local["unready"]
     if "membership" in unready and cluster.local["status"]["role"] != "learner":
         fix = Fix(
-            "Look the reason up under 'A node does not join'", "anchor.pyz help troubleshooting"
+            "Look the reason up under 'A node does not join'",
+            deployment_of(cluster).subcommand("help", "troubleshooting"),
         )
         message = f"{node_id} does not serve: {unready['membership']}"
         return [Finding(Result.FAIL, message, [node_id], fix, is_provisional=True)]

@@ -21,7 +21,7 @@ def check_backups(cluster: Cluster) -> list[Finding]:
     if not backups:
         deployment = deployment_of(cluster, cluster.leader_last()[0])
         advice = (
-            "Set BACKUP_TO to a directory or to s3://BUCKET/PREFIX, for each member in turn. "
+            "All members need a location, so set BACKUP_TO to a directory or s3://BUCKET/PREFIX. "
             f"{deployment.restart_advice}"
         )
         fix = Fix(advice, deployment.restart({"backup-to": Variable("BACKUP_TO")}))

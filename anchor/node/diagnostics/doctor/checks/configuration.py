@@ -75,7 +75,7 @@ def _suffices(cluster: Cluster, member_id: str, name: str) -> bool:
         disk = document["status"]["disk"]
         return not 0 < QUOTA_WARNING_SHARE * disk["quota_bytes"] <= disk["used_bytes"]
     if name == "backup-to":
-        return not document["backup"]["failures"]
+        return not (document["backup"] and document["backup"]["failures"])
     return True
 
 

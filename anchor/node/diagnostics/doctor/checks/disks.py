@@ -41,7 +41,8 @@ def check_latency(cluster: Cluster) -> list[Finding]:
         problems.append(Finding(result, message, [member_id], fix, is_provisional=True))
     if not problems and not measured:
         return passed("not checked, because no disk has space for the test")
-    return problems or passed(f"a sync takes {format_seconds(max(measured))} on the slowest disk")
+    slowest = format_seconds(max([*measured, 0.0001]))
+    return problems or passed(f"a sync takes {slowest} on the slowest disk")
 
 
 def check_space(cluster: Cluster) -> list[Finding]:

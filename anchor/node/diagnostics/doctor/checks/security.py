@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.doctor.deployments import deployment_of
@@ -76,8 +75,8 @@ def check_certificates(cluster: Cluster) -> list[Finding]:
             command = _new_certificates(cluster, f"{_CERTIFICATES}-new")
         else:
             advice = "Copy a new one there, which needs no restart. If it is from 'secure new', run"
-            command = shlex.join(
-                ("anchor.pyz", "secure", "renew", _ca_directory(cluster) or _CERTIFICATES)
+            command = deployment_of(cluster).subcommand(
+                "secure", "renew", _ca_directory(cluster) or _CERTIFICATES
             )
         result = Result.WARN if days > FAILURE_DAYS else Result.FAIL
         problems.append(Finding(result, message, [member_id], Fix(advice, command)))
@@ -92,9 +91,9 @@ def _ca_directory(cluster: Cluster) -> str | None:
 
 
 def _new_certificates(cluster: Cluster, directory: str) -> str:
-    words = ["anchor.pyz", "secure", "new", directory]
+    words = ["secure", "new", directory]
     for member_id, member in sorted(cluster.members.items()):
         addresses = filter(None, (member["address"], member["http_address"]))
         hosts = dict.fromkeys(split_address(address)[0] for address in addresses)
         words += ["--node", f"{member_id}={','.join(hosts)}"]
-    return shlex.join(words)
+    return deployment_of(cluster).subcommand(*words)

@@ -54,7 +54,7 @@ def check_round_trips(cluster: Cluster) -> list[Finding]:
     """Warn if an election timeout has few round trips; fail if elections would time out."""
     round_trip_ms, link = slowest_link(cluster)
     if not link:
-        return passed("no round trip between voters has been measured")
+        return passed("not measured yet" if len(cluster.voters) > 1 else "there is no other voter")
     timeout_ms = min(document["election_timeout_ms"] for document in cluster.documents.values())
     duration, timeout = format_seconds(round_trip_ms / 1000), format_duration(timeout_ms)
     if timeout_ms >= ADVISED_ROUND_TRIPS * round_trip_ms:
