@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import ssl
 import subprocess
@@ -9,7 +10,6 @@ import sys
 from pathlib import Path
 
 from anchor.cli.parse.actions import RunNode, UsageErrors
-from anchor.cli.parse.launch import command_for
 from anchor.cli.parse.parser import parse_command_line
 from tests.cli.processes import run
 from tests.cluster.forking import ForkedProcess, can_fork
@@ -22,13 +22,13 @@ VARIABLES = {
 }  # fmt: skip
 # What a service's file would have.
 _INSTALLED = {"ANCHOR_ID": "installed", "ANCHOR_SECURE": "/secure", "ANCHOR_BACKUP_TO": "/backups"}
+_OWN_PROGRAM = re.compile(rf"{re.escape(sys.executable)} (-m anchor|\S+)|(?<!\S)/\S+\.pyz")
 _PROGRAMS = ("anchor.pyz", "sudo", "ls", "mv", "mkdir", "helm", "kubectl")
 
 
 def commands_in(line, programs=_PROGRAMS, cwd=None, **variables):
     """Run a line in a shell, and return the arguments of these programs instead of running them."""
-    for program in (f"{sys.executable} -m anchor", shlex.join(command_for(command()[-1]))):
-        line = line.replace(program, "anchor.pyz")
+    line = _OWN_PROGRAM.sub("anchor.pyz", line)
     aliases = "".join(f"alias {name}='record {name}'\n" for name in programs)
     script = f'record() {{ printf "%s\\0" "$@" >&2; printf "\\1" >&2; }}\n{aliases}{line}'
     environment = {"PATH": os.environ["PATH"], **VARIABLES, **variables}

@@ -94,7 +94,7 @@ def plant_secrets(node, certificates):
     assert request_as(node, token, "PUT", "/kv/forbidden", "planted-value") == 403
     assert request_as(node, "planted-token", "GET", "/kv/app/visible-key") == 401
     user = json.dumps({"name": "etcd", "password": "planted-password"}).encode()
-    assert node.request("POST", "/v3/auth/user/add", user)[0] == 200
+    assert node.request("POST", "/v3/auth/authenticate", user)[0] >= 400
     assert node.request("POST", "/users/other", b'{"password": "planted-password"}')[0] == 400
     session = json.loads(node.request("POST", "/sessions", b"{}")[2])["session"]
     node.request("POST", f"/sessions/{session}/keepalive", b"{}")

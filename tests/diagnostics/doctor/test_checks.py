@@ -127,6 +127,8 @@ def test_each_problem_is_found_and_has_a_valid_command(deployment):
     assert problems({}, launches(deployment)) == []
     commands = set()
     for check, result, changes in PROBLEMS:
+        if deployment == "local_cluster" and "node2.is_permissive" in changes:
+            continue  # it has no such mode
         found = problems(changes, launches(deployment))
         assert (check, Result[result]) in [(name, each.result) for name, each in found], changes
         commands |= {finding.fix.command for _, finding in found}

@@ -23,7 +23,7 @@ _SECRETS = re.compile(
     rf"|{TOKEN_PREFIX}(?=[\w-]{{0,42}}[A-Z])[\w-]{{43,}}",
     re.DOTALL | re.ASCII,
 )
-_AUDITED_BODY = re.compile(r"(.*?: [A-Z]+ /\S*) .*?((?:: \d+)?)", re.DOTALL)
+_AUDITED_BODY = re.compile(r"(.*?: [A-Z]+ /\S*) (?!\d{3}$).*?((?:: \d+)?)", re.DOTALL)
 
 
 def redact(content: object) -> object:
