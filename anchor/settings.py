@@ -37,6 +37,7 @@ NEWEST_PROTOCOL = 5
 S3_SCHEME = "s3://"
 
 WATCH_PROGRESS_MS = 300_000
+SLOW_THRESHOLD_MS = 300
 """The default interval of progress notifications for idle etcd watches.
 
 etcd uses twice this. anchor compacts history automatically, by default after 600 s, and a client
@@ -143,6 +144,7 @@ class Settings:
     history_ms: int = 24 * 3_600_000
     history_bytes: int = 1 << 30
     watch_progress_ms: int = WATCH_PROGRESS_MS
+    slow_threshold_ms: int = SLOW_THRESHOLD_MS  # 0: off
     remove_dead_after_ms: int = 0  # 0: never
     stay_at_protocol: int = NEWEST_PROTOCOL
     backup_to: Path | str | None = None  # a string starts with ``S3_SCHEME``

@@ -41,6 +41,7 @@ from anchor.api.diagnostics.du import UsageResource
 from anchor.api.diagnostics.http_load import HttpLoad
 from anchor.api.diagnostics.sessions import SessionListing
 from anchor.api.diagnostics.top import TopResource
+from anchor.api.diagnostics.slow import SlowResource
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
 from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource
 from anchor.api.http.fast_parser import GATEWAY_ROUTE
@@ -146,6 +147,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/doctor", DoctorResource(store))
     app.add_route("/whoami", WhoAmIResource(authorizer))
     app.add_route("/top", TopResource(store))
+    app.add_route("/slow", SlowResource(store))
     events = EventsResource(store)
     app.add_route("/events", events)
     app.add_route("/metrics", MetricsResource(store, counters, events.subscribers, audit.denials))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.settings import MAX_VALUE_BYTES, WATCH_PROGRESS_MS
+from anchor.settings import MAX_VALUE_BYTES, SLOW_THRESHOLD_MS, WATCH_PROGRESS_MS
 
 if TYPE_CHECKING:
     from anchor.settings import Settings
@@ -30,6 +30,7 @@ class Limits:
     request_timeout: float = 5.0
     membership_timeout: float = 30.0
     watch_progress_interval: float = WATCH_PROGRESS_MS / 1000
+    slow_threshold: float = SLOW_THRESHOLD_MS / 1000  # 0: no request is recorded as slow
 
     # Longer than load balancers keep an idle connection (usually 60 s, 600 s at Google). If the
     # node closed first, it could reset a request that is just being sent.
@@ -70,4 +71,5 @@ class Limits:
             max_sessions=settings.max_sessions,
             request_timeout=settings.request_timeout_ms / 1000,
             watch_progress_interval=settings.watch_progress_ms / 1000,
+            slow_threshold=settings.slow_threshold_ms / 1000,
         )

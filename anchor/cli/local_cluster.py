@@ -92,6 +92,7 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         "history": f"{node.history_ms}ms",
         "history-bytes": f"{node.history_bytes}B",
         "watch-progress-interval": f"{node.watch_progress_ms}ms",
+        "slow-threshold": f"{node.slow_threshold_ms}ms",
         "stay-at-protocol": node.stay_at_protocol,
         "log-level": node.log_level,
         "log-format": "json" if node.log_format == "json" else "text",

@@ -88,6 +88,14 @@ METHODS = {
 WAITING_METHODS = frozenset({"lock", "campaign"})
 """The unary methods that wait indefinitely. They are cancelled and limited like streaming ones."""
 
+TIMED_METHODS = {
+    method.name: path.rpartition("/")[2]
+    for path, method in METHODS.items()
+    if path.startswith(("/etcdserverpb.KV/", "/etcdserverpb.Lease/"))
+    or method.name in {"unlock", "proclaim", "leader", "resign", "authenticate"}
+}
+"""The methods that are reported when they are slow, with their names in etcd's API."""
+
 AUTH_METHODS = {
     "/etcdserverpb.Auth/AuthEnable": Method(pb.AuthEnableRequest, "auth_enable"),
     "/etcdserverpb.Auth/AuthDisable": Method(pb.AuthDisableRequest, "auth_disable"),

@@ -143,6 +143,7 @@ class Node(Queries):
         )
         loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._after_work, self._on_fatal)
         super().__init__(loop, deps)
+        deps.machine.timeline = loop.timeline
         self._wan_pipelining = WanPipelining(self.replica, deps.transport, policies)
         self.forwarding = Forwarding(
             self.replica, deps.transport, lambda: self.space.needs_cleanup, shared_rounds.add
@@ -368,6 +369,7 @@ class Node(Queries):
             self.replica.trusts_leases = self.timeout_advisor.leases_are_safe
             self._wan_pipelining.update()
         self._disk_space.poll()
+        self.loop.timeline.update_queue(reclaims_space=self.space.needs_cleanup)
         self.replica.sweep(time.monotonic())
         self.watches.sweep()
         self._archiver.poll()
@@ -478,6 +480,7 @@ class Node(Queries):
         if self.replica.begin_sync():
             self._log_syncer.begin()
         if entries:
+            self.loop.timeline.log_written()
             self._machine.commits.written(entries[0].index, entries[-1].index)
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -504,6 +507,7 @@ class Node(Queries):
 
     def role_changed(self) -> None:
         self.stats.role_changed()
+        self.loop.timeline.update_queue(reclaims_space=self.space.needs_cleanup)
 
     def install(self, ready: Ready) -> None:
         """Replace the state with a snapshot whose files have been received from the leader."""

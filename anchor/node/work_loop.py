@@ -16,6 +16,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.node.diagnostics.slow.timeline import Timeline
 from anchor.raft import Role
 from anchor.replica.errors import NodeError, Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE
@@ -58,6 +59,7 @@ class WorkLoop:
         self.wake = signal.set
         self.is_stopping = self.is_dead = False
         self.heartbeat_seconds = tick_seconds * replica.raft.options.heartbeat_ticks
+        self.timeline = Timeline(replica, self.heartbeat_seconds)
         self._raft = replica.raft
         self._signal = signal
         self._tick_seconds = tick_seconds
@@ -86,9 +88,11 @@ class WorkLoop:
             return False
         self._is_working = True
         applied_index = self.replica.machine.applied_index
+        self.timeline.resume()
         try:
             return self.replica.work()
         finally:
+            self.timeline.update()
             if self.replica.machine.applied_index != applied_index:
                 contention.note_write()
             self._is_working = False

@@ -161,6 +161,8 @@ class Replica:
         self._read_contexts = 0
         self._retry_after_tick = False
         self._access_version = machine.access_version
+        # Called with the requests that stop queueing, because they now wait for Raft.
+        self.on_dispatch: Callable[[Sequence[Pending]], None] = lambda _waiters: None
         self.trusts_leases = True  # False if another voter could elect a leader within a lease
 
     # ----------------------------------------------------------------- inputs
@@ -288,6 +290,7 @@ class Replica:
         if index <= self.machine.applied_index:
             waiter.resolve(None)
         else:
+            self.on_dispatch((waiter,))
             self.reads.add_confirmed(waiter, index)
 
     def set_max_rounds(self, max_rounds: int) -> None:
@@ -527,6 +530,8 @@ class Replica:
                 self.writes.sends_authors = self.wall_clock.is_enabled
             batches = self.writes.take_due(leader, with_bulk=self.back_pressure.admits_bulk)
         if batches:
+            for batch in batches:
+                self.on_dispatch(batch.waiters)
             if self._access_version:
                 stamp_auth_revision(batches, self._access_version)
             if is_leader:
@@ -534,6 +539,7 @@ class Replica:
             else:
                 self._host.forward_writes(leader_id, batches)
         for request in self.reads.take_due(leader):
+            self.on_dispatch(request.waiters)
             if is_leader:
                 self._request_read_index(partial(self._on_local_read_index, request.number))
             else:

@@ -77,6 +77,7 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/cluster": {"GET": Requirement.STATE},
     "/whoami": {"GET": Requirement.NONE},  # tells a client whether it has to log in
     "/top": {"GET": Requirement.AUTHENTICATED},
+    "/slow": {"GET": Requirement.STATE},
     "/events": {"GET": Requirement.STATE},
     "/metrics": {"GET": Requirement.STATE},
     "/doctor": {"GET": Requirement.STATE},

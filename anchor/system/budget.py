@@ -12,6 +12,8 @@ from typing import Protocol
 
 from gevent.event import Event
 
+from anchor.system.request_trace import Queueing
+
 _POLL_SECONDS = 0.005
 _CANCELLATION_POLL_SECONDS = 1.0
 _PRIORITY = -1  # the key of the queue that is served before those of the connections
@@ -90,7 +92,8 @@ class Budget:
                 if remaining <= 0:
                     return False
                 interval = _POLL_SECONDS if is_head else _CANCELLATION_POLL_SECONDS
-                wakeup.wait(min(remaining, interval))
+                with Queueing():
+                    wakeup.wait(min(remaining, interval))
                 wakeup.clear()
         finally:
             self.waiting -= 1

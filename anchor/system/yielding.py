@@ -18,6 +18,8 @@ import gevent
 from gevent.event import Event
 from gevent.hub import Waiter
 
+from anchor.system.request_trace import Queueing
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -33,7 +35,8 @@ MIN_SLEEP_SECONDS = 1e-6
 
 def yield_to_loop() -> None:
     """Yield to the event loop, and make it poll the sockets."""
-    gevent.sleep(MIN_SLEEP_SECONDS)
+    with Queueing():
+        gevent.sleep(MIN_SLEEP_SECONDS)
 
 
 class FairLock:
@@ -50,7 +53,8 @@ class FairLock:
         self._queue.append(turn)
         try:
             if self._queue[0] is not turn:
-                turn.wait()
+                with Queueing():
+                    turn.wait()
         except BaseException:
             self._leave(turn)
             raise
@@ -145,7 +149,7 @@ class Yielder:
         """Yield if the task has used up its slice; return whether it did."""
         if time.perf_counter() < self._yield_at:
             return False
-        with _idle_turn:
+        with Queueing(), _idle_turn:
             began = time.perf_counter()
             if began >= self._pause_at and contention.is_present():
                 gevent.sleep(PAUSE_SECONDS)
@@ -187,7 +191,8 @@ class TimeSlice:
         if not self.has_time:
             waiter: Waiter[None] = Waiter()
             self.call_later(partial(waiter.switch, None))
-            waiter.get()
+            with Queueing():
+                waiter.get()
 
     def _schedule(self) -> None:
         self._timer = gevent.get_hub().loop.timer(MIN_SLEEP_SECONDS)

@@ -54,6 +54,7 @@ from anchor.security.permissions import (
     single_key_range,
 )
 from anchor.system.request_context import client_address
+from anchor.system.request_trace import ensure_trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -236,6 +237,7 @@ class AuthorizedStore(BlockingCalls):
         self, request: Request, on_done: OnDone, *, is_retry: bool = False
     ) -> None:
         """Run the full check, which blocks the greenlet, and then the request."""
+        ensure_trace()
         run_on_loop: Callable[..., object] = get_hub().loop.run_callback
         complete = partial(run_on_loop, copy_context().run, on_done)
         try:

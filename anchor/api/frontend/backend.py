@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+import math
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Any, cast
 
 import gevent
@@ -15,6 +17,7 @@ from anchor.api.frontend.remote_store import (
     CONSISTENCIES,
     QUERY_RESULT,
     READ_RESULT,
+    STAGES,
     STATE,
     WRITE_RESULT,
 )
@@ -22,9 +25,12 @@ from anchor.api.ipc.channel import Channel
 from anchor.api.ipc.errors import encode_error
 from anchor.api.ipc.fd_passing import HandoffSocket, receive_files
 from anchor.fsm import REPLAYED, Expiry, keys_written
+from anchor.node.diagnostics.slow.log import SlowLog
+from anchor.node.diagnostics.slow.recorder import SlowRequest
 from anchor.node.requests.request import ReadGroup, Write, WriteGroup
 from anchor.replica.errors import PermissionsChanged
 from anchor.system import aligned_timers
+from anchor.system.request_trace import Trace, delivery
 
 if TYPE_CHECKING:
     from anchor.api.frontend.dispatch import MainDispatcher
@@ -37,13 +43,18 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 STATE_SECONDS = 0.2  # the maximum age of an idle frontend's copy of the node's state
+# A batch that waits for this share of the threshold may make its requests slow.
+_SPLIT_SHARE = 0.05
 _OUTDATED = PermissionsChanged("permissions changed meanwhile; nothing was written")
 
 
 class Backend:
     """Serves all frontends. ``listener`` is the socket on which they accept connections."""
 
-    def __init__(self, store: Store, dispatcher: Dispatcher, listener: socket.socket) -> None:
+    def __init__(
+        self, store: Store, dispatcher: Dispatcher, listener: socket.socket, slow_log: SlowLog
+    ) -> None:
+        self._slow_log = slow_log
         self._authorizes = isinstance(store, AuthorizedStore)
         # Frontends have authorized their batches already.
         self._node = store.node if isinstance(store, AuthorizedStore) else store
@@ -68,7 +79,9 @@ class Backend:
     def _serve(self, channel_fd: int, handoff_fd: int) -> None:
         channel = Channel(socket.socket(fileno=channel_fd))
         handoff_socket = HandoffSocket(socket.socket(fileno=handoff_fd))
-        link = FrontendLink(self._node, channel, authorizes=self._authorizes)
+        link = FrontendLink(
+            self._node, channel, authorizes=self._authorizes, slow_log=self._slow_log
+        )
         receiver = gevent.spawn(self._receive_connections, handoff_socket)
         self._links.add(link)
         try:
@@ -101,13 +114,17 @@ class Backend:
 class FrontendLink:
     """The protocol adapter for one frontend: decodes its batches and encodes their outcomes."""
 
-    def __init__(self, node: Store, channel: Channel, *, authorizes: bool) -> None:
+    def __init__(
+        self, node: Store, channel: Channel, *, authorizes: bool, slow_log: SlowLog
+    ) -> None:
+        self._slow_log = slow_log
+        self._split_seconds = _SPLIT_SHARE * slow_log.threshold_seconds or math.inf
         self._node = node
         self._channel = channel
         self._authorizes = authorizes
         self._state: tuple[Any, ...] = ()
         self._access_version = 0
-        self._handlers = self._write, self._read, self._query, self._count
+        self._handlers = self._write, self._read, self._query, self._count, self._add_slow, slow_log.count_slow
 
     def on_message(self, kind: int, *fields: Any) -> None:  # noqa: ANN401 - depends on the kind
         """Process a message of the frontend."""
@@ -145,6 +162,7 @@ class FrontendLink:
         outcome: BatchOutcome | Exception | None,
     ) -> None:
         commands = request.commands
+        self._send_stages(number, group)
         if isinstance(outcome, Exception):
             self._respond(WRITE_RESULT, number, group, 0, [encode_error(outcome)] * len(commands))
         elif outcome is not None:
@@ -160,6 +178,7 @@ class FrontendLink:
     def _on_written(
         self, number: int, group: int, position: int, outcome: Result | Exception
     ) -> None:
+        self._send_stages(number, group)
         encoded: tuple[object, ...]
         if isinstance(outcome, Exception):
             encoded = encode_error(outcome)
@@ -174,6 +193,7 @@ class FrontendLink:
         self._node.submit(request, partial(self._on_read, number))
 
     def _on_read(self, number: int, outcome: tuple[list[object], int] | Exception) -> None:
+        self._send_stages(number, None)
         fields = (encode_error(outcome), 0) if isinstance(outcome, Exception) else outcome
         self._respond(READ_RESULT, number, *fields)
 
@@ -189,6 +209,19 @@ class FrontendLink:
     def _count(self, samples: list[Sample]) -> None:
         for sample in samples:
             self._node.load_meter.sink(sample)
+
+    def _add_slow(self, *fields: Any) -> None:  # noqa: ANN401 - those of the record
+        self._slow_log.add_slow(SlowRequest(*fields))
+
+    def _send_stages(self, number: int, group: int | None) -> None:
+        """Send the stages of the batch that has just completed, if it has waited for long."""
+        wait = delivery.completion and delivery.completion[2]
+        started_at = wait.started_at if wait else monotonic() - delivery.lookup_seconds
+        if (seconds := monotonic() - started_at) >= self._split_seconds:
+            stages = Trace.of_callback(started_at).stages(seconds)
+            self._channel.send(
+                (STAGES, number, group, (stages.replication, stages.disk, stages.apply))
+            )
 
     def _respond(self, *message: object) -> None:
         self.send_state()  # first, because the response may depend on it

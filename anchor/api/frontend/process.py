@@ -26,6 +26,7 @@ from anchor.api.net.request_counters import RequestCounters
 from anchor.api.net.shared_counters import SharedConnections
 from anchor.api.server.context import ServerContext
 from anchor.api.server.worker import GIL_SWITCH_SECONDS, POLL_SECONDS, STOP_SECONDS
+from anchor.node.diagnostics.slow.recorder import SlowRecorder
 from anchor.system import aligned_timers, gc_tuning
 from anchor.system.process_exit import exit_immediately
 
@@ -113,8 +114,9 @@ class FrontendProcess:
         key_values = FrontendKeyValues(store, limits)
         store.load_meter.samples_per_second /= len(self._shared_counters.frontends)
         load = HttpLoad(store.load_meter)
+        recorder = SlowRecorder(limits.slow_threshold, self._store)
         context = ServerContext(
-            store, authorizer, tls_acceptor, key_values, gateway, counters, load
+            store, authorizer, tls_acceptor, key_values, gateway, counters, load, recorder
         )
         limits = limits.shared_by(len(self._shared_counters.frontends))
         connections = SharedConnections(limits, self._shared_counters, self._row)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from gevent import get_hub, getcurrent
 
@@ -25,11 +25,13 @@ if TYPE_CHECKING:
     from anchor.api.ipc.channel import Channel
     from anchor.fsm import Expiry, ResultFields
     from anchor.node.diagnostics.load.meter import Sample
+    from anchor.node.diagnostics.slow.recorder import SlowRequest
     from anchor.node.requests.request import OnDone, Request
+    from anchor.system.request_trace import WaitStages
 
-WRITE, READ, QUERY, SAMPLES = range(4)
+WRITE, READ, QUERY, SAMPLES, SLOW_REQUEST, SLOW_COUNT = range(6)
 """The kinds of a frontend's messages. The second field of a request is its number."""
-STATE, ACCESS, WRITE_RESULT, READ_RESULT, QUERY_RESULT = range(5)
+STATE, ACCESS, WRITE_RESULT, READ_RESULT, QUERY_RESULT, STAGES = range(6)
 """The kinds of the main process's messages. A result repeats the number of its request."""
 
 CONSISTENCIES = tuple(Consistency)
@@ -80,6 +82,7 @@ class RemoteStore(BlockingCalls):
         self._is_closed = False
         self._handlers = (
             self._on_state, self._on_access, self._on_written, self._on_read, self._on_query_result,
+            self._on_stages,
         )  # fmt: skip
 
     def __getattr__(self, name: str) -> NoReturn:
@@ -120,6 +123,14 @@ class RemoteStore(BlockingCalls):
         self._queries[number] = waiter
         self._channel.send((QUERY, number, name, argument))
         return waiter.wait()
+
+    def add_slow(self, request: SlowRequest) -> None:
+        """Pass a slow request on to the main process."""
+        self._channel.send((SLOW_REQUEST, *request))
+
+    def count_slow(self, count: int) -> None:
+        """Pass on the number of slow requests that got no record."""
+        self._channel.send((SLOW_COUNT, count))
 
     def _next_number(self) -> int:
         self._last_number += 1
@@ -200,6 +211,15 @@ class RemoteStore(BlockingCalls):
                 outcome = NeedsMainProcess("read")
             for waiter in waiters:
                 waiter.resolve(outcome)
+
+    def _on_stages(self, number: int, group: int | None, stages: WaitStages) -> None:
+        """Note how the reads, or a group of writes, have waited. Their result follows."""
+        if group is None:
+            waiters = [*chain.from_iterable(self._sent_reads[number].waiters.values())]
+        else:
+            waiters = self._sent_writes[number].waiters[group]
+        for waiter in waiters:
+            cast("PendingRequest", waiter).remote_stages = stages
 
     def _on_query_result(self, number: int, result: object) -> None:
         self._queries.pop(number).resolve(result)

@@ -41,7 +41,9 @@ class MainWorker(NodeWorker):
         from anchor.api.frontend.backend import Backend  # noqa: PLC0415 - see above
 
         assert self.app.frontends is not None  # noqa: S101 - narrows the type
-        self._backend = Backend(self.app.context.store, self.dispatcher, self.sockets[0])
+        self._backend = Backend(
+            self.app.context.store, self.dispatcher, self.sockets[0], self.app.slow_log
+        )
         gevent.spawn(self._backend.listen, self.app.frontends.main_socket.detach())
         gevent.spawn(self._backend.send_state_periodically)
         if self.app.security.tls_acceptor is not None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from gevent.event import AsyncResult
 
 from anchor.api.http.responses import Problem
+from anchor.system.request_trace import Queueing
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,6 +53,8 @@ class BodyBudget:
         waiter = _Waiter(size, self._clock() + timeout_seconds, AsyncResult())
         if timeout_seconds:
             self._queue.append(waiter)
+            with Queueing():
+                waiter.outcome.wait()
         if not timeout_seconds or not waiter.outcome.get():
             detail = "too many large values are in flight on this node; nothing was done"
             raise Problem(503, "overloaded", detail, retryable=True)

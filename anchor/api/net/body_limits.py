@@ -85,6 +85,7 @@ class LimitedBody:
         # The response's status and headers, and the stream that takes over the connection, if any.
         self.head: tuple[str, list[tuple[str, str]]] = ("", [])
         self.stream: ResponseStreamer | None = None
+        self.sending_since = 0.0  # when a complete response was handed to Gunicorn
         self.user = connection.user
         self.is_tls = connection.is_tls
 

@@ -16,6 +16,7 @@ from gevent.monkey import get_original
 
 from anchor.api.http.responses import Problem
 from anchor.api.net.connection_context import SWEEP_SECONDS
+from anchor.system.request_trace import Sending
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from anchor.api.http.responses import Response
     from anchor.api.net.connection_context import ConnectionContext
     from anchor.security.tls import TlsStream
+    from anchor.system.request_trace import Trace
 
 RECEIVE_BYTES = 64 << 10
 LINGER_SECONDS = 2.0
@@ -79,7 +81,9 @@ class Connection:
         "sending",
         "serving",
         "sock",
+        "status",
         "swept_request_count",
+        "trace",
         "user",
     )
 
@@ -104,6 +108,8 @@ class Connection:
         self.is_tls = False
         self.in_callback = False  # a callback is serving the request while the greenlet sleeps
         self.large_response: Response | None = None  # that a callback left to the greenlet
+        self.trace: Trace | None = None  # of that response's request so far
+        self.status = 0  # of the greenlet's current request; 0 until it has a response
         self._handler: Callable[[Connection, bytes], bool] | None = None
         self._reader: greenlet | None = None
         self._readable: Any = None
@@ -283,7 +289,8 @@ class Connection:
     def recv(self, size: int) -> bytes:
         """Receive like ``socket.recv``; raises RequestTimeout after the deadline."""
         try:
-            received = self.sock.recv(size)
+            with Sending():
+                received = self.sock.recv(size)
         except OSError:
             if self.expired:
                 raise RequestTimeout(self.awaited) from None
@@ -324,16 +331,18 @@ class Connection:
         """Send a whole response. Raises Problem, with nothing sent, if the budget is exhausted."""
         size = len(payload)
         if size <= SMALL_BYTES:
-            self._send(payload)
+            with Sending():
+                self._send(payload)
             return
         if not self.reserved_bytes:
             self.reserve_response(size)
         try:
             self.set_send_deadline(size)
             unsent = memoryview(payload)
-            while unsent:
-                self.last_sent_at = self.connections.now
-                unsent = unsent[self.sock.send(unsent) :]
+            with Sending():
+                while unsent:
+                    self.last_sent_at = self.connections.now
+                    unsent = unsent[self.sock.send(unsent) :]
             self.deadline = NEVER
         finally:
             self.release_response()

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.store import Store
     from anchor.etcd.methods import Service
+    from anchor.node.diagnostics.slow.log import SlowLog
 
 _log = logging.getLogger("anchor.api")
 
@@ -107,6 +108,7 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
 
     context: ServerContext
     etcd: Service
+    slow_log: SlowLog
     frontends: FrontendTable | None = None
 
     def __init__(
@@ -158,6 +160,8 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
         from anchor.api.kv.single_key import SingleKeyHandler  # noqa: PLC0415
         from anchor.api.net.request_counters import RequestCounters  # noqa: PLC0415
+        from anchor.node.diagnostics.slow.log import TOPIC, SlowLog  # noqa: PLC0415
+        from anchor.node.diagnostics.slow.recorder import SlowRecorder  # noqa: PLC0415
 
         store, limits, counters = self._start_node(), self.limits, RequestCounters()
         authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
@@ -165,8 +169,12 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         key_values = SingleKeyHandler(store, limits)
         gateway = UnaryGateway(self.etcd, key_values.error_response, store.load_meter)
         load = HttpLoad(store.load_meter)
+        self.slow_log = SlowLog(limits.slow_threshold)
+        store.inspection.register(TOPIC, self.slow_log.report)
+        recorder = SlowRecorder(limits.slow_threshold, self.slow_log)
+        tls = self.security.tls_acceptor
         self.context = ServerContext(
-            store, authorizer, self.security.tls_acceptor, key_values, gateway, counters, load
+            store, authorizer, tls, key_values, gateway, counters, load, recorder
         )
         return create_app(
             store,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple, cast
 
+from anchor.system.request_trace import NO_RECORDER, Recorder
+
 if TYPE_CHECKING:
     from anchor.api.auth.authorized_store import AuthorizedStore
     from anchor.api.auth.authorizer import Authorizer
@@ -26,6 +28,7 @@ class ServerContext(NamedTuple):
     gateway: UnaryGateway
     counters: RequestCounters
     load: HttpLoad
+    slow_recorder: Recorder = NO_RECORDER
 
     @property
     def submit_as(self) -> SubmitAs | None:

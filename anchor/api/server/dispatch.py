@@ -16,6 +16,7 @@ import time
 from contextlib import closing, suppress
 from email.utils import formatdate
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
@@ -39,13 +40,16 @@ from anchor.api.http.responses import (
     serialize_response,
 )
 from anchor.api.ipc.errors import NeedsMainProcess
+from anchor.api.net import slow_requests
 from anchor.api.net.chunked import ChunkedBody
 from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.request_counters import NO_ROUTE
 from anchor.api.net.response_budget import try_reserve
+from anchor.api.net.slow_requests import DISCONNECTED
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
 from anchor.system.request_context import client_address, current_message, current_requester
+from anchor.system.request_trace import Trace, current_trace
 from anchor.system.yielding import yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:
@@ -93,6 +97,8 @@ class Dispatcher:
         self.connections = connections
         self._limits = connections.limits
         self._counters = context.counters
+        self._slow_recorder = context.slow_recorder
+        self._slow_seconds = context.slow_recorder.threshold_seconds
         self._grpc_server = grpc_server
         self._status_counts = self._counters.by_status
         self._meter, self._record = context.load.meter, context.load.record
@@ -115,14 +121,20 @@ class Dispatcher:
         request, encode = self._key_values.decode(
             method, target, options, lambda: data[head_bytes:], connection.host, message
         )
-        on_done = partial(self._respond_from_loop, connection, data, method, encode)
+        on_done = partial(self._respond_from_loop, connection, data, method, encode, monotonic())
         if self._submit_as is None:
             self._store.submit(request, on_done)
             return True
         return self._submit_as(token, connection.user, connection.host, request, on_done, message)
 
-    def _respond_from_loop(
-        self, connection: Connection, data: bytes, method: bytes, encode: Encoder, outcome: object
+    def _respond_from_loop(  # noqa: PLR0913, PLR0917 - an object would slow down every request
+        self,
+        connection: Connection,
+        data: bytes,
+        method: bytes,
+        encode: Encoder,
+        started_at: float,
+        outcome: object,
     ) -> None:
         try:
             response = encode(outcome)
@@ -134,6 +146,7 @@ class Dispatcher:
             raise
         if len(response.body) > SMALL_BYTES and method == b"GET":
             connection.large_response = response  # it needs a reservation, which may block
+            connection.trace = Trace.of_callback(started_at)
             del response  # the greenlet may have to drop it while it waits
             connection.retry_on_greenlet(data)
             return
@@ -142,6 +155,10 @@ class Dispatcher:
         meter.distance -= len(data) + len(response.body) + meter.request_cost
         if meter.distance <= 0 and (head := parse_head(data, self._limits.max_value_bytes)):
             self._record(connection.host, head, response)
+        seconds = monotonic() - started_at
+        if seconds >= self._slow_seconds and self._slow_recorder.admits(seconds):
+            trace = Trace.of_callback(started_at)
+            slow_requests.record(self._slow_recorder, connection.host, trace, data, response.status)
         close = not self._worker.alive
         payload = serialize_response(
             response, self._date_line, without_body=method == b"HEAD", close=close
@@ -212,15 +229,27 @@ class Dispatcher:
                 return None
             connection.serving = True
         connection.request_count += 1
-        if connection.request_count % YIELD_EVERY_REQUESTS == 0:
-            yield_to_loop()
+        trace = connection.trace or Trace(monotonic())
+        connection.trace, connection.status = None, 0
+        current_trace.set(trace)
         try:
-            head = parse_head(buffer, self._limits.max_value_bytes)
-        except IncompleteError:
-            buffer, head = self._await_head(connection, buffer)
-        if head is None:
-            return self._serve_other(listener, connection, buffer)
-        return self._serve_fast(connection, buffer, head)
+            if connection.request_count % YIELD_EVERY_REQUESTS == 0:
+                yield_to_loop()
+            try:
+                head = parse_head(buffer, self._limits.max_value_bytes)
+            except IncompleteError:
+                buffer, head = self._await_head(connection, buffer)
+            if head is None:
+                return self._serve_other(listener, connection, buffer)
+            return self._serve_fast(connection, buffer, head)
+        except (Problem, OSError) as error:
+            connection.status = error.status if isinstance(error, Problem) else DISCONNECTED
+            raise
+        finally:
+            current_trace.set(None)
+            if connection.status and monotonic() - trace.started_at >= self._slow_seconds:
+                recorder, host = self._slow_recorder, connection.host
+                slow_requests.report_if_slow(recorder, host, trace, buffer, connection.status)
 
     def _serve_other(
         self, listener: socket.socket, connection: Connection, buffer: bytes
@@ -303,6 +332,7 @@ class Dispatcher:
             meter.distance -= end + len(response.body) + meter.request_cost  # type: ignore[arg-type]
             if meter.distance <= 0:
                 self._record(connection.host, head, response)  # type: ignore[arg-type]
+        connection.status = response.status
         if connection.body_bytes:
             connection.release_body()
         close = close or len(buffer) < end or not self._worker.alive

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Protocol
 
 import gunicorn
@@ -14,6 +15,7 @@ from anchor.api.net.connection import NEVER, Connection
 from anchor.api.net.response_budget import charge_body
 from anchor.api.net.streaming import StreamHandoff, streaming_head
 from anchor.api.server.legacy_parser import LegacyParser
+from anchor.system.request_trace import current_trace
 
 if TYPE_CHECKING:
     import socket
@@ -93,6 +95,8 @@ class GunicornFallback:
         except StopIteration:
             return None
         finally:
+            if request.body.sending_since and (trace := current_trace.get()) is not None:
+                trace.sending += monotonic() - request.body.sending_since
             connection.release_body()
             connection.release_response()
         connection.deadline = NEVER
@@ -140,6 +144,7 @@ class GunicornFallback:
             body.prepare_response(close=not self._worker.alive)
             named_headers = [(_HEADER_NAMES.get(name, name), value) for name, value in headers]
             body.head = status, named_headers
+            body.connection.status = int(status[:3])
             return start_response(status, named_headers, *rest)
 
         response = application(environ, start)
@@ -147,7 +152,9 @@ class GunicornFallback:
             body.stream = response.streamer
             return response
         if isinstance(response, list):
-            return charge_body(response, body.connection)
+            chunks = charge_body(response, body.connection)
+            body.sending_since = monotonic()
+            return chunks
         return body.with_deadlines(response)
 
 

@@ -92,6 +92,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             self.app.etcd, context.store, admit, fast_path, counters.watch_limit
         )
         self.grpc_server.load = EtcdLoad(context.store.load_meter, GRPC)
+        self.grpc_server.recorder = context.slow_recorder
         self.dispatcher = self._dispatcher_class()(self, context, connections, self.grpc_server)
         self.wsgi = partial(self.dispatcher.fallback.call_wsgi, application)
 

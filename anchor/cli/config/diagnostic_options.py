@@ -26,7 +26,10 @@ TOP_OPTIONS: tuple[Option, ...] = (
 )  # fmt: skip
 
 # For ``slow``.
-SLOW_OPTIONS: tuple[Option, ...] = ()
+SLOW_OPTIONS: tuple[Option, ...] = (
+    Option("limit", "N", value_types.integer(1, 1000), _GROUP,
+           "how many requests to list (default 20)"),
+)  # fmt: skip
 
 # For ``doctor``.
 DOCTOR_OPTIONS: tuple[Option, ...] = (

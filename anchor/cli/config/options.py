@@ -162,6 +162,9 @@ NODE_OPTIONS: tuple[Option, ...] = (
     Option("watch-progress-interval", "TIME", value_types.milliseconds(100, 86_400_000), _TIMING,
            "how often idle etcd watches get a progress notification, if they ask for one "
            "(default 5m)", "number", missing_unit_warning(range(1000), "ms", "s")),
+    Option("slow-threshold", "TIME", value_types.milliseconds(0, 3_600_000), _TIMING,
+           "record and log requests that take this long; 0 turns that off (default 300ms)",
+           "number", missing_unit_warning(range(1, 10), "ms", "s")),
     Option("remove-dead-after", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "remove members that have been unreachable this long, such as 24h (default: never)",
            "number", missing_unit_warning(range(100_000), "ms", "h")),

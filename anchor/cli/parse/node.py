@@ -37,6 +37,7 @@ COMMON_SETTINGS = {
     "history": "history_ms",
     "history-bytes": "history_bytes",
     "watch-progress-interval": "watch_progress_ms",
+    "slow-threshold": "slow_threshold_ms",
     "allow-origin": "allow_origins",
     "no-ui": "no_ui",
     "remove-dead-after": "remove_dead_after_ms",

@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 from gevent.event import AsyncResult
 
 from anchor.etcd.grpc.write_throttle import WriteThrottle
+from anchor.system.request_trace import Queueing
 from anchor.system.yielding import TimeSlice
 
 if TYPE_CHECKING:
@@ -44,7 +45,8 @@ class Budget:
             return True
         granted: AsyncResult[bool] = AsyncResult()
         self._queue[call] = size, granted
-        return bool(granted.get())
+        with Queueing():
+            return bool(granted.get())
 
     def release(self, size: int) -> None:
         """Return bytes to the budget, and grant them to waiting calls."""

@@ -41,6 +41,10 @@ class Call(Stream):
     requires_leader: bool
     token: bytes | None
     history_message: str = ""
+    started_at: float = 0.0  # on the monotonic clock
+    upload_seconds: float = 0.0  # how long its client took to send a message of several frames
+    is_dispatched: bool = False  # kept only for such a message, or one whose bytes are counted
+    status: int = 0  # the code that it ended with
     connection_id: int = 0
     message_deadline: float = NEVER  # when the rest of the current message must have arrived
     is_closed: bool = False

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
-from time import perf_counter
+from time import monotonic, perf_counter
 from typing import TYPE_CHECKING, Protocol
 
 from gevent import get_hub
@@ -72,6 +72,7 @@ class Dispatcher(Protocol):
     ) -> None: ...
     def dispatch(self, connection: Connection, call: Call, message: bytes) -> None: ...
     def kill_stream(self, call: Call) -> bool: ...
+    def report_undispatched(self, connection: Connection, call: Call) -> None: ...
 
 
 class Connection(ReceiveFlowControl):
@@ -162,8 +163,10 @@ class Connection(ReceiveFlowControl):
     def close_call(self, call: Call) -> None:
         """Unregister a call, and release whatever its handler will not release itself."""
         if not call.is_closed:  # no status was sent
-            call.is_closed = True
+            call.is_closed, call.status = True, Code.CANCELLED
             call.handler.status_counts[Code.CANCELLED] += 1
+        if call.status and not call.is_dispatched and call.requests is None:
+            self._server.report_undispatched(self, call)
         self.calls.pop(call.stream_id, None)
         if call.assembler is not None:
             call.assembler = None
@@ -181,6 +184,7 @@ class Connection(ReceiveFlowControl):
 
     def execute(self, call: Call, message: bytes) -> None:
         """Start the handler of a unary call. This must run on the event loop."""
+        call.is_dispatched = True
         self._server.dispatch(self, call, message)
 
     # --- Reading the socket ---
@@ -313,6 +317,7 @@ class Connection(ReceiveFlowControl):
             self.finish(call, Code.INTERNAL, "a call without a request")
         else:
             message, call.message = call.message, None
+            call.upload_seconds += monotonic() - call.started_at
             call.message_deadline = NEVER
             if isinstance(message, Compressed):
                 self.submit_compressed(call, message)

@@ -27,6 +27,7 @@ that stops sending loses its reservations together with the calls that are queue
 
 from __future__ import annotations
 
+from time import monotonic
 from typing import TYPE_CHECKING
 
 import gevent
@@ -254,8 +255,10 @@ class ReceiveFlowControl(ResponseWriter):
 
     def _admit(self, call: Call, size: int) -> None:
         """Wait for memory for a large message, then open the stream window for it."""
+        began = monotonic()
         if not self._reserve(call, size):
             return
+        call.upload_seconds -= monotonic() - began  # the client could not send meanwhile
         call.awaits_memory = False
         self.resources.write_throttle.unreceived.pop(call, None)
         assembler = call.assembler

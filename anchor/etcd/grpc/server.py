@@ -5,7 +5,9 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from contextlib import nullcontext
+from contextvars import Context
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 import gevent
@@ -13,7 +15,7 @@ from gevent import Greenlet, GreenletExit, get_hub, getcurrent
 from google.protobuf.message import Message
 
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.grpc import frames
+from anchor.etcd.grpc import frames, slow_calls
 from anchor.etcd.grpc.budget import NodeResources
 from anchor.etcd.grpc.call import NEVER, PLAIN_HTTP, Call, Handler
 from anchor.etcd.grpc.connection import Connection
@@ -27,7 +29,13 @@ from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import serialize
 from anchor.http2.frames import NO_ERROR, rst_stream
 from anchor.system import aligned_timers
-from anchor.system.request_context import client_address, current_message, current_requester
+from anchor.system.request_context import (
+    client_address,
+    current_message,
+    current_requester,
+    spawn_with_context,
+)
+from anchor.system.request_trace import NO_RECORDER, Trace, current_trace, stream_reporter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -41,6 +49,7 @@ if TYPE_CHECKING:
     from anchor.etcd.methods import Method, Service
     from anchor.etcd.services.fast_path import FastPathService
     from anchor.etcd.store import Store
+    from anchor.system.request_trace import Recorder
 
     Authenticate: TypeAlias = Callable[[bytes | None, ClientSocket, str], None]
     """Authenticates a call, given its token, its connection and the method name.
@@ -83,6 +92,7 @@ class GrpcServer:
         """
         self.resources = NodeResources()
         self.load: EtcdLoad | None = None  # counts the calls for ``GET /top``
+        self.recorder: Recorder = NO_RECORDER  # of slow calls
         self._watch_limit = watch_limit
         self._open_streams: Counter[str] = Counter()  # by method name
         self.now = 0.0  # seconds; each sweep advances it
@@ -168,7 +178,9 @@ class GrpcServer:
             return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
-        call = Call(handler, deadline, head.requires_leader, head.token, head.history_message)
+        call = Call(
+            handler, deadline, head.requires_leader, head.token, head.history_message, monotonic()
+        )
         if not head.is_ordinary:
             call.assembler = RequestBody(head.content_length, head.encoding)
         connection.add_call(call, stream_id)
@@ -242,21 +254,25 @@ class GrpcServer:
     def run_in_worker(self, connection: Connection, call: Call, message: bytes) -> None:
         """Run the call in a worker greenlet, where it may block."""
         call.message, call.is_running = message, True
+        trace = Trace.of_callback(call.started_at, call.upload_seconds)
         worker = (
             self._idle_workers.pop()
             if self._idle_workers
             else _RawGreenlet(self._worker_loop, get_hub())
         )
-        worker.switch(connection, call)
+        worker.switch(connection, call, trace)
 
-    def _worker_loop(self, connection: Connection, call: Call) -> None:
+    def _worker_loop(self, connection: Connection, call: Call, trace: Trace) -> None:
         """Run calls in a loop, because creating a greenlet costs more than most calls do."""
         hub: Any = get_hub()
         while True:
             call.connection_id = id(connection)
             current_requester.set(call)
+            current_trace.set(trace)
             try:
                 self._run_unary(connection, call)
+                if monotonic() - call.started_at >= self.recorder.threshold_seconds:
+                    self._report(connection, call, trace, call.status)
             finally:
                 self.count(connection, call)  # if it has failed
                 current_requester.set(None)
@@ -270,7 +286,23 @@ class GrpcServer:
             call.message = call.resume = None  # a greenlet's arguments keep its first call alive
             del connection, call  # an idle worker must not keep them alive
             self._idle_workers.append(getcurrent())
-            connection, call = hub.switch()
+            connection, call, trace = hub.switch()
+
+    def _report(self, connection: Connection, call: Call, trace: Trace, code: int) -> None:
+        host, name = connection.client.host, call.handler.name
+        slow_calls.report_if_slow(self.recorder, host, name, trace, code)
+
+    def report_undispatched(self, connection: Connection, call: Call) -> None:
+        """Report a call that may have ended before its handler started, if it did and was slow."""
+        if call.assembler is None and not (call.held_bytes or call.reserved_bytes):
+            return
+        trace = Trace(call.started_at)
+        seconds = monotonic() - call.started_at
+        is_uploading = call.assembler is not None and call.message_deadline != NEVER
+        trace.sending = call.upload_seconds + (seconds if is_uploading else 0.0)
+        trace.waited = seconds - trace.sending
+        # The current caller, if any, is that of another call.
+        Context().run(self._report, connection, call, trace, call.status)
 
     def _identify(self, connection: Connection, call: Call) -> None:
         """Make the call's client that of the current greenlet. Raises EtcdError."""
@@ -328,6 +360,7 @@ class GrpcServer:
             self.resources.sending_time.wait()
 
     def _run_streaming(self, connection: Connection, call: Call, requests: RequestQueue) -> None:
+        stream_reporter.set(partial(self._report, connection, call))
         try:
             self._identify(connection, call)
             call.uncounted = b""
@@ -420,15 +453,29 @@ class _CallbackCall:
             self._call.is_running = False
             self._connection.release_request(self._call)
         if not self._connection.try_respond(self._call, response):
-            gevent.spawn(self._send, response)
+            spawn_with_context(self._send, response, self._trace())
+        elif monotonic() - self._call.started_at >= self._server.recorder.threshold_seconds:
+            self._record()
         self._connection.running_calls -= 1
 
-    def _send(self, response: bytes) -> None:
+    def _trace(self) -> Trace:
+        return Trace.of_callback(self._call.started_at, self._call.upload_seconds)
+
+    def _record(self) -> None:
+        call, recorder = self._call, self._server.recorder
+        if recorder.admits(monotonic() - call.started_at):
+            host = self._connection.client.host
+            slow_calls.record(recorder, host, call.handler.name, self._trace(), call.status)
+
+    def _send(self, response: bytes, trace: Trace) -> None:
         connection, call = self._connection, self._call
+        current_trace.set(trace)
         connection.responses.try_reserve(call, len(response))  # small responses always succeed
         if connection.send(call, response):
             connection.finish(call)
         connection.responses.release(call)
+        recorder, host = self._server.recorder, connection.client.host
+        slow_calls.report_if_slow(recorder, host, call.handler.name, trace, call.status)
 
     def fail(self, error: EtcdError) -> None:
         """End the call with an error."""
@@ -437,6 +484,8 @@ class _CallbackCall:
         self._connection.finish(self._call, error.code, error.text)
         if self._call.is_running:
             self._connection.release_request(self._call)
+        if monotonic() - self._call.started_at >= self._server.recorder.threshold_seconds:
+            self._record()
 
     def run_on_greenlet(self, request: bytes, resume: Callable[[Any], Any] | None = None) -> None:
         """Continue the call in a worker greenlet, with ``resume`` or else its ordinary handler."""

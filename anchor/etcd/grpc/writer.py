@@ -21,6 +21,7 @@ from anchor.etcd.grpc.call import EMPTY, PLAIN_HTTP
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.http2.frames import DEFAULT_FRAME_BYTES, INTERNAL_ERROR, NO_ERROR, rst_stream
 from anchor.http2.grpc_framing import PREFIX_BYTES
+from anchor.system.request_trace import Sending
 from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
@@ -180,7 +181,7 @@ class ResponseWriter:
         if call.handler.name == PLAIN_HTTP:  # it has no trailers that could report an error
             self.reset(call, INTERNAL_ERROR)
             return
-        call.is_closed = True
+        call.is_closed, call.status = True, code
         call.handler.status_counts[code] += 1
         data = frames.status(call.stream_id, code, text, headers_sent=call.headers_sent)
         if not call.remote_ended:  # tell the client to stop sending
@@ -256,7 +257,8 @@ class ResponseWriter:
             call.unsent = memoryview(data)
             self.blocked.add(call)
             self.on_window_opened(call)
-            sent.wait()
+            with Sending():
+                sent.wait()
         return not call.is_closed
 
     def _try_burst(self, call: Call, data: bytes) -> bool:

@@ -38,6 +38,7 @@ from anchor.node.requests.authors import author_tag
 from anchor.node.requests.request import Read, Txn, Write
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES
+from anchor.system.request_trace import current_trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -232,7 +233,8 @@ class FastPathService:
         """Build the response to an applied transaction, on a greenlet and as its caller."""
         if caller is not None:
             for variable, value in caller.items():
-                variable.set(value)
+                if variable is not current_trace:
+                    variable.set(value)
         try:
             return TxnResponseBuilder(self._member, request, result).build()
         except NodeError as error:

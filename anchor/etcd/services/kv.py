@@ -49,6 +49,7 @@ from anchor.node.reads.transaction import evaluate_read_only
 from anchor.node.requests.blocking import execute
 from anchor.node.requests.request import Read
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
+from anchor.system.request_trace import note_keys
 from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
@@ -93,6 +94,7 @@ class KvService:
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse | LargeResponse:
         """Read keys at the current or an earlier revision."""
         check_range(request)
+        note_keys(request.key, request.range_end)
         self._member.require_revisions()
         consistency = Consistency.STALE if request.serializable else Consistency.LINEARIZABLE
         try:
@@ -213,6 +215,7 @@ class KvService:
     ) -> pb.DeleteRangeResponse | LargeResponse:
         """Delete keys: atomically, unless they exceed the limit of one command."""
         deletion = to_delete_operation(request)
+        note_keys(request.key, request.range_end)
         _check_size(request.ByteSize())
         self._member.require_revisions()
         try:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import math
 import os
+import time
 from typing import TYPE_CHECKING, TypeAlias
 
 from gevent.queue import Queue
@@ -39,6 +40,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import NodeError
 from anchor.system.request_context import spawn_with_context
+from anchor.system.request_trace import Trace, current_trace, stream_reporter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -149,10 +151,17 @@ class LeaseService:
     def _try_to_renew(
         self, request: pb.LeaseKeepAliveRequest
     ) -> pb.LeaseKeepAliveResponse | EtcdError:
+        report, trace, code = stream_reporter.get(), Trace(time.monotonic()), Code.OK
+        if report is not None:  # Over JSON, the renewals are part of a request that has a trace.
+            current_trace.set(trace)
         try:
             return self.renew(request)
         except EtcdError as error:
+            code = error.code
             return error
+        finally:
+            if report is not None:
+                report(trace, code)
 
     def renew(self, request: pb.LeaseKeepAliveRequest) -> pb.LeaseKeepAliveResponse:
         """Reset a lease's TTL. An unknown lease gets a TTL of 0.

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import AppliedEntry, BatchOutcome, StateStore
+    from anchor.node.diagnostics.slow.timeline import Timeline
     from anchor.node.events import Events
 
 WARNING_INTERVAL_SECONDS = 10.0  # minimum interval between warnings of one kind
@@ -48,23 +49,30 @@ class TimedMachine(StateMachine):
     def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
         self.commits = CommitTimer()
         self.durations = Histogram()
+        self.timeline: Timeline | None = None
         self._preparing_seconds = 0.0
         super().__init__(store, entries_per_write)
 
     def prepare(self, entries: Sequence[AppliedEntry]) -> None:
-        started_at = time.perf_counter()
+        started_at = time.monotonic()
         super().prepare(entries)
-        self._preparing_seconds += time.perf_counter() - started_at
+        self._preparing_seconds += self._seconds_since(started_at)
 
     def apply(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
         if not entries:
             return []
         self.commits.committed(entries[-1].index)
-        started_at = time.perf_counter()
+        started_at = time.monotonic()
         outcomes = super().apply(entries)
-        self.durations.add(self._preparing_seconds + time.perf_counter() - started_at)
+        self.durations.add(self._preparing_seconds + self._seconds_since(started_at))
         self._preparing_seconds = 0.0
         return outcomes
+
+    def _seconds_since(self, started_at: float) -> float:
+        now = time.monotonic()
+        if self.timeline is not None:
+            self.timeline.applied(started_at, now)
+        return now - started_at
 
 
 class SyncTimer:

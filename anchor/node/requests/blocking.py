@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub, getcurrent
@@ -10,6 +11,7 @@ from gevent.hub import Waiter
 
 from anchor.node.requests.authors import current_author_tag
 from anchor.node.requests.request import Read, Txn, Write, WriteAll
+from anchor.system.request_trace import current_trace
 
 if TYPE_CHECKING:
     from anchor.fsm import KeyValue, Result, SessionResult
@@ -26,9 +28,16 @@ def wait_for(store: Submitter, request: Request) -> Any:  # noqa: ANN401 - depen
     if getcurrent() is hub:
         raise BlockingSwitchOutError("cannot wait for a request on the event loop")
     waiter: Waiter[Any] = Waiter(hub)
+    trace = current_trace.get()
+    offset = 0.0 if trace is None else trace.waited - monotonic()
     store.submit(request, waiter.switch)
     try:
-        return waiter.get()
+        outcome = waiter.get()
+        if trace is not None:  # as in ``Queueing``; the callback is still running
+            now = monotonic()
+            trace.waited = max(trace.waited, offset + now)
+            trace.add_delivery(now)
+        return outcome
     finally:
         waiter.clear()  # the store may hold the callback for longer than the result is needed
 

@@ -7,18 +7,20 @@ not run. So it is queued here first.
 from __future__ import annotations
 
 import logging
-import time
 from collections import deque
+from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from gevent import get_hub
 
+from anchor.system.request_trace import delivery
 from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from anchor.node.requests.request import OnDone, Request
+    from anchor.system.request_trace import WaitStages
 
 _log = logging.getLogger("anchor.node")
 
@@ -26,20 +28,34 @@ CHUNK_SIZE = 16  # completions; the reads among them share one storage lookup
 MAX_PER_ITERATION = 64  # completions; then the event loop polls its sockets
 BYTES_PER_COMPLETION = 64 << 10  # this much data read counts as one more completion
 
-Completion: TypeAlias = "tuple[Any, OnDone, float, Any]"
-"""A request, its callback, when it started (0 if it did not wait), and its outcome."""
+Completion: TypeAlias = "tuple[Any, OnDone, PendingRequest | None, Any]"
+"""A request, its callback, its wait (None if it had none), and its outcome."""
 
 
 class PendingRequest:
-    """A request that waits for its outcome: a ``replica.writes.Pending``."""
+    """A request that waits for its outcome: a ``replica.writes.Pending``.
 
-    __slots__ = ("_completions", "_entry", "deadline")
+    Its times are on the monotonic clock. ``sent_at`` is 0 until it is sent to the leader.
+    """
+
+    __slots__ = (
+        "_completions",
+        "_decided_at",
+        "_entry",
+        "deadline",
+        "remote_stages",
+        "sent_at",
+        "started_at",
+    )
+
+    remote_stages: WaitStages  # set only in a frontend, for a request that may be slow
 
     def __init__(self, request: Request, on_done: OnDone, completions: CompletionQueue) -> None:
-        now = time.monotonic()
+        self.started_at = now = monotonic()
+        self.sent_at = 0.0
         self.deadline = now + request.timeout_seconds
         self._completions = completions
-        self._entry: tuple[Request, OnDone, float] | None = request, on_done, now
+        self._entry: tuple[Request, OnDone] | None = request, on_done
 
     @property
     def is_decided(self) -> bool:
@@ -50,16 +66,37 @@ class PendingRequest:
         """Queue the completion, unless there is one already, and drop the request's data."""
         entry, self._entry = self._entry, None
         if entry is not None:
-            self._completions.add((*entry, outcome))
+            self._decided_at = monotonic()
+            self._completions.add((entry[0], entry[1], self, outcome))
+
+    def stages(self) -> WaitStages:
+        """Split the time until the outcome was decided."""
+        if hasattr(self, "remote_stages"):
+            return self.remote_stages
+        return self._completions.split(self.started_at, self.sent_at, self._decided_at)
+
+
+def mark_sent(waiters: Sequence[object]) -> None:
+    """Note that these requests stop queueing now, unless they were sent before."""
+    now = monotonic()
+    for waiter in waiters:
+        if type(waiter) is PendingRequest and not waiter.sent_at:
+            waiter.sent_at = now
 
 
 class CompletionQueue:
     """Passes completions to ``deliver`` in chunks, in order.
 
     ``deliver`` calls their callbacks with :func:`notify`, and returns the bytes that it has read.
+    ``split`` takes the times at which a request was started, sent and decided.
     """
 
-    def __init__(self, deliver: Callable[[list[Completion]], int]) -> None:
+    def __init__(
+        self,
+        deliver: Callable[[list[Completion]], int],
+        split: Callable[[float, float, float], WaitStages] = lambda *_: (0.0, 0.0, 0.0),
+    ) -> None:
+        self.split = split
         self._deliver = deliver
         self._queue: deque[Completion] = deque()
         self._is_scheduled = False
@@ -88,6 +125,7 @@ class CompletionQueue:
                 self._chunk_size = 1 if extra >= len(chunk) else CHUNK_SIZE  # large: one by one
                 delivered += len(chunk) + extra
         finally:
+            delivery.clear()
             if queue:
                 self._next_iteration.start(self._run)
             else:
@@ -104,6 +142,8 @@ def notify(on_done: OnDone, outcome: object) -> None:
 
 def call_back(completions: list[Completion]) -> int:
     """The ``deliver`` function for outcomes that are final as they are."""
-    for _, on_done, _, outcome in completions:
+    for completion in completions:
+        delivery.completion = completion
+        _, on_done, _, outcome = completion
         notify(on_done, outcome)
     return 0

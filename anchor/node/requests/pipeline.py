@@ -18,7 +18,7 @@ import gevent
 from anchor.fsm import BatchOutcome, FsmError, decode_value
 from anchor.node.consistency import Consistency
 from anchor.node.diskspace.storage_load import DirectoryLoad
-from anchor.node.requests.completions import CompletionQueue, PendingRequest, notify
+from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent, notify
 from anchor.node.requests.request import NOT_READ, Read, ReadGroup, Txn, Write, WriteAll, WriteGroup
 from anchor.replica.errors import (
     DiskFull,
@@ -31,6 +31,7 @@ from anchor.replica.errors import (
     WrongCluster,
 )
 from anchor.storage import StorageError
+from anchor.system.request_trace import delivery
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -79,8 +80,9 @@ class RequestPipeline:
         self._metrics = metrics
         self._split_last_group = False
         # Separate queues, so that a lease renewal never waits behind reads of large values.
-        self._completed_writes = CompletionQueue(self._complete_writes)
-        self._completed_reads = CompletionQueue(self._complete_reads)
+        self._completed_writes = CompletionQueue(self._complete_writes, loop.timeline.split_write)
+        self._completed_reads = CompletionQueue(self._complete_reads, loop.timeline.split_read)
+        self._replica.on_dispatch = mark_sent
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a request. ``on_done`` is called later with its result or a NodeError."""
@@ -88,7 +90,7 @@ class RequestPipeline:
             try:
                 self._start_read(request, on_done)
             except Exception as error:  # noqa: BLE001 - every request must complete
-                self._completed_reads.add((request, on_done, 0.0, _as_outcome(error)))
+                self._completed_reads.add((request, on_done, None, _as_outcome(error)))
             return
         pending = PendingRequest(request, on_done, self._completed_writes)
         try:
@@ -164,14 +166,16 @@ class RequestPipeline:
 
     def _complete_writes(self, completions: list[Completion]) -> int:
         now, metrics = time.monotonic(), self._metrics
-        for request, on_done, started_at, decided in completions:
+        for completion in completions:
+            request, on_done, pending, decided = completion
             outcome, count = decided, 1
             if type(request) in _BATCHES:
                 outcome, count = _batch_outcome(request, decided), len(request.commands)
             if isinstance(outcome, NodeError):
                 metrics.write_failed(outcome, count)
-            elif outcome is not None:
-                metrics.writes.add(now - started_at, count)
+            elif outcome is not None and pending is not None:
+                metrics.writes.add(now - pending.started_at, count)
+            delivery.completion = completion
             notify(on_done, outcome)
         return 0
 
@@ -194,7 +198,7 @@ class RequestPipeline:
             if not (self._replica.reads.is_blocked or pending.is_decided):
                 self._loop.wake()
             return
-        self._completed_reads.add((request, on_done, 0.0, error))
+        self._completed_reads.add((request, on_done, None, error))
 
     def _complete_reads(self, completions: list[Completion]) -> int:
         try:
@@ -205,17 +209,19 @@ class RequestPipeline:
             failure = self._loop.fail_read(error) if is_fatal else _as_outcome(error)
             outcomes, size_bytes = [failure] * len(completions), 0
         for completion, outcome in zip(completions, outcomes, strict=True):
+            delivery.completion = completion
             notify(completion[1], outcome)
         return size_bytes
 
     def _look_up(self, completions: list[Completion]) -> tuple[list[object], int]:
         """Return the outcome of each read, and the total size of the records."""
         keys = [each[0].key for each in completions if each[3] is None and type(each[0]) is Read]
+        began = time.monotonic()
         records = iter(self._machine.get_records(keys) if keys else ())
         now, revision, metrics = time.monotonic(), self._machine.revision, self._metrics
         outcomes: list[object] = []
         size_bytes = 0
-        for request, _, started_at, error in completions:
+        for request, _, pending, error in completions:
             if error is not None:
                 outcomes.append(error)
             elif type(request) is Read:
@@ -225,15 +231,17 @@ class RequestPipeline:
                 else:
                     size_bytes += len(record)
                     outcomes.append((decode_value(record), revision))
-                if started_at:
-                    metrics.reads.add(now - started_at)
+                if pending is not None:
+                    metrics.reads.add(now - pending.started_at)
                 else:
                     metrics.count_immediate_read()
             else:
                 group, group_bytes = self._look_up_group(request.keys)
                 size_bytes += group_bytes
                 outcomes.append((group, revision))
-                metrics.reads.add(now - (started_at or now), len(group))
+                metrics.reads.add(0.0 if pending is None else now - pending.started_at, len(group))
+                now = time.monotonic()
+        delivery.lookup_seconds = now - began
         return outcomes, size_bytes
 
     def _look_up_group(self, keys: list[bytes]) -> tuple[list[bytes | bool | None], int]:

@@ -24,6 +24,7 @@ from anchor.fsm import (
     encode_batch,
     session_id,
 )
+from anchor.node.requests.completions import mark_sent
 from anchor.raft import Role
 from anchor.replica.errors import CommitUnknown, PermissionsChanged
 
@@ -100,6 +101,7 @@ class Renewals:
             if leader_id is None or number is None:
                 self._fall_back(renewals)
             else:
+                mark_sent([each.pending for each in renewals])
                 self._sent[number] = _Request(leader_id, raft.term, renewals)
 
     def on_response(self, number: int, ttls_ms: Sequence[int]) -> None:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 from anchor.api.frontend.backend import FrontendLink
 from anchor.api.frontend.remote_store import STATE, WRITE, WRITE_RESULT
 from anchor.fsm import Result, encode_delete, encode_put
+from anchor.node.diagnostics.slow.log import SlowLog
 from anchor.node.requests.request import Write
 from anchor.replica.errors import CommitUnknown, DiskFull, PermissionsChanged
 from tests.api.fakes import FakeStore
@@ -42,7 +43,9 @@ class FullStore(FakeStore):
 def responses_to_groups(group_outcome: object, access_version: int = 0) -> list[tuple[Any, ...]]:
     """Send two groups of writes, and return the responses that follow the node's state."""
     channel = RecordingChannel()
-    link = FrontendLink(FullStore(group_outcome), cast("Channel", channel), authorizes=False)
+    link = FrontendLink(
+        FullStore(group_outcome), cast("Channel", channel), authorizes=False, slow_log=SlowLog(0)
+    )
     link.on_message(WRITE, 3, access_version, 5.0, GROUPS, AUTHORS)
     state, *responses = channel.messages
     assert state[0] == STATE
@@ -67,7 +70,9 @@ def test_a_split_group_lets_a_deletion_through_on_a_full_disk() -> None:
 
 def test_the_writes_of_a_split_group_keep_their_authors() -> None:
     store = FullStore(None)
-    link = FrontendLink(store, cast("Channel", RecordingChannel()), authorizes=False)
+    link = FrontendLink(
+        store, cast("Channel", RecordingChannel()), authorizes=False, slow_log=SlowLog(0)
+    )
     link.on_message(WRITE, 3, 0, 5.0, GROUPS, AUTHORS)
     authors = [each.author for each in store.requests if isinstance(each, Write)]
     assert authors == [b"ann", b"bob", b"cy"]

@@ -1,0 +1,82 @@
+"""``GET /slow``: the newest slow requests of all members."""
+
+from __future__ import annotations
+
+from operator import itemgetter
+from typing import TYPE_CHECKING
+
+from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.http.key_json import bytes_field
+from anchor.api.http.query import parse_query
+from anchor.api.http.responses import json_response, send
+from anchor.api.kv.collection import raw_query
+from anchor.api.kv.listing import parse_limit
+from anchor.fsm import key_range_of, prefix_end
+from anchor.node.diagnostics.inspection import missing_members
+from anchor.node.diagnostics.slow.log import TOPIC
+from anchor.security.permissions import ALL_PERMISSIONS, Permissions
+from anchor.system.yielding import Yielder
+
+if TYPE_CHECKING:
+    import falcon
+
+    from anchor.api.store import Store
+    from anchor.node.diagnostics.inspection import Document
+
+DEFAULT_LIMIT = b"100"
+
+
+class SlowResource:
+    """The route ``/slow``. It omits the keys that the caller may not read."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
+        limit = parse_limit({"limit": DEFAULT_LIMIT} | parse_query(raw_query(req), ("limit",)))
+        reports = self._store.inspection.collect(TOPIC, {"limit": limit})
+        documents = {each.member_id: each.document for each in reports if each.document is not None}
+        requests = [
+            {"time": request["time"], "member": member_id, **request}
+            for member_id, document in documents.items()
+            for request in document["requests"]
+        ]
+        requests.sort(key=itemgetter("time"), reverse=True)
+        permissions, yielder, shown = self._permissions(), Yielder(), []
+        for request in requests[:limit]:
+            shown.append(_present(request, permissions))
+            yielder.maybe_yield()
+        members = [
+            {"id": member_id, "threshold_ms": document["threshold_ms"], "count": document["count"]}
+            for member_id, document in documents.items()
+        ]
+        content = {"requests": shown, "members": members, "missing": missing_members(reports)}
+        send(json_response(content), resp)
+        resp.set_header("Cache-Control", "no-store")
+
+    def _permissions(self) -> Permissions:
+        if isinstance(self._store, AuthorizedStore):
+            return self._store.authorizer.permissions() or Permissions()
+        return ALL_PERMISSIONS
+
+
+def _present(request: Document, permissions: Permissions) -> Document:
+    """Convert a request from a member's report, and leave out its empty fields."""
+    fields: Document = {}
+    for name, value in request.items():
+        if name == "key":
+            key, range_end = bytes.fromhex(value), bytes.fromhex(request["range_end"])
+            if key and permissions.may_read(key_range_of(key, range_end)):
+                fields |= _key_fields(key, range_end)
+        elif name != "range_end" and value != "":
+            fields[name] = value
+    return fields
+
+
+def _key_fields(key: bytes, range_end: bytes) -> dict[str, str]:
+    if key == range_end == b"\0":  # how etcd's clients ask for all keys
+        return {"prefix": ""}
+    if range_end == prefix_end(key):
+        return bytes_field("prefix", "prefix_encoding", key)
+    end = bytes_field("range_end", "range_end_encoding", range_end) if range_end else {}
+    return bytes_field("key", "key_encoding", key) | end

@@ -1,0 +1,120 @@
+"""Keeps the newest slow requests of a node, and logs some of them."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+import gevent
+
+from anchor.fsm import prefix_end
+from anchor.system.plurals import counted
+from anchor.system.request_trace import Stages
+
+if TYPE_CHECKING:
+    from anchor.node.diagnostics.inspection import Document
+    from anchor.node.diagnostics.slow.recorder import SlowRequest
+
+_log = logging.getLogger("anchor.slow")
+
+TOPIC = "slow"
+MAX_REQUESTS = 500
+MAX_KEYS_BYTES = 256 << 10  # of all retained requests
+LOG_INTERVAL_SECONDS = 10.0
+_LOGGED_KEY_BYTES = 200
+
+
+class SlowLog:
+    """The slow requests of all processes of a node.
+
+    The first one is logged at once. After that, one line per interval names the slowest.
+    """
+
+    def __init__(
+        self, threshold_seconds: float, interval_seconds: float = LOG_INTERVAL_SECONDS
+    ) -> None:
+        self.threshold_seconds = threshold_seconds
+        self._interval_seconds = interval_seconds
+        self._requests: deque[SlowRequest] = deque()
+        self._keys_bytes = 0
+        self._count = 0  # since the node started
+        self._logged_count = 0  # of those, covered by a line
+        self._is_quiet = False
+        self._slowest: SlowRequest | None = None  # of the requests since the last line
+
+    def add_slow(self, request: SlowRequest) -> None:
+        """Retain a request, and log it unless a line was logged recently."""
+        self._count += 1
+        self._requests.append(request)
+        self._keys_bytes += len(request.key) + len(request.range_end)
+        while len(self._requests) > MAX_REQUESTS or self._keys_bytes > MAX_KEYS_BYTES:
+            oldest = self._requests.popleft()
+            self._keys_bytes -= len(oldest.key) + len(oldest.range_end)
+        if self._slowest is None or sum(request.stages) > sum(self._slowest.stages):
+            self._slowest = request
+        if not self._is_quiet:
+            self._log_slowest()
+
+    def count_slow(self, count: int) -> None:
+        """Count slow requests that have no record."""
+        self._count += count
+
+    def _log_slowest(self) -> None:
+        request, self._slowest = self._slowest, None
+        self._is_quiet = request is not None
+        if request is None:
+            return
+        others, self._logged_count = self._count - self._logged_count - 1, self._count
+        gevent.spawn_later(self._interval_seconds, self._log_slowest)
+        stages = _stages_ms(request)
+        total_ms, longest = round(sum(stages.values()), 1), max(stages, key=stages.__getitem__)
+        message = f"slow request: {request.operation} took {total_ms:.0f} ms, mostly in {longest}"
+        if others:
+            message += f"; {counted(others, 'more was', 'more were')} slow since the last report"
+        key = request.key[:_LOGGED_KEY_BYTES]
+        is_prefix = request.range_end == prefix_end(request.key)
+        fields = {
+            "api": request.api,
+            "prefix" if is_prefix else "key": key.decode(errors="backslashreplace"),
+            "status": request.status,
+            "client": request.client,
+            "user": request.user,
+            "total_ms": total_ms,
+            **{f"{name}_ms": ms for name, ms in stages.items()},
+        }
+        _log.warning("%s", message, extra={name: v for name, v in fields.items() if v != ""})
+
+    def report(self, parameters: Document) -> Document:
+        """Return the newest requests, newest first, for the topic. Keys are hexadecimal."""
+        limit = parameters.get("limit")
+        newest = [*reversed(self._requests)][: limit if isinstance(limit, int) else None]
+        return {
+            "threshold_ms": round(self.threshold_seconds * 1000),
+            "count": self._count,
+            "requests": [*map(_describe, newest)],
+        }
+
+
+def _stages_ms(request: SlowRequest) -> dict[str, float]:
+    named = zip(Stages._fields, request.stages, strict=True)
+    return {name: round(max(0.0, seconds) * 1000, 1) for name, seconds in named}
+
+
+def _describe(request: SlowRequest) -> Document:
+    time = datetime.fromtimestamp(request.ended_at, UTC).isoformat(timespec="milliseconds")
+    stages = _stages_ms(request)
+    return {
+        "time": time.replace("+00:00", "Z"),
+        "api": request.api,
+        "operation": request.operation,
+        "key": request.key.hex(),
+        "range_end": request.range_end.hex(),
+        "status": request.status,
+        "failed": request.failed,
+        "client": request.client,
+        "user": request.user,
+        "total_ms": round(sum(stages.values()), 1),
+        "stages_ms": stages,
+    }

@@ -1,0 +1,88 @@
+"""Turns the traces of one process's slow requests into records, at a bounded rate."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+import gevent
+
+from anchor.security.access_policy import current_caller
+from anchor.settings import MAX_KEY_BYTES
+
+if TYPE_CHECKING:
+    from anchor.system.request_trace import Trace
+
+MAX_PER_SECOND = 50
+"""Further requests are only counted, so that recording cannot add to an overload."""
+
+OUTLIER_FACTOR = 1.25
+"""A request that is this much slower than all others of its second is recorded nevertheless."""
+
+
+class SlowRequest(NamedTuple):
+    """One slow request. ``stages`` has the seconds of each field of ``Stages``."""
+
+    ended_at: float  # Unix time
+    api: str
+    operation: str
+    key: bytes
+    range_end: bytes  # as in etcd's API; empty for a single key
+    status: str
+    failed: bool
+    client: str
+    user: str
+    stages: tuple[float, ...]
+
+
+class Sink(Protocol):
+    """Where records go: the node's ``SlowLog``, or from a frontend the main process."""
+
+    def add_slow(self, request: SlowRequest) -> None:
+        """Take a record."""
+
+    def count_slow(self, count: int) -> None:
+        """Take the number of slow requests that got no record."""
+
+
+class SlowRecorder:
+    """An :class:`anchor.system.request_trace.Recorder`. A threshold of 0 turns it off."""
+
+    def __init__(self, threshold_seconds: float, sink: Sink) -> None:
+        self.threshold_seconds = threshold_seconds or math.inf
+        self._sink = sink
+        self._admitted = self._skipped = 0  # in the current second
+        self._slowest_seconds = 0.0
+
+    def admits(self, seconds: float) -> bool:
+        """Count a slow request, and return whether to ``record`` it."""
+        if self._admitted >= MAX_PER_SECOND and seconds < OUTLIER_FACTOR * self._slowest_seconds:
+            self._skipped += 1
+            return False
+        if not self._admitted:
+            gevent.spawn_later(1, self._end_second)
+        self._admitted += 1
+        self._slowest_seconds = max(self._slowest_seconds, seconds)
+        return True
+
+    def _end_second(self) -> None:
+        skipped = self._skipped
+        self._admitted, self._skipped, self._slowest_seconds = 0, 0, 0.0
+        if skipped:
+            self._sink.count_slow(skipped)
+
+    def record(  # noqa: PLR0913 - the fields of a request
+        self, trace: Trace, api: str, operation: str, status: str, *, failed: bool, client: str
+    ) -> None:
+        """Record a request of the current caller that has just ended."""
+        stages = tuple(trace.stages(time.monotonic() - trace.started_at))
+        key, range_end = trace.key, trace.range_end
+        if max(len(key), len(range_end)) > MAX_KEY_BYTES:  # no key is that long
+            key = range_end = b""
+        user = current_caller.get().name
+        self._sink.add_slow(
+            SlowRequest(
+                time.time(), api, operation, key, range_end, status, failed, client, user, stages
+            )
+        )
