@@ -94,6 +94,7 @@ The routes
 ``GET``, ``HEAD /status``                  200, JSON
 ``GET``, ``HEAD /cluster``                 200, JSON: the status of every member
 ``GET``, ``HEAD /doctor``                  200, JSON: the findings of all checks
+``GET``, ``HEAD /slow``                    200, JSON: the slow requests of every member
 ``GET``, ``HEAD /whoami``                  200, JSON; 401 only for invalid credentials
 ``GET``, ``HEAD /top``                     200, JSON
 ``GET``, ``HEAD /events``                  200, JSON or a stream of events

@@ -73,12 +73,10 @@ class Trace:
     @classmethod
     def of_callback(cls, started_at: float, sending: float = 0.0) -> Trace:
         """Return the trace of a request that has had no greenlet so far. Call it in a callback."""
-        trace, now = cls(started_at), monotonic()
+        trace, now = current_trace.get() or cls(started_at), monotonic()  # see ``ensure_trace``
+        trace.started_at = started_at
         trace.waited, trace.sending = now - started_at - sending, sending
         trace.add_delivery(now)
-        if (authorized := current_trace.get()) is not None:  # its authorization had a greenlet
-            trace.key, trace._split = authorized.key, authorized._split
-            trace._waits += authorized._waits
         return trace
 
     def add_delivery(self, now: float) -> None:

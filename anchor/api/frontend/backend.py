@@ -25,7 +25,6 @@ from anchor.api.ipc.channel import Channel
 from anchor.api.ipc.errors import encode_error
 from anchor.api.ipc.fd_passing import HandoffSocket, receive_files
 from anchor.fsm import REPLAYED, Expiry, keys_written
-from anchor.node.diagnostics.slow.log import SlowLog
 from anchor.node.diagnostics.slow.recorder import SlowRequest
 from anchor.node.requests.request import ReadGroup, Write, WriteGroup
 from anchor.replica.errors import PermissionsChanged
@@ -38,6 +37,7 @@ if TYPE_CHECKING:
     from anchor.api.store import Store
     from anchor.fsm import BatchOutcome, Result
     from anchor.node.diagnostics.load.meter import Sample
+    from anchor.node.diagnostics.slow.log import SlowLog
     from anchor.node.requests.request import OnDone
 
 _log = logging.getLogger("anchor.api")
