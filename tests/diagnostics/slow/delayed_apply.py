@@ -1,0 +1,28 @@
+"""``python -m tests.diagnostics.slow.delayed_apply``: anchor, with a state machine that can be slow.
+
+While the file named by ``APPLY_DELAY`` exists, each apply blocks for the seconds in it.
+"""
+
+import os
+import sys
+import time
+from pathlib import Path
+
+from anchor.__main__ import main
+from anchor.fsm import StateMachine
+from tests import detours
+
+_apply, _sleep = StateMachine.apply, time.sleep  # gevent's replacement would not block
+
+
+def _delayed_apply(machine, entries):
+    file = Path(os.environ["APPLY_DELAY"])
+    if file.exists():
+        _sleep(float(file.read_text() or 0))
+    return _apply(machine, entries)
+
+
+if __name__ == "__main__":
+    StateMachine.apply = _delayed_apply
+    detours.have_all()
+    sys.exit(main())
