@@ -40,8 +40,8 @@ from anchor.api.diagnostics.doctor import DoctorResource
 from anchor.api.diagnostics.du import UsageResource
 from anchor.api.diagnostics.http_load import HttpLoad
 from anchor.api.diagnostics.sessions import SessionListing
-from anchor.api.diagnostics.top import TopResource
 from anchor.api.diagnostics.slow import SlowResource
+from anchor.api.diagnostics.top import TopResource
 from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, V2Resource, auth_error_for
 from anchor.api.history.routes import DiffResource, HistoryResource, RevisionResource
 from anchor.api.http.fast_parser import GATEWAY_ROUTE

@@ -124,7 +124,14 @@ class FrontendLink:
         self._authorizes = authorizes
         self._state: tuple[Any, ...] = ()
         self._access_version = 0
-        self._handlers = self._write, self._read, self._query, self._count, self._add_slow, slow_log.count_slow
+        self._handlers = (
+            self._write,
+            self._read,
+            self._query,
+            self._count,
+            self._add_slow,
+            slow_log.count_slow,
+        )
 
     def on_message(self, kind: int, *fields: Any) -> None:  # noqa: ANN401 - depends on the kind
         """Process a message of the frontend."""

@@ -104,19 +104,49 @@ WRITES = [
     ("http", "DELETE /kv", {"prefix": "p/"}, lambda n: send(n, "DELETE", "/kv?prefix=p/")),
     ("http", "POST /txn", {"key": "t"}, transact),
     ("http", "POST /kv", {"failed": False}, import_keys),
-    ("grpc", "Put", {"key": "g", "status": "OK"}, lambda n: call(n, pb.PutRequest(key=b"g", value=VALUE))),
+    (
+        "grpc",
+        "Put",
+        {"key": "g", "status": "OK"},
+        lambda n: call(n, pb.PutRequest(key=b"g", value=VALUE)),
+    ),
     ("grpc", "Txn", {"key": "/w==", "key_encoding": "base64"}, lambda n: call(n, txn_of(b"\xff"))),
-    ("grpc", "DeleteRange", {"key": "q", "range_end": "qz"}, lambda n: call(n, pb.DeleteRangeRequest(key=b"q", range_end=b"qz"))),
+    (
+        "grpc",
+        "DeleteRange",
+        {"key": "q", "range_end": "qz"},
+        lambda n: call(n, pb.DeleteRangeRequest(key=b"q", range_end=b"qz")),
+    ),
     ("etcd-json", "Txn", {"key": "j"}, lambda n: call(n, txn_of(b"j"), JsonConnection)),
-    ("etcd-json", "LeaseGrant", {}, lambda n: call(n, pb.LeaseGrantRequest(TTL=600), JsonConnection)),
+    (
+        "etcd-json",
+        "LeaseGrant",
+        {},
+        lambda n: call(n, pb.LeaseGrantRequest(TTL=600), JsonConnection),
+    ),
 ]
 READS = [
-    ("http", "GET /kv/{key}", {"key": "none", "status": "404", "failed": False}, lambda n: n.request("GET", "/kv/none")),
+    (
+        "http",
+        "GET /kv/{key}",
+        {"key": "none", "status": "404", "failed": False},
+        lambda n: n.request("GET", "/kv/none"),
+    ),
     ("http", "GET /kv/{key}", {"key": "large/0"}, lambda n: send(n, "GET", "/kv/large/0")),
     ("http", "GET /kv", {"prefix": "p/"}, lambda n: send(n, "GET", "/kv?prefix=p/")),
     ("grpc", "Range", {"key": "g"}, lambda n: call(n, pb.RangeRequest(key=b"g"))),
-    ("grpc", "Range", {"prefix": "p/"}, lambda n: call(n, pb.RangeRequest(key=b"p/", range_end=b"p0"))),
-    ("etcd-json", "Range", {"key": "j"}, lambda n: call(n, pb.RangeRequest(key=b"j"), JsonConnection)),
+    (
+        "grpc",
+        "Range",
+        {"prefix": "p/"},
+        lambda n: call(n, pb.RangeRequest(key=b"p/", range_end=b"p0")),
+    ),
+    (
+        "etcd-json",
+        "Range",
+        {"key": "j"},
+        lambda n: call(n, pb.RangeRequest(key=b"j"), JsonConnection),
+    ),
 ]
 
 
@@ -158,7 +188,9 @@ def while_paused(nodes, action, *arguments):
 
 
 @pytest.mark.parametrize(("api", "operation", "fields", "read"), READS)
-def test_a_read_behind_a_paused_leader_is_blamed_on_replication(cluster, api, operation, fields, read):
+def test_a_read_behind_a_paused_leader_is_blamed_on_replication(
+    cluster, api, operation, fields, read
+):
     leader, node = cluster.leader(), followers(cluster)[0]
     with blames(node, "replication", api=api, operation=operation, **fields):
         while_paused([leader], read, node)
@@ -181,7 +213,10 @@ def wait_until_logged(node, index):
 def test_a_write_behind_another_round_is_blamed_on_queueing(cluster, api, operation, fields, write):
     leader = cluster.leader()
     index = leader.status()["last_log_index"]
-    with blames(leader, "queueing", api=api, operation=operation, **fields), ThreadPoolExecutor() as pool:
+    with (
+        blames(leader, "queueing", api=api, operation=operation, **fields),
+        ThreadPoolExecutor() as pool,
+    ):
         with slow_disk(leader, "hang"):
             first = pool.submit(send, leader, "PUT", "/kv/first", b"")
             wait_until_logged(leader, index)
@@ -217,17 +252,30 @@ def narrow_socket(node):
 
 RANGE_BODY = b'{"key": "bGFyZ2Uv", "range_end": "bGFyZ2Uw"}'
 SLOW_READS = {
-    "export": ("GET /kv", f"GET /kv?prefix=large/ HTTP/1.1\r\nAccept: {NDJSON}\r\nHost: localhost\r\n\r\n".encode()),
+    "export": (
+        "GET /kv",
+        f"GET /kv?prefix=large/ HTTP/1.1\r\nAccept: {NDJSON}\r\nHost: localhost\r\n\r\n".encode(),
+    ),
     "values": ("GET /kv/{key}", b"GET /kv/large/1 HTTP/1.1\r\nHost: localhost\r\n\r\n" * 12),
-    "history": ("GET /kv/{key}", b"GET /kv/large/1 HTTP/1.1\r\nHost: localhost\r\nTE: x\r\n\r\n" * 12),
-    "range": ("Range", b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%b" % (len(RANGE_BODY), RANGE_BODY)),
+    "history": (
+        "GET /kv/{key}",
+        b"GET /kv/large/1 HTTP/1.1\r\nHost: localhost\r\nTE: x\r\n\r\n" * 12,
+    ),
+    "range": (
+        "Range",
+        b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%b"
+        % (len(RANGE_BODY), RANGE_BODY),
+    ),
 }
 
 
 @pytest.mark.parametrize("name", SLOW_READS)
 def test_a_client_that_stops_reading_is_blamed_on_sending(cluster, name):
     (operation, request), node = SLOW_READS[name], cluster.leader()
-    with blames(node, "sending", operation=operation, status="disconnected", failed=True), narrow_socket(node) as sock:
+    with (
+        blames(node, "sending", operation=operation, status="disconnected", failed=True),
+        narrow_socket(node) as sock,
+    ):
         sock.sendall(request)
         sock.recv(1)
         time.sleep(4 * DELAY_MS / 1000)
@@ -235,10 +283,18 @@ def test_a_client_that_stops_reading_is_blamed_on_sending(cluster, name):
 
 def test_a_grpc_client_with_a_closed_window_is_blamed_on_sending(cluster):
     node = cluster.leader()
-    fields = {b":method": b"POST", b":scheme": b"http", b":path": b"/etcdserverpb.KV/Range", b"content-type": b"application/grpc"}
+    fields = {
+        b":method": b"POST",
+        b":scheme": b"http",
+        b":path": b"/etcdserverpb.KV/Range",
+        b"content-type": b"application/grpc",
+    }
     block = b"".join(b"\0%c%b%c%b" % (len(k), k, len(v), v) for k, v in fields.items())
     message = pb.RangeRequest(key=b"large/2").SerializeToString()
-    with blames(node, "sending", api="grpc", key="large/2", status="CANCELLED"), narrow_socket(node) as sock:
+    with (
+        blames(node, "sending", api="grpc", key="large/2", status="CANCELLED"),
+        narrow_socket(node) as sock,
+    ):
         sock.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0) + frame(1, 4, 1, block))
         sock.sendall(frame(0, 1, 1, len(message).to_bytes(5, "big") + message))
         received = 0
@@ -250,7 +306,9 @@ def test_a_grpc_client_with_a_closed_window_is_blamed_on_sending(cluster):
 def test_a_slow_upload_is_blamed_on_sending(cluster):
     node = cluster.leader()
     with blames(node, "sending", key="upload", status="200"), narrow_socket(node) as sock:
-        sock.sendall(b"PUT /kv/upload HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n")
+        sock.sendall(
+            b"PUT /kv/upload HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n"
+        )
         assert sock.recv(100).startswith(b"HTTP/1.1 100")
         time.sleep(DELAY_MS / 1000)
         sock.sendall(b"ab")
@@ -286,5 +344,9 @@ def test_any_member_lists_all_members_and_names_the_missing(cluster):
     assert rb"PUT /kv/\x1b[2J\n" in result.stdout
     assert b"\x1b" not in result.stdout
     assert f"warning: {absent.node_id} is not included" in result.stderr.decode()
-    start(absent, LD_PRELOAD=str(absent.directory.parent / "fsync_faults.so"), FSYNC_FAULT=str(control_file(absent, "disk")))
+    start(
+        absent,
+        LD_PRELOAD=str(absent.directory.parent / "fsync_faults.so"),
+        FSYNC_FAULT=str(control_file(absent, "disk")),
+    )
     cluster.wait_until_healthy()
