@@ -143,7 +143,6 @@ class Node(Queries):
         )
         loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._after_work, self._on_fatal)
         super().__init__(loop, deps)
-        deps.machine.timeline = loop.timeline
         self._wan_pipelining = WanPipelining(self.replica, deps.transport, policies)
         self.forwarding = Forwarding(
             self.replica, deps.transport, lambda: self.space.needs_cleanup, shared_rounds.add

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import gevent
 from gevent.event import Event
 from gevent.hub import Waiter
+from gevent.lock import BoundedSemaphore
 
 from anchor.system.request_trace import Queueing
 
@@ -37,6 +38,14 @@ def yield_to_loop() -> None:
     """Yield to the event loop, and make it poll the sockets."""
     with Queueing():
         gevent.sleep(MIN_SLEEP_SECONDS)
+
+
+class Slots(BoundedSemaphore):
+    """A semaphore for client requests. The wait for it counts as their queueing."""
+
+    def __enter__(self) -> None:
+        with Queueing():
+            self.acquire()
 
 
 class FairLock:

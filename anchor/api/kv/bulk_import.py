@@ -15,8 +15,6 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gevent.lock import BoundedSemaphore
-
 from anchor.api.diagnostics.http_load import record_import
 from anchor.api.http.responses import Problem, json_response
 from anchor.api.http.revision_header import require_revisions, revision_header
@@ -26,7 +24,7 @@ from anchor.api.kv.ttl import attach_error
 from anchor.fsm import lifetime_of_write
 from anchor.replica.errors import CommitUnknown, PartialBatchError
 from anchor.system.request_context import spawn_with_context
-from anchor.system.yielding import Yielder
+from anchor.system.yielding import Slots, Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -53,7 +51,7 @@ class BulkImporter:
         self._limits = limits
         self._count = 0
         # Only one import commits at a time: more would be no faster and would delay other clients.
-        self._commit_lock = BoundedSemaphore()
+        self._commit_lock = Slots()
 
     def __call__(self, read: Callable[[int], bytes]) -> Response:
         """Import all lines that ``read`` returns and respond with counts; raises Problem."""
@@ -70,7 +68,7 @@ class BulkImporter:
 class BulkImport:
     """One import request."""
 
-    def __init__(self, store: Store, limits: Limits, commit_lock: BoundedSemaphore) -> None:
+    def __init__(self, store: Store, limits: Limits, commit_lock: Slots) -> None:
         self._store = store
         self._commit_lock = commit_lock
         self._timeout = limits.request_timeout

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 from anchor.api.http.key_path import KEY_PREFIX, KEY_ROUTE, origin_form
-from anchor.fsm import prefix_end
 
 if TYPE_CHECKING:
     from anchor.system.request_trace import Recorder, Trace
@@ -79,6 +78,8 @@ def _describe(trace: Trace, line: bytes) -> tuple[str, str] | None:
     if route is None:
         return None
     if prefix := parameters.get(b"prefix"):
+        from anchor.fsm import prefix_end  # noqa: PLC0415 - keeps the parent process small
+
         trace.key = unquote_to_bytes(prefix.replace(b"+", b" "))
         trace.range_end = prefix_end(trace.key)
     elif key := parameters.get(b"key"):
@@ -87,7 +88,7 @@ def _describe(trace: Trace, line: bytes) -> tuple[str, str] | None:
 
 
 def _describe_gateway_call(path: str) -> tuple[str, str] | None:
-    from anchor.etcd.gateway import PATHS  # noqa: PLC0415 - keeps the parent process small
+    from anchor.etcd.gateway import PATHS  # noqa: PLC0415 - as above
     from anchor.etcd.methods import TIMED_METHODS  # noqa: PLC0415 - as above
 
     operation = TIMED_METHODS.get(PATHS[path].name) if path in PATHS else None

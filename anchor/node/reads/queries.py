@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakSet
 
 import gevent
-from gevent.lock import BoundedSemaphore
 
 from anchor.fsm import KEY_PREFIX, FsmError, PurgeNeededError
 from anchor.fsm.batches import Scan
@@ -43,7 +42,8 @@ from anchor.storage.backup.writer import StateView
 from anchor.storage.state.key_scan import scan_keys
 from anchor.system import aligned_timers
 from anchor.system.request_context import current_requester
-from anchor.system.yielding import Yielder
+from anchor.system.request_trace import Queueing
+from anchor.system.yielding import Slots, Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -81,7 +81,7 @@ class Queries(BlockingCalls):
             self._machine, lambda *span: scan_keys(self._directory.state, *span)
         )
         self._caches = ReadCaches(self._machine, SPARE_BYTES)
-        self._listings = BoundedSemaphore(MAX_LISTINGS)
+        self._listings = Slots(MAX_LISTINGS)
         self._scanning: WeakSet[ReadContext] = WeakSet()
 
     def read_as_of(
@@ -350,7 +350,10 @@ class Queries(BlockingCalls):
         deadline = time.monotonic() + MAX_WAIT_SECONDS
         self.await_purge()
         self._await_readable(revision, consistency, timeout_seconds)
-        while self._backups.is_full and self._backups.await_close(deadline - time.monotonic()):
+        while self._backups.is_full:
+            with Queueing():
+                if not self._backups.await_close(deadline - time.monotonic()):
+                    break
             check_cancelled(current_requester.get(), others_wait=self._backups.is_full)
             self._await_readable(revision, consistency, timeout_seconds)
         moment = ReadPosition(self._machine.applied_index, self._machine.revision, revision)

@@ -82,7 +82,7 @@ class RequestPipeline:
         # Separate queues, so that a lease renewal never waits behind reads of large values.
         self._completed_writes = CompletionQueue(self._complete_writes, loop.timeline.split_write)
         self._completed_reads = CompletionQueue(self._complete_reads, loop.timeline.split_read)
-        self._replica.on_dispatch = mark_sent
+        self._replica.on_dispatch, self._machine.timeline = mark_sent, loop.timeline
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a request. ``on_done`` is called later with its result or a NodeError."""

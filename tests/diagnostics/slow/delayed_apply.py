@@ -1,4 +1,4 @@
-"""``python -m tests.diagnostics.slow.delayed_apply``: anchor, with a state machine that can be slow.
+"""``python -m tests.diagnostics.slow.delayed_apply``: anchor, whose state machine can be slow.
 
 While the file named by ``APPLY_DELAY`` exists, each apply blocks for the seconds in it.
 """

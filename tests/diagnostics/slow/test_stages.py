@@ -227,18 +227,20 @@ def test_a_write_behind_another_round_is_blamed_on_queueing(cluster, api, operat
 
 def test_requests_that_time_out_or_are_cancelled_are_reported(cluster):
     leader, node = cluster.leader(), followers(cluster)[0]
-    with slow_disk(node, "hang"):
-        channel = grpc.insecure_channel(f"{node.host}:{node.http_port}")
-        timed_out = {"key": "late", "status": "504", "failed": True}
-        with blames(node, "queueing", key="cancelled", failed=True), channel:
-            with blames(node, "disk", **timed_out), ThreadPoolExecutor() as pool:
-                index = leader.status()["last_log_index"]
-                late = pool.submit(node.request, "PUT", "/kv/late", VALUE)
-                wait_until_logged(leader, index)
-                request = pb.PutRequest(key=b"cancelled").SerializeToString()
-                with pytest.raises(grpc.RpcError):
-                    channel.unary_unary("/etcdserverpb.KV/Put")(request, timeout=1)
-                assert late.result()[0] == 504
+    with (
+        slow_disk(node, "hang"),
+        grpc.insecure_channel(f"{node.host}:{node.http_port}") as channel,
+        blames(node, "queueing", key="cancelled", failed=True),
+        blames(node, "disk", key="late", status="504", failed=True),
+        ThreadPoolExecutor() as pool,
+    ):
+        index = leader.status()["last_log_index"]
+        late = pool.submit(node.request, "PUT", "/kv/late", VALUE)
+        wait_until_logged(leader, index)
+        request = pb.PutRequest(key=b"cancelled").SerializeToString()
+        with pytest.raises(grpc.RpcError):
+            channel.unary_unary("/etcdserverpb.KV/Put")(request, timeout=1)
+        assert late.result()[0] == 504
     eventually("the node is ready again", lambda: node.request("GET", "/readyz")[0] == 200)
 
 
@@ -257,7 +259,7 @@ SLOW_READS = {
         f"GET /kv?prefix=large/ HTTP/1.1\r\nAccept: {NDJSON}\r\nHost: localhost\r\n\r\n".encode(),
     ),
     "values": ("GET /kv/{key}", b"GET /kv/large/1 HTTP/1.1\r\nHost: localhost\r\n\r\n" * 12),
-    "history": (
+    "values through Falcon": (
         "GET /kv/{key}",
         b"GET /kv/large/1 HTTP/1.1\r\nHost: localhost\r\nTE: x\r\n\r\n" * 12,
     ),
@@ -306,13 +308,12 @@ def test_a_grpc_client_with_a_closed_window_is_blamed_on_sending(cluster):
 def test_a_slow_upload_is_blamed_on_sending(cluster):
     node = cluster.leader()
     with blames(node, "sending", key="upload", status="200"), narrow_socket(node) as sock:
-        sock.sendall(
-            b"PUT /kv/upload HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n"
-        )
+        sock.sendall(b"PUT /kv/upload HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n")
+        sock.sendall(b"Expect: 100-continue\r\nConnection: close\r\n\r\n")
         assert sock.recv(100).startswith(b"HTTP/1.1 100")
         time.sleep(DELAY_MS / 1000)
         sock.sendall(b"ab")
-        assert sock.recv(100).startswith(b"HTTP/1.1 200")
+        assert b"".join(iter(lambda: sock.recv(4096), b"")).startswith(b"HTTP/1.1 200")
 
 
 def test_waiting_on_purpose_is_not_slow(cluster):
