@@ -58,6 +58,9 @@ DIAGNOSTICS = {
     ),
     "slow": Subcommand(
         "slow", (0, 0), "show recent slow requests and their stages",
+        "Lists the last requests of all members that took longer than the nodes' "
+        "--slow-threshold, with the time split into queueing, replication, disk, apply and "
+        "sending (see 'help diagnostics').",
         options=diagnostic_options.SLOW_OPTIONS,
     ),
     "doctor": Subcommand(
