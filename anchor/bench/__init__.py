@@ -1,10 +1,10 @@
-"""The load test behind ``anchor.pyz bench`` and ``POST /bench``. It needs only the standard library.
+"""The load test behind ``anchor.pyz bench`` and ``POST /bench``.
 
 1. Make a :class:`plan.Plan`. A node does that, because it knows how much room the cluster has.
 2. Create an :class:`engine.Benchmark` with a :class:`engine.Target`, which sends the requests:
    over the network in the command line, and within the process on a node.
 3. Call ``start``, then ``wait`` and ``progress`` until it has finished, and then ``result``.
 
-``latencies.py`` has the percentiles and the histogram, and ``wording.py`` the texts that the command
-line and the dashboard share.
+``latencies.py`` has the percentiles and the histogram, and ``wording.py`` the texts that the
+command line and the dashboard share.
 """

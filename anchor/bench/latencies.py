@@ -10,6 +10,9 @@ from collections import Counter
 PERCENTILES = {"p50": 500, "p90": 900, "p99": 990, "p999": 999}
 """The reported percentiles, in thousandths."""
 
+LABELS = {"p50": "p50", "p90": "p90", "p99": "p99", "p999": "p99.9", "max": "max"}
+"""The figures that are displayed, and their labels."""
+
 # The upper bounds of the histogram's buckets in microseconds, about evenly spaced on a log scale.
 _BOUNDS = [step * 10**power for power in range(9) for step in (10, 15, 20, 30, 50, 70)]
 

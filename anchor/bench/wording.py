@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.bench.engine import SESSION_TTL_SECONDS
+from anchor.bench.latencies import LABELS
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
@@ -55,6 +56,5 @@ def describe_cleanup(result: Mapping[str, Any]) -> str:
 
 def describe_percentiles(phase: Mapping[str, Any]) -> str:
     """Return the percentiles and the maximum of a phase in which a request has succeeded."""
-    labels = {"p50": "p50", "p90": "p90", "p99": "p99", "p999": "p99.9", "max": "max"}
     latency_ms = phase["latency_ms"]
-    return "  ".join(f"{label} {format_ms(latency_ms[name])}" for name, label in labels.items())
+    return "  ".join(f"{label} {format_ms(latency_ms[name])}" for name, label in LABELS.items())

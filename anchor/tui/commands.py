@@ -49,10 +49,16 @@ COMMANDS = {
         Command("member remove ID", "remove a member", (1, 1), writes=True),
         Command("transfer [ID]", "transfer leadership", (0, 1), writes=True),
         Command("snapshot FILE", "back up all data", (1, 1)),
+        Command("doctor", "check the cluster", (0, 0)),
+        Command("du [PREFIX]", "show what uses space", (0, 1)),
+        Command("top", "show what causes load", (0, 0)),
+        Command("slow", "show slow requests", (0, 0)),
+        Command("bench [PREFIX]", "prepare a load test", (0, 1)),
         Command("help", "show this page", (0, 0)),
         Command("quit", "exit", (0, 0)),
     )
 }
+DIAGNOSTICS = ("doctor", "du", "top", "slow", "bench")
 
 
 class CommandError(ValueError):
@@ -83,11 +89,13 @@ class CommandRunner:
         context: ViewContext,
         save_backup: Callable[[str, Sequence[str]], str],
         show_key: Callable[[bytes, bytes | None], None],
+        show_diagnostic: Callable[[str, bytes | None], None],
         quit_dashboard: Callable[[], None],
     ) -> None:
         self._context = context
         self._save_backup = save_backup
         self._show_key = show_key
+        self._show_diagnostic = show_diagnostic
         self._quit_dashboard = quit_dashboard
 
     def run(self, text: str) -> None:
@@ -99,7 +107,9 @@ class CommandRunner:
         except CommandError as error:
             self._context.notify(str(error), Style.WARN)
             return
-        if not COMMANDS[name].writes or self._context.may_write():
+        if name in DIAGNOSTICS:
+            self._show_diagnostic(name, _bytes(operands[0]) if operands else None)
+        elif not COMMANDS[name].writes or self._context.may_write():
             getattr(self, f"_{name.replace(' ', '_')}")(*operands)
 
     # ----------------------------------------------------------------- keys

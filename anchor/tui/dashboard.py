@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.tui.commands import CommandRunner
+from anchor.tui.views.diagnostics.screen import DiagnosticsView
 from anchor.tui.views.events import EventsView
 from anchor.tui.views.health_banner import HEALTH_STYLES, summary_line
 from anchor.tui.views.help import HelpView
@@ -33,9 +34,11 @@ MIN_WIDTH, MIN_HEIGHT = 40, 12
 MARGIN_MIN_WIDTH, MARGIN_MIN_HEIGHT = 60, 18
 """The width and height from which there are margins."""
 
+PADDED_TABS_MIN_WIDTH = 96
+
 SCREENS = {
     "cluster": "Cluster", "node": "Node", "events": "Events", "keys": "Keys", "help": "Help",
-    "locks": "Locks",
+    "locks": "Locks", "diagnostics": "Diagnose",
 }  # fmt: skip
 """Screen titles in function key order. Add new screens at the end, so that keys never move."""
 
@@ -64,6 +67,7 @@ class Dashboard:
         self._poll_now = poll_now
         self._keys_view = KeysView(self)
         self._locks_view = LocksView(self, lambda key: self._show_key(parent_of(key), key))
+        self._diagnostics_view = DiagnosticsView(self, lambda key: self._show_key(parent_of(key), key))
         self._views: dict[str, View] = {
             "cluster": ClusterView(self),
             "node": NodeView(self),
@@ -71,13 +75,14 @@ class Dashboard:
             "keys": self._keys_view,
             "help": HelpView(self),
             "locks": self._locks_view,
+            "diagnostics": self._diagnostics_view,
         }
         self._screen = "cluster"
         self._selected = ""
         self._notice = ("", Style.PLAIN)
         self._dialog: ConfirmDialog | None = None
         self._is_paused = False
-        commands = CommandRunner(self, save_backup, self._show_key, self._quit)
+        commands = CommandRunner(self, save_backup, self._show_key, self._show_diagnostic, self._quit)
         self._prompt = Prompt(self, commands.run)
         self._margin = self._gap = 0  # blank columns on each side; blank rows above and below
         self._tabs: list[tuple[int, int, str]] = []
@@ -116,6 +121,10 @@ class Dashboard:
         self.show("keys")
         self._keys_view.open(prefix, key)
 
+    def _show_diagnostic(self, name: str, prefix: bytes | None) -> None:
+        self.show("diagnostics")
+        self._diagnostics_view.open(name, prefix)
+
     def _quit(self) -> None:
         def stop() -> None:
             self.has_ended = True
@@ -139,6 +148,8 @@ class Dashboard:
     @property
     def is_stale(self) -> bool:
         """Whether something on the screen is known to be stale and will be reloaded soon."""
+        if self._screen == "diagnostics":
+            return self._diagnostics_view.is_stale
         return self.watched_prefix is not None and self._keys_view.is_stale
 
     def on_keys_changed(self, changed: KeysChanged) -> None:
@@ -182,6 +193,8 @@ class Dashboard:
                 self._poll_now()
                 self._keys_view.refresh()
                 self._locks_view.refresh()
+                if self._screen == "diagnostics":  # elsewhere, r must not cause a scan of all keys
+                    self._diagnostics_view.refresh()
             case "tab" | "backtab" if members:
                 ids = [member.id for member in members]
                 step = 1 if key == "tab" else -1
@@ -229,16 +242,18 @@ class Dashboard:
     def _draw_top(self, canvas: Canvas) -> None:
         """Draw the tabs and, on the right, the time of the data."""
         self._tabs = []
-        is_wide = canvas.width >= sum(len(title) + 6 for title in SCREENS.values())
+        titles_width = sum(len(f" F1 {title}") for title in SCREENS.values())
+        is_wide = canvas.width >= titles_width + len(" paused")
+        padding = " " * (canvas.width >= PADDED_TABS_MIN_WIDTH)
         x = 0
         for number, (name, title) in enumerate(SCREENS.items(), 1):
             is_open = name == self._screen
             left = x
             x = canvas.put(x, 0, f" F{number} ", Style.FAINT)
             if is_wide or is_open:
-                x = canvas.put(x, 0, f"{title} ", Style.STRONG if is_open else Style.PLAIN)
+                x = canvas.put(x, 0, title + padding, Style.STRONG if is_open else Style.PLAIN)
             if is_open:
-                canvas.mark(left, 0, x - left)
+                canvas.mark(left, 0, x - left + 1 - len(padding))
             self._tabs.append((left + self._margin, x + self._margin, name))
         for text, style in self._freshness():
             if x + width_of(text) + 1 <= canvas.width:

@@ -25,7 +25,7 @@ class LocalTarget:
     def __init__(self, store: Store, limits: Limits, consistency: str) -> None:
         self._sessions = Sessions(store, limits)
         self._handler = SingleKeyHandler(store, limits)
-        self._headers = RequestHeaders(consistency.encode(), False, None)  # noqa: FBT003
+        self._headers = RequestHeaders(consistency.encode(), False, None)
 
     def open_session(self, ttl_seconds: int) -> str:
         """Raises Problem or NodeError."""

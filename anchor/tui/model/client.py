@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+import contextlib
+import json
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote_from_bytes, urlencode
 
-from anchor.client import Client
+from anchor.client import Client, Unreachable
 from anchor.client.connections import Request
 from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
 from anchor.client.entries import entry_of
+from anchor.client.sync_io import run_sync
 from anchor.tui.model.key_history import KeyVersion, version_of
 from anchor.tui.model.locks import LockPage, parse_locks
 from anchor.tui.model.ttl import KeyExpiry, parse_expiry
 
 if TYPE_CHECKING:
+    from collections.abc import Generator
+
     from anchor.client import Entry
     from anchor.client.connections import Response
+
+_BENCH_SILENCE_SECONDS = 15.0
+_MAX_LINE_BYTES = 1 << 20
 
 
 class KeyState(NamedTuple):
@@ -26,7 +34,7 @@ class KeyState(NamedTuple):
 
 
 class DashboardClient(Client):
-    """A client that also reads expiry times, deletion revisions and locks.
+    """A client that also reads expiry times, deletion revisions and locks, and runs load tests.
 
     All calls may raise ClientError.
     """
@@ -60,6 +68,22 @@ class DashboardClient(Client):
             return parse_locks(json_object(response))
         except PARSE_ERRORS:
             raise not_anchor(response) from None
+
+    def bench(self, fields: dict[str, Any]) -> Generator[dict[str, Any], None, None]:
+        """Yield the lines of ``POST /bench``. Close the generator at the result, or to stop."""
+        headers = {"Accept": "application/x-ndjson", "Content-Type": "application/json"}
+        request = Request("POST", "/bench", json.dumps(fields).encode(), headers, is_streaming=True)
+        response = self._call(request, _BENCH_SILENCE_SECONDS)
+        if response.stream is None:
+            raise not_anchor(response)
+        with contextlib.closing(response.stream) as stream:
+            rest = b""
+            while len(rest) <= _MAX_LINE_BYTES and (
+                chunk := run_sync(stream.read_chunk(_BENCH_SILENCE_SECONDS))
+            ):
+                *lines, rest = (rest + chunk).split(b"\n")
+                yield from map(json.loads, lines)
+        raise Unreachable(f"{stream.endpoint} ended the load test without a result")
 
     def _read(self, key: bytes, query: str = "") -> Response:
         path = f"/kv/{quote_from_bytes(key, safe='/')}{query}"

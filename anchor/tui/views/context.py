@@ -21,6 +21,7 @@ class ViewContext(Protocol):
 
     model: ViewModel
     tasks: TaskRunner
+    is_read_only: bool
 
     @property
     def selected(self) -> str:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 KEYS = (
     ("Everywhere", ""),
-    ("F1 … F6", "the six screens"),
+    ("F1 … F7", "the seven screens"),
     ("1 … 9", "select that node"),
     ("Tab, Shift-Tab", "next node, previous node"),
     (":", "type a command"),
@@ -37,6 +37,8 @@ KEYS = (
     ("v", "value as JSON, text, hex"),
     ("e", "edit it; Ctrl-S saves"),
     ("d", "delete it"),
+    ("Diagnose", ""),
+    ("← →", "doctor, du, top, slow, bench"),
 )
 """Keys and their actions. A line without an action is a heading."""
 

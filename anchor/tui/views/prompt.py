@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 HISTORY_LINES = 200
 COMPLETED_KEYS = 100
-_KEY_COMMANDS = ("get", "put", "del", "ls")
+_KEY_COMMANDS = ("get", "put", "del", "ls", "du", "bench")
 _MEMBER_COMMANDS = ("member remove", "transfer")
 
 

@@ -7,9 +7,12 @@ style expresses meaning; :mod:`anchor.tui.widgets.themes` maps it to a colour.
 from __future__ import annotations
 
 import enum
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.tui.widgets.text import cells_of, escape, width_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 
 class Style(enum.Enum):
@@ -78,6 +81,11 @@ class Canvas:
             for column in range(max(0, x), min(x + width, self.width)):
                 character, style, _ = row[self._left + column]
                 row[self._left + column] = (character, style, True)
+
+    def paste(self, rows: Iterable[list[Cell]]) -> None:
+        """Replace the rows, from the top, with rows of the same width."""
+        for y, cells in zip(range(self.height), rows, strict=False):
+            self.rows[self._top + y][self._left : self._left + self.width] = cells
 
     def fade(self) -> None:
         """Dim all cells to show that their content is stale."""

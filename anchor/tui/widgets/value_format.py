@@ -61,7 +61,7 @@ def _wrapped(line: str, width: int) -> Iterator[str]:
 
 
 def _hex(value: bytes, width: int) -> Iterator[str]:
-    """Format like ``hexdump -C``, with as many 8-byte groups per line as fit, or else fewer bytes."""
+    """Format like ``hexdump -C``, with as many 8-byte groups per line as fit, or a part of one."""
     size = next((size for size in (_HEX_BYTES, 4, 2) if _hex_width(size, 1) <= width), 1)
     groups = 1
     while size == _HEX_BYTES and _hex_width(size, groups + 1) <= width:

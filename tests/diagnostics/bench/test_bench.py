@@ -97,7 +97,8 @@ def test_the_reported_writes_are_those_that_the_node_applied(node, options):
     for phase in result["writes"], result["reads"]:
         assert sum(bucket["count"] for bucket in phase["histogram"]) == phase["requests"]
         assert [*phase["latency_ms"].values()] == sorted(phase["latency_ms"].values())
-    assert result["cleaned_up"] and is_clean(node)
+    assert result["cleaned_up"]
+    assert is_clean(node)
     assert node.request("GET", "/kv/app/keep")[2] == b"me"
     on_node = post(node, SHORT)[1]
     assert [*on_node] == [*result]
@@ -190,12 +191,14 @@ def test_progress_is_streamed_until_a_revoked_permission_ends_the_test(node):
         lines = map(json.loads, response)
         assert next(lines)["plan"]["prefix"].startswith("bob/")
         progress = next(line["progress"] for line in lines if line["progress"]["requests"])
-        assert progress["phase"] == "writes" and 0 < progress["fraction"] < 1
+        assert progress["phase"] == "writes"
+        assert 0 < progress["fraction"] < 1
         revoke = json.dumps({"revoke": {"write": [{"prefix": "bob/"}]}}).encode()
         assert node.request("POST", "/users/bob", revoke)[0] == 200
         *_, result = lines
     assert (result["error"]["code"], result["reads"]) == ("forbidden", None)
-    assert result["cleaned_up"] and is_clean(node)
+    assert result["cleaned_up"]
+    assert is_clean(node)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
@@ -204,7 +207,8 @@ def test_an_interrupted_command_cleans_up_and_prints_what_it_has(node, options, 
         process.send_signal(number)
         output, errors = process.communicate(timeout=60)
     assert (process.returncode, b"interrupted" in errors) == (128 + number, True)
-    assert json.loads(output)["cleaned_up"] and is_clean(node)
+    assert json.loads(output)["cleaned_up"]
+    assert is_clean(node)
 
 
 @pytest.mark.system

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _RENEW_TIMEOUT_SECONDS = 3.0
 _CHUNK_BYTES = 64 << 10
 _MAX_RESPONSE_BYTES = 4 << 20
-_HEAD = re.compile(rb"HTTP/1\.1 ([0-9]{3}) .*\r\ncontent-length: *([0-9]{1,9})\r\n", re.I | re.S)
+_HEAD = re.compile(rb"(?is)HTTP/1\.1 ([0-9]{3}) .*\r\ncontent-length: *([0-9]{1,9})\r\n")
 
 
 class NetworkTarget:
