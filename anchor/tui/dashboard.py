@@ -67,7 +67,9 @@ class Dashboard:
         self._poll_now = poll_now
         self._keys_view = KeysView(self)
         self._locks_view = LocksView(self, lambda key: self._show_key(parent_of(key), key))
-        self._diagnostics_view = DiagnosticsView(self, lambda key: self._show_key(parent_of(key), key))
+        self._diagnostics_view = DiagnosticsView(
+            self, lambda key: self._show_key(parent_of(key), key)
+        )
         self._views: dict[str, View] = {
             "cluster": ClusterView(self),
             "node": NodeView(self),
@@ -82,7 +84,9 @@ class Dashboard:
         self._notice = ("", Style.PLAIN)
         self._dialog: ConfirmDialog | None = None
         self._is_paused = False
-        commands = CommandRunner(self, save_backup, self._show_key, self._show_diagnostic, self._quit)
+        commands = CommandRunner(
+            self, save_backup, self._show_key, self._show_diagnostic, self._quit
+        )
         self._prompt = Prompt(self, commands.run)
         self._margin = self._gap = 0  # blank columns on each side; blank rows above and below
         self._tabs: list[tuple[int, int, str]] = []

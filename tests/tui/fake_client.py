@@ -19,6 +19,7 @@ from anchor.tui.model.client import KeyState
 from anchor.tui.model.key_history import KeyVersion, version_of
 from anchor.tui.model.locks import LockEntry, LockPage
 from tests.tui.clusters import CLOCK
+from tests.tui.diagnostics import DOCUMENTS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -43,6 +44,8 @@ class FakeClient:
         self.has_log = True
         self.expiries: dict[bytes, KeyExpiry] = {}
         self.lock_entries: list[LockEntry] | None = []
+        self.routes: dict[str, Any] = dict(DOCUMENTS)  # a document or an exception for each
+        self.requests: list[tuple[str, Any]] = []
         self.read_count = 0
         self.membership_calls: list[str] = []
         self.error: Exception | None = None
@@ -62,6 +65,16 @@ class FakeClient:
         self.entries[key] = entry
         self.changes.append(Change(self.revision, key, entry))
         return self.index
+
+    def administer(self, _method: str, path: str, content: Any = None, **_: object) -> Any:
+        self.requests.append((path, content))
+        document = self.routes[path.partition("?")[0]]
+        if isinstance(document, Exception):
+            raise document
+        return document
+
+    def bench(self, fields: dict[str, Any]) -> Any:
+        yield from self.administer("POST", "/bench stream", fields)
 
     def put_if(self, key: bytes, value: str | bytes, mod_index: int) -> int:
         self._expect(key, mod_index)

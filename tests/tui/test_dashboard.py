@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-TITLES = ("Cluster", "Node", "Events", "Keys", "Help", "Locks")
+TITLES = ("Cluster", "Node", "Events", "Keys", "Help", "Locks", "Diagnose")
 
 
 def sample_keys() -> FakeDashboard:
@@ -26,7 +26,7 @@ def sample_keys() -> FakeDashboard:
 
 
 def check_function_keys() -> None:
-    """F1 to F6 open the screens in the order of the tabs."""
+    """F1 to F7 open the screens in the order of the tabs."""
     for number, title in enumerate(TITLES, 1):
         assert FakeDashboard().type("", f"f{number}").marked()[0] == f"F{number} {title}"
 
@@ -77,7 +77,7 @@ def check_help() -> None:
 
 def check_escape() -> None:
     """Esc returns to the first screen."""
-    for key in ("f2", "f3", "f4", "f5", "f6"):
+    for key in ("f2", "f3", "f4", "f5", "f6", "f7"):
         assert FakeDashboard().type("", key, "esc").marked()[0] == "F1 Cluster"
 
 
@@ -149,8 +149,14 @@ def check_delete() -> None:
     assert b"orders/2" not in dashboard.store.entries
 
 
+def check_diagnostics() -> None:
+    dashboard = FakeDashboard().type("", "f7", "left")
+    names = [dashboard.type("", "right").marked()[1] for _ in range(5)]
+    assert names == ["doctor", "du", "top", "slow", "bench"]
+
+
 CHECKS: dict[str, Callable[[], None]] = {
-    "F1 … F6": check_function_keys,
+    "F1 … F7": check_function_keys,
     "1 … 9": check_select_by_number,
     "Tab, Shift-Tab": check_cycle_nodes,
     ":": check_prompt,
@@ -167,6 +173,7 @@ CHECKS: dict[str, Callable[[], None]] = {
     "v": check_formats,
     "e": check_edit,
     "d": check_delete,
+    "← →": check_diagnostics,
 }
 
 
@@ -184,6 +191,11 @@ COMMAND_EXAMPLES = {
     "member remove": (":member remove node1", "Remove node1?"),
     "transfer": (":transfer node3", "node3 leads in term 8"),
     "snapshot": (":snapshot all.backup", "all.backup: all data"),
+    "doctor": (":doctor", "1 failure, 1 warning, 1 passed"),
+    "du": (":du /registry/", "/registry/pods/"),
+    "top": (":top", "KEYS BY REQUESTS"),
+    "slow": (":slow", "PUT config/db"),
+    "bench": (":bench", "Enter runs it"),
     "help": (":help", "EVERYWHERE"),
     "quit": (":quit", ""),
 }

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from anchor.client import Client
 from anchor.tui.live import LiveDashboard
+from anchor.tui.model.client import DashboardClient
 from tests.cluster.processes import eventually, running_cluster
 
 if TYPE_CHECKING:
@@ -80,6 +81,40 @@ def test_locks_are_shown_as_they_change_hands(tmp_path: Path) -> None:
             shows(live, "KEYS  nightly/", " s left", "  session ")
             waiter.release()
             shows(live, "There are no keys here")
+
+
+def test_the_diagnostics_of_a_real_node_are_shown(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, "--slow-threshold=1ms") as cluster:
+        endpoint = f"127.0.0.1:{cluster.nodes[0].http_port}"
+        with LiveDashboard([endpoint], lambda *_: "") as live, Client(endpoint) as client:
+
+            def enter(*lines: str) -> None:
+                for line in lines:
+                    for key in (*line, "enter"):
+                        live.dashboard.press(key)
+
+            client.put("app/large/1", os.urandom(1_400_000))
+            enter(":top")
+            shows(live, "CLIENTS BY REQUESTS", "127.0.0.1 (http)")
+            enter(":slow")
+            shows(live, "PUT app/large/1", "replication")
+            enter(":doctor")
+            shows(live, " passed", "warn  ")
+            enter(":du")
+            shows(live, "All keys: 1.3 MiB in 1 key", "node1 uses")
+            enter("")
+            shows(live, "app/: 1.3 MiB", "app/large/")
+            enter(":bench tmp/")
+            shows(live, "below tmp/anchor-bench-", "Enter runs it")
+            enter("", "bench")
+            shows(live, "writes  ━")
+            live.dashboard.press("esc")
+            shows(live, "was stopped")
+            eventually("its keys are deleted", lambda: not client.keys("tmp/").entries)
+        with DashboardClient(endpoint) as streaming:
+            lines = streaming.bench({"duration_seconds": 0.1})
+            assert next(line for line in lines if "cleaned_up" in line)["reads"]["requests"]
+            lines.close()
 
 
 def test_nodes_with_the_same_data_report_about_the_same_sizes(tmp_path: Path) -> None:

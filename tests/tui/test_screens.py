@@ -89,6 +89,14 @@ SCENES: dict[str, Callable[[], FakeDashboard]] = {
     "key_history": history,
     "expiring_keys": expiring_keys,
     "locks": locks,
+    "binary_value": lambda: FakeDashboard(store=FakeClient(blob=bytes(range(60, 160)))).type(
+        "", "f4"
+    ),
+    "doctor": lambda: FakeDashboard().type(":doctor", "enter"),
+    "du": lambda: FakeDashboard().type(":du /registry/", "enter"),
+    "top": lambda: FakeDashboard().type(":top", "enter"),
+    "slow": lambda: FakeDashboard().type(":slow", "enter"),
+    "bench": lambda: FakeDashboard().type(":bench", "enter", "enter").type("bench", "enter"),
     "editing": lambda: browsing().type("e"),
     "help": lambda: FakeDashboard().type("?"),
     "confirmation": lambda: FakeDashboard().type(":member remove node1", "enter").type("node"),

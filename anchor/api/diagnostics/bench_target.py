@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import json
 from typing import TYPE_CHECKING, Self
+from urllib.parse import unquote_to_bytes
 
+from anchor.api.http.key_path import KEY_PREFIX
 from anchor.api.http.request_headers import RequestHeaders
 from anchor.api.http.responses import Problem
 from anchor.api.kv.single_key import SingleKeyHandler, to_problem
 from anchor.api.sessions import Sessions
 from anchor.bench.engine import RequestError
+from anchor.node.diagnostics.load.accesses import HTTP, Access, current_client
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
@@ -25,6 +28,7 @@ class LocalTarget:
     def __init__(self, store: Store, limits: Limits, consistency: str) -> None:
         self._sessions = Sessions(store, limits)
         self._handler = SingleKeyHandler(store, limits)
+        self._meter = store.load_meter
         self._headers = RequestHeaders(consistency.encode(), False, None)
 
     def open_session(self, ttl_seconds: int) -> str:
@@ -43,6 +47,11 @@ class LocalTarget:
 
     def request(self, method: bytes, target: bytes, body: bytes) -> None:
         response = self._handler.handle(method, target, self._headers, lambda: body)
+        size_bytes = len(body) if method == b"PUT" else len(response.body)
+        if weight := self._meter.sample(size_bytes):  # so that ``top`` shows who causes this load
+            key = unquote_to_bytes(target.removeprefix(KEY_PREFIX).partition(b"?")[0])
+            access = Access(key, False, method == b"PUT", size_bytes)
+            self._meter.record(weight, current_client(HTTP), access)
         if response.status != 200:
             problem = json.loads(response.body)
             raise RequestError(response.status, problem["code"], problem["detail"])

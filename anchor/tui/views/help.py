@@ -55,13 +55,14 @@ class HelpView:
         self._top = 0
 
     def draw(self, canvas: Canvas) -> None:
-        """Draw two columns, or one scrolling column on a narrow terminal."""
+        """Draw two columns, or one column on a narrow terminal."""
         commands = [("Commands", "")]
         commands += [(f":{command.synopsis}", command.summary) for command in COMMANDS.values()]
         if canvas.width >= TWO_COLUMN_WIDTH:
             left, right = halves(canvas)
-            _draw(left, KEYS)
-            _draw(right, commands)
+            self._top = max(0, min(self._top, len(KEYS) - canvas.height))
+            _draw(left, KEYS[self._top :])
+            _draw(right, commands[max(0, min(self._top, len(commands) - canvas.height)) :])
             return
         lines = [*KEYS, *commands]
         self._top = max(0, min(self._top, len(lines) - canvas.height))

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.tui.widgets.canvas import Style
-from anchor.tui.widgets.text import clip, width_of
+from anchor.tui.widgets.text import clip, escape, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -33,7 +33,7 @@ class Column:
     @property
     def width(self) -> int:
         """The column's width in cells."""
-        content_width = max((width_of(text) for text, _ in self.cells), default=0)
+        content_width = max((width_of(escape(text)) for text, _ in self.cells), default=0)
         return min(self.max_width, max(content_width, width_of(self.heading), self.min_width))
 
 

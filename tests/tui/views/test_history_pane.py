@@ -126,7 +126,7 @@ def test_versions_have_their_time_author_and_message():
     dashboard = open_key(store, "old", "two", None, "now")
     assert "2026-12-17 12:04:07 by eve" in dashboard.text()
     assert history_rows(dashboard)[:3] == [
-        "4 12:04:00 b\\x1b… deleted", "3 Dec 16 12:04 ann two", f"2 {UNKNOWN} {UNKNOWN} old",
+        "4 12:04:00 b\\x1bob deleted", "3 Dec 16 12:04 ann two", f"2 {UNKNOWN} {UNKNOWN} old",
     ]  # fmt: skip
     screen = dashboard.type("b").text()
     assert "2026-12-17 12:04:00 by b\\x1bob" in screen

@@ -48,7 +48,9 @@ class BenchPanel(Panel):
         """Show the plan for a test below a prefix, or wherever the user may write."""
         if not self.is_running:
             encoded = base64.b64encode(prefix or b"").decode()
-            self._fields = {} if prefix is None else {"prefix": encoded, "prefix_encoding": "base64"}
+            self._fields = (
+                {} if prefix is None else {"prefix": encoded, "prefix_encoding": "base64"}
+            )
             self.reset()
 
     def request(self) -> Callable[[DashboardClient], Document]:
@@ -66,7 +68,9 @@ class BenchPanel(Panel):
             return super().press(key)
         elif self.document is not None and not self.is_running and self.context.may_write():
             consequences = [(_CONSEQUENCE, Style.WARN)]
-            self.context.confirm(ConfirmDialog("Run a load test?", consequences, "bench", self._run))
+            self.context.confirm(
+                ConfirmDialog("Run a load test?", consequences, "bench", self._run)
+            )
         return True
 
     def hints(self) -> list[Hint]:

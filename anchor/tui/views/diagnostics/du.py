@@ -108,7 +108,9 @@ class UsagePanel(Panel):
         largest = document["largest_keys"]
         sizes = [(format_size(key["bytes"]), Style.PLAIN) for key in largest]
         names = [(text_of(key, "key"), Style.PLAIN) for key in largest]
-        first = page.table([Column("SIZE", sizes, 1, min_width=8), Column("LARGEST KEYS", names, 2)])
+        first = page.table(
+            [Column("SIZE", sizes, 1, min_width=8), Column("LARGEST KEYS", names, 2)]
+        )
         page.links |= {row: bytes_of(key, "key") for row, key in enumerate(largest, first)}
 
     def _add_children(self, page: Page, document: Document) -> None:

@@ -56,7 +56,7 @@ class SlowPanel(Panel):
         super().draw(canvas)
 
     def render(self, page: Page, document: Document) -> None:
-        requests, cursor = document["requests"], self._cursor
+        requests, cursor = list(document["requests"]), self._cursor
         if 0 < cursor.row < len(self._requests) and self._requests[cursor.row] in requests:
             cursor.row = requests.index(self._requests[cursor.row])
         self._requests = requests

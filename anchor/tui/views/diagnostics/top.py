@@ -91,7 +91,9 @@ def _add_watchers(page: Page, watchers: list[Document]) -> None:
         return
     times = [(format_latency(1000 * each["behind_seconds"]), Style.WARN) for each in watchers]
     revisions = [(format_count(each["behind_revisions"]), Style.PLAIN) for each in watchers]
-    names = [(f"{_key(each)}  {_client(each)} on {each['member']}", Style.PLAIN) for each in watchers]
+    names = [
+        (f"{_key(each)}  {_client(each)} on {each['member']}", Style.PLAIN) for each in watchers
+    ]
     page.table([
         Column("BEHIND", times, 2, min_width=7),
         Column("REVISIONS", revisions, 1),
