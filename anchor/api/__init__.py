@@ -55,6 +55,7 @@ The files
 ``ipc/``             messages and connection hand-offs between processes
 ``kv/``              keys, listings, transactions, locks and watches
 ``net/``             connections, deadlines, TLS and memory budgets
+``openapi/``         the OpenAPI document, which must describe every route
 ``server/``          the Gunicorn application, its worker and the per-connection dispatcher
 ===================  ==========================================================================
 
@@ -105,6 +106,7 @@ The routes
 ``GET``, ``HEAD /metrics``                 200, Prometheus text
 ``GET``, ``HEAD /health``                  etcd's health check
 ``GET``, ``HEAD /version``                 200, JSON
+``GET``, ``HEAD /openapi.json``            200, the description of this API
 ``GET``, ``HEAD /snapshot``                200, a chunked backup
 ``GET /users``                             200, JSON
 ``GET``, ``POST /users/{name}``            200, JSON; 404

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from urllib.parse import unquote_to_bytes
 
 import falcon
 
@@ -73,6 +74,7 @@ from anchor.api.limits import Limits
 from anchor.api.net.request_counters import RequestCounters
 from anchor.api.net.response_budget import within_budget
 from anchor.api.net.watch_limit import WatchLimit
+from anchor.api.openapi.route import OpenApiResource
 from anchor.api.sessions import Sessions
 from anchor.etcd.gateway import PATHS
 from anchor.etcd.service import EtcdService
@@ -167,6 +169,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/readyz/{name}", HealthResource(store.health))
     app.add_route("/health", EtcdHealthResource(store, limits.request_timeout))
     app.add_route("/version", VersionResource())
+    app.add_route("/openapi.json", OpenApiResource())
     etcd = etcd or etcd_service(store, limits)
     unary = UnaryGateway(etcd, key_values.error_response, store.load_meter)
     gateway = GatewayResource(etcd, unary, watch_limit)
@@ -218,7 +221,7 @@ class RawRouter:
     def add_route(self, uri_template: str, resource: object, **_: object) -> None:
         """Register a resource for a path.
 
-        ``{name}`` matches a segment, ``{name:path}`` the rest.
+        ``{name}`` matches a segment, which is percent-decoded. ``{name:path}`` matches the rest.
         """
         pattern, names = re.subn(r"\\\{(\w+)\\\}", r"(?P<\1>[^/]+)", re.escape(uri_template))
         pattern, wildcards = re.subn(r"\\\{(\w+):path\\\}", r"(?P<\1>.+)", pattern)
@@ -241,7 +244,10 @@ class RawRouter:
             return (*route[:2], {}, route[2])
         for pattern, resource, methods, uri_template in self._patterns:
             if found := pattern.fullmatch(path):
-                names = {name: text.decode("latin-1") for name, text in found.groupdict().items()}
+                decode = bytes if uri_template.endswith(":path}") else unquote_to_bytes
+                names = {
+                    name: decode(raw).decode("latin-1") for name, raw in found.groupdict().items()
+                }
                 return (resource, methods, names, uri_template)
         if target == b"*" or req.method == "CONNECT":
             raise method_not_allowed(req.method, "GET, HEAD, PUT, POST, DELETE")

@@ -105,6 +105,7 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/ui": {"GET": Requirement.NONE},
     "/ui/": {"GET": Requirement.NONE},
     "/ui/{path:path}": {"GET": Requirement.NONE},
+    "/openapi.json": {"GET": Requirement.NONE},
     "/v2/{path:path}": dict.fromkeys(("GET", "PUT", "POST", "DELETE"), Requirement.NONE),
     "/v3/{call:path}": {"POST": Requirement.CALL},
     "/v3beta/{call:path}": {"POST": Requirement.CALL},

@@ -74,6 +74,7 @@ def test_the_verdict_follows_from_the_statuses(situation, health, fault_toleranc
     assert summary in found["summary"]
 
 
+@pytest.mark.system
 def test_one_node_reports_all_members_over_tls_while_they_fail(tmp_path):
     certificates = create_pki(tmp_path / "pki", "node1", "node2", "node3")
     with running_secure_cluster(certificates, 3) as cluster:

@@ -23,6 +23,7 @@ This is anchor {version}, a key-value store. {leader}
   /locks                      lock holders and waiters
   /status  /members  /events  node status, cluster members and the event log
   /readyz  /metrics           for load balancers and for Prometheus
+  /openapi.json               all routes, in OpenAPI 3.1
 
   curl -X PUT {url}/kv/greeting -d hello
   curl {url}/kv/greeting

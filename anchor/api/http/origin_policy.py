@@ -40,7 +40,7 @@ FOREIGN_PAGE = "foreign_page"
 
 _LINKABLE_PATHS = frozenset(
     {"/", "/health", "/leader", "/livez", "/members", "/metrics", "/readyz", "/status", "/version"}
-    | {"/ui", "/ui/"}
+    | {"/openapi.json", "/ui", "/ui/"}
 )
 """Paths that other sites may link to. They reveal nothing about keys, even by their status."""
 

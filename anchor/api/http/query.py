@@ -9,6 +9,7 @@ from anchor.api.http.key_path import BAD_ESCAPE
 from anchor.api.http.responses import bad_request
 
 _REVISION = re.compile(rb"[0-9]{1,19}")
+_MAX_REVISION = 2**63 - 1
 _SECONDS = re.compile(rb"([0-9]{1,9}(?:\.[0-9]{0,9})?)(ms|s|m|h)?")
 _UNITS = {b"ms": 0.001, b"s": 1.0, None: 1.0, b"m": 60.0, b"h": 3600.0}
 
@@ -17,6 +18,8 @@ def parse_revision(text: bytes, name: str) -> int:
     """Parse a revision; raises Problem."""
     if not _REVISION.fullmatch(text) or not int(text):
         raise bad_request(f"{name} is not a positive integer")
+    if int(text) > _MAX_REVISION:
+        raise bad_request(f"{name} is {int(text)}, but no revision is above {_MAX_REVISION}")
     return int(text)
 
 

@@ -226,3 +226,10 @@ def test_the_compaction_permission_is_not_stored_while_a_member_could_not_read_i
         assert (rejected.status_code, rejected.json["code"]) == (503, "upgrade_in_progress")
     assert as_admin(app, "POST", "/users/writer", {"grant": {"state": True}}).status_code == 200
     assert not any(b"compacts" in record for record in app.store.machine.access().values())
+
+
+def test_a_name_may_be_percent_encoded(app: SecuredApp) -> None:
+    """Most HTTP clients encode an @ in a path segment."""
+    assert as_admin(app, "POST", "/users/ann%40example.com", {}).json["name"] == "ann@example.com"
+    assert as_admin(app, "GET", "/users/ann@example.com").status_code == 200
+    assert as_admin(app, "POST", "/users/ann%2Ftokens", {}).status_code == 400

@@ -155,6 +155,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("GET", "/livez/process", "", {}, {*EVERYBODY}),
     ("GET", "/readyz/leader", "", {}, {*EVERYBODY}),
     ("GET", "/health", "", {}, {*EVERYBODY}),
+    ("GET", "/openapi.json", "", {}, {*EVERYBODY}),
     ("GET", "/version", "", {}, {*EVERYBODY}),
     ("GET", "/ui", "", {}, {*EVERYBODY}),
     ("GET", "/ui/", "", {}, {*EVERYBODY}),

@@ -1,0 +1,211 @@
+"""The headers, parameters, errors and fields that several areas of the API share."""
+
+from __future__ import annotations
+
+from anchor.api.kv.listing import MAX_PAGE_SIZE
+from anchor.api.openapi.builders import (
+    Json,
+    array,
+    choice,
+    count,
+    flag,
+    header,
+    nullable,
+    number,
+    problem,
+    query,
+    record,
+    ref,
+    text,
+    timestamp,
+)
+from anchor.node.consistency import Consistency
+from anchor.settings import MAX_MESSAGE_BYTES
+
+MAX_INTEGER = 2**63 - 1
+_LEVELS = [level.value for level in Consistency]
+
+HEADERS = {
+    "ETag": text("The log index of the key's last write, in quotes.", pattern='^"[0-9]+"$'),
+    "X-Revision": count("The store's revision that the response reflects."),
+    "X-Applied-Index": count("The last log entry that this node has applied."),
+    "X-Raft-Leader": text("The leader known to this node, or empty."),
+    "X-Raft-Term": count("This node's Raft term."),
+    "X-Consistency": choice("The consistency of the read.", *_LEVELS),
+    "X-Read-As": text("Each age and time in the query, as the node read it."),
+    "X-Replayed": choice("Present if this is the stored response to an earlier attempt.", "true"),
+    "Content-Disposition": text("A file name for the download."),
+    "Retry-After": count("The seconds to wait, if the request can be retried."),
+    "WWW-Authenticate": choice("The authentication scheme.", "Bearer"),
+}
+RAFT_HEADERS = ("X-Revision", "X-Applied-Index", "X-Raft-Leader", "X-Raft-Term")
+
+# ----------------------------------------------------------------- parameters
+
+
+def duration(description: str) -> Json:
+    """Return the schema of a duration."""
+    units = "A number of seconds, or a number with `ms`, `s`, `m` or `h`."
+    return text(f"{description} {units}", pattern=r"^[0-9]{1,9}(\.[0-9]{0,9})?(ms|s|m|h)?$")
+
+
+def point(description: str) -> Json:
+    """Return the schema of a point in history."""
+    forms = "A revision, an age such as `10m` or `now`, or an ISO 8601 time."
+    return text(f"{description} {forms}", minLength=1)
+
+
+def revision(description: str) -> Json:
+    """Return the schema of a revision in a request."""
+    return count(description, minimum=1)
+
+
+def session_id(description: str) -> Json:
+    """Return the schema of a session's full id."""
+    return text(description, pattern="^[0-9A-Fa-f]{32}$")
+
+
+TTL = duration("The key expires this long after the write: 1 s to 8760 h. Excludes `session`.")
+ATTACH = session_id("The key is deleted when this session ends. Excludes `ttl`.")
+PREFIX = query("prefix", text("Selects the keys that begin with these bytes."), "app/")
+LIMIT = query(
+    "limit",
+    count("The most items in a page.", minimum=1, maximum=MAX_PAGE_SIZE, default=MAX_PAGE_SIZE),
+)
+READABLE = query(
+    "readable",
+    flag("Omits the keys that the caller may not read, instead of failing.", default=False),
+)
+CONSISTENCY = header(
+    "X-Consistency",
+    choice(
+        "`linearizable` sees every acknowledged write. `lease` does so too if no clock runs much "
+        "faster than another, and saves a round trip. `stale` needs no leader.",
+        *_LEVELS,
+        default="linearizable",
+    ),
+)
+MESSAGE = header(
+    "X-Message",
+    text(
+        f"The reason, for the history: {MAX_MESSAGE_BYTES} bytes of percent-encoded UTF-8 at most."
+    ),
+    "Enable the new checkout",
+)
+EXACTLY_ONCE = (
+    header(
+        "Idempotency-Key",
+        text(
+            "Makes the write safe to retry on any node for ten minutes. Visible ASCII; spaces and "
+            "commas only inside quotes. Excludes `X-Session`.",
+            minLength=1,
+            maxLength=255,
+        ),
+    ),
+    header("X-Session", session_id("Makes the write safe to retry. Requires `X-Sequence`.")),
+    header("X-Sequence", count("The write's number in its session, from 1.", minimum=1)),
+    header("X-Acked", count("Releases the session's stored responses up to this number.")),
+)
+
+# ----------------------------------------------------------------- errors
+
+INVALID = problem("The request is invalid; `detail` says why.")
+BODY_ERRORS = {413: problem("`value_too_large` or `body_too_large`.")}
+CLUSTER_ERRORS = {
+    410: problem("`removed`: this node is no longer a member. Use another node."),
+    503: problem(
+        "There is no leader, or the node cannot serve now. Nothing was done.", "Retry-After"
+    ),
+    504: problem("`timeout`: the request did not finish in time."),
+}
+HISTORY_ERRORS = {
+    **CLUSTER_ERRORS,
+    410: problem("`compacted`: the point is before the retained history. Or `removed`."),
+}
+WRITE_ERRORS = {
+    **CLUSTER_ERRORS,
+    504: problem("`commit_unknown`: the write may or may not have been applied."),
+    507: problem("`disk_full` or `quota_exceeded`. Deletes still work."),
+}
+SESSION_WRITE_ERRORS = {
+    **WRITE_ERRORS,
+    404: problem("A session that the request names never existed in this cluster."),
+    409: problem("`sequence_gap`, `session_full`, or `sequence_forgotten`: it was applied before."),
+    410: problem("`session_expired`, `key_session_expired` or `removed`."),
+    422: problem("`idempotency_key_reused` or `sequence_reused`, for a different request."),
+}
+
+# ----------------------------------------------------------------- fields
+
+ENCODING = ref("Encoding")
+KEY = {"key": text(), "key_encoding?": ENCODING}
+METADATA = {
+    "create_index": count("The log index of the write that created the key."),
+    "mod_index": count("The log index of its last write, which is its ETag."),
+    "version": count("The number of writes since it was created."),
+    "create_revision": count("The revision that created it."),
+    "mod_revision": count("The revision of its last write."),
+    "ends?": ref("Expiry"),
+}
+VALUE = {"value": text(), "encoding?": ENCODING, **METADATA}
+NEXT_KEY = {
+    "next": nullable(text("The `after` of the next page, or null after the last page.")),
+    "next_encoding": nullable(ENCODING),
+}
+HISTORY_RANGE = {
+    "oldest_revision": count("The oldest readable revision."),
+    "oldest_time": nullable(timestamp("The oldest readable time.")),
+    "newest_revision": count(),
+    "newest_time": nullable(timestamp()),
+}
+SESSION_NUMBER = text("The first, public half of a session's id.", pattern="^[0-9a-f]{16}$")
+MISSING = array(ref("MissingMember"), "The members whose data is not included.")
+
+
+def optional(fields: dict[str, Json]) -> dict[str, Json]:
+    """Return the same fields, all optional."""
+    return {f"{name.removesuffix('?')}?": schema for name, schema in fields.items()}
+
+
+SCHEMAS = {
+    "Encoding": choice("How bytes are written as text. The default is `utf-8`.", "utf-8", "base64"),
+    "Expiry": record(
+        {
+            "ttl_seconds?": number(),
+            "session?": SESSION_NUMBER,
+            "seconds_left?": number("Only for the current state of the key."),
+        },
+        "When a key expires: after its TTL, or with its session.",
+    ),
+    "Value": record(VALUE, "A value with its metadata."),
+    "MissingMember": record(
+        {
+            "id": text(),
+            "error": choice(
+                "`unsupported` means that the member is up, but runs an older version.",
+                *("unreachable", "unsupported", "failed"),
+            ),
+            "detail": text(),
+        }
+    ),
+    "Problem": record(
+        {
+            "type": text("Always `about:blank`."),
+            "title": text("The status code's reason phrase."),
+            "status": count(),
+            "detail": text("An explanation for people."),
+            "code": text("A stable name for programs. `anchor.pyz help errors` lists them."),
+            "leader": nullable(text("The leader known to this node.")),
+            "retryable": flag("Whether the same request can be resent to the same node."),
+            "deleted_revision?": count("For a key missing at a revision: when it was deleted."),
+            "lines_done?": count("For an import: the lines that were certainly applied."),
+            "lines_unknown?": count("For an import: the next lines, which may have been applied."),
+            **optional(HISTORY_RANGE),
+        },
+        "An error, as in RFC 9457.",
+        examples=[
+            {"type": "about:blank", "title": "Not Found", "status": 404, "code": "not_found"}
+            | {"detail": "there is no such key", "leader": "node1", "retryable": False}
+        ],
+    ),
+}

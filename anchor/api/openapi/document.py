@@ -1,0 +1,115 @@
+"""Assembles the OpenAPI document from the descriptions of the areas."""
+
+from __future__ import annotations
+
+from anchor.api.openapi import (
+    bench,
+    common,
+    diagnostics,
+    history,
+    keys,
+    membership,
+    monitoring,
+    sessions,
+    status,
+    transactions,
+    users,
+)
+from anchor.api.openapi.builders import Json, problem
+from anchor.security.access_policy import Requirement, route_requirement
+from anchor.settings import VERSION
+
+_AREAS = {
+    "keys": (keys, "Read, write, list, import and export keys."),
+    "transactions": (transactions, "Compare and change several keys atomically."),
+    "history": (history, "Watch changes, and query past revisions."),
+    "sessions": (sessions, "Sessions, leases and locks."),
+    "status": (status, "The state of a node and of the cluster."),
+    "monitoring": (monitoring, "Probes, events and metrics."),
+    "diagnostics": (diagnostics, "Find what uses space, causes load or is slow."),
+    "bench": (bench, "A short load test."),
+    "membership": (membership, "Members, the leader and backups."),
+    "users": (users, "Users, tokens and permissions, for a node that runs with `--secure`."),
+}
+_INTRODUCTION = """\
+anchor is a strongly consistent key-value store. Any node serves any request.
+
+- Keys and values are arbitrary bytes. In JSON they are text, unless an `encoding` or \
+`key_encoding` field beside them is `base64`. In a URL they are percent-encoded.
+- Errors are `application/problem+json` with a stable `code`. After `commit_unknown` or `internal`, \
+a write may or may not have been applied.
+- Later versions may add fields to responses. Unknown fields in requests are rejected.
+- For `application/x-ndjson`, a schema describes one line of the body.
+- Every `GET` also accepts `HEAD`.
+
+etcd's API below `/v3/` and the web console below `/ui/` are not described here. \
+`anchor.pyz help http` has the manual.
+"""
+_BEARER = {
+    "type": "http",
+    "scheme": "bearer",
+    "description": "A token, for a node that runs with `--secure`. A client certificate that names "
+    "a user works too. Other nodes need no credentials.",
+}
+_RESPONSES = {
+    "Invalid": common.INVALID,
+    "Unauthenticated": problem("`unauthenticated`: no valid token was sent.", "WWW-Authenticate"),
+    "Forbidden": problem("`forbidden`, `session_foreign` or `foreign_page`; `detail` says why."),
+    "OtherError": problem("Another error, such as 408, 431 or 500."),
+}
+
+
+def build_document() -> Json:
+    """Return the OpenAPI document. Parts of it are shared, so it must not be modified."""
+    paths: Json = {}
+    schemas = dict(common.SCHEMAS)
+    for tag, (area, _) in _AREAS.items():
+        schemas |= area.SCHEMAS
+        for route, methods in area.PATHS.items():
+            paths[route] = {
+                method: _completed(operation, tag, route_requirement(route, method.upper()))
+                for method, operation in methods.items()
+            }
+    headers = {
+        name: {"description": schema["description"], "schema": _without_description(schema)}
+        for name, schema in common.HEADERS.items()
+    }
+    return {
+        "openapi": "3.1.0",
+        "info": {
+            "title": "anchor",
+            "version": VERSION,
+            "description": _INTRODUCTION,
+            "license": {"name": "MIT", "identifier": "MIT"},
+        },
+        "servers": [{"url": "/", "description": "The node that served this document."}],
+        "tags": [{"name": tag, "description": text} for tag, (_, text) in _AREAS.items()],
+        "paths": paths,
+        "components": {
+            "schemas": schemas,
+            "headers": headers,
+            "responses": _RESPONSES,
+            "securitySchemes": {"token": _BEARER},
+        },
+    }
+
+
+def _completed(operation: Json, tag: str, requirement: Requirement | None) -> Json:
+    """Add the tag, the permission, and the errors that any operation can have."""
+    shared = {"400": "Invalid", "default": "OtherError"}
+    description, security = operation.get("description", ""), [{"token": []}, {}]
+    if requirement is not None and requirement is not Requirement.NONE:
+        shared |= {"401": "Unauthenticated", "403": "Forbidden"}
+        description += f"\n\nWith `--secure`, this needs {requirement.value}."
+    references = {code: {"$ref": f"#/components/responses/{name}"} for code, name in shared.items()}
+    return {
+        "tags": [tag],
+        **operation,
+        **({"description": description.strip()} if description else {}),
+        "security": security,
+        "responses": dict(sorted((references | operation["responses"]).items())),
+    }
+
+
+def _without_description(schema: Json) -> Json:
+    return {name: value for name, value in schema.items() if name != "description"}

@@ -1,0 +1,161 @@
+"""Describes ``/sessions`` and ``/locks``."""
+
+from __future__ import annotations
+
+from anchor.api.openapi import common
+from anchor.api.openapi.builders import (
+    array,
+    body,
+    content,
+    count,
+    done,
+    nullable,
+    number,
+    operation,
+    parameter,
+    problem,
+    query,
+    record,
+    ref,
+    response,
+    strict,
+    text,
+)
+from anchor.api.openapi.common import ENCODING
+from anchor.api.sessions import DEFAULT_TTL_SECONDS, MAX_TTL_SECONDS
+
+_ID = "0000000000500000c5a1d0e79b3f2a41"
+_SESSION = parameter("path", "session", common.session_id("The session's id."), _ID)
+_OPENED = content(ref("Session"), {"session": _ID, "ttl_seconds": 15})
+_UNKNOWN = problem("`session_unknown`, or `session_foreign` for an id from another cluster.")
+_TTL = number(
+    "The session expires after this long without a write or a keepalive.",
+    minimum=1,
+    maximum=MAX_TTL_SECONDS,
+    default=DEFAULT_TTL_SECONDS,
+)
+_LISTED = {"session": _ID[:16], "owner": "ann", "ttl_seconds": 15, "seconds_left": 12.3, "keys": 2}
+_LINKS = {
+    name: {"operationId": name, "parameters": {"session": "$response.body#/session"}}
+    for name in ("keepSessionAlive", "closeSession")
+}
+
+PATHS = {
+    "/sessions": {
+        "get": operation(
+            "listSessions",
+            "List sessions and etcd leases. An administrator sees all of them, and other users see "
+            "their own and those without an owner.",
+            {
+                200: response(
+                    "A page of sessions, ordered by id.",
+                    content(ref("SessionPage"), {"sessions": [_LISTED], "next": None}),
+                    "X-Consistency",
+                ),
+                **common.CLUSTER_ERRORS,
+            },
+            (
+                query("after", text("The previous page's `next`.", pattern="^([0-9A-Fa-f]{16})?$")),
+                common.LIMIT,
+                common.CONSISTENCY,
+            ),
+        ),
+        "post": operation(
+            "openSession",
+            "Open a session. It makes writes safe to retry, and can own keys that end with it.",
+            {
+                201: response("The session is open.", _OPENED) | {"links": _LINKS},
+                **common.BODY_ERRORS,
+                **common.WRITE_ERRORS,
+            },
+            request_body=body(
+                content(strict({"ttl_seconds?": _TTL}), {"ttl_seconds": 15}), required=False
+            ),
+        ),
+    },
+    "/sessions/{session}/keepalive": {
+        "post": operation(
+            "keepSessionAlive",
+            "Restart a session's TTL.",
+            {
+                200: response("The session was renewed.", _OPENED),
+                404: _UNKNOWN,
+                **common.WRITE_ERRORS,
+                410: problem("`session_expired` or `removed`."),
+            },
+            (_SESSION,),
+        )
+    },
+    "/sessions/{session}": {
+        "delete": operation(
+            "closeSession",
+            "Close a session and delete its keys.",
+            {
+                200: done("The session has ended, now or before."),
+                404: _UNKNOWN,
+                **common.WRITE_ERRORS,
+            },
+            (_SESSION, common.MESSAGE),
+        )
+    },
+    "/locks": {
+        "get": operation(
+            "listLocks",
+            "List the held locks, semaphores and elections.",
+            {
+                200: response(
+                    "A page of locks, ordered by name.",
+                    content(record({"locks": array(ref("Lock")), **common.NEXT_KEY})),
+                    *("X-Revision", "X-Applied-Index", "X-Consistency"),
+                ),
+                **common.CLUSTER_ERRORS,
+            },
+            (
+                query("prefix", text("Selects the names that begin with these bytes."), "jobs/"),
+                query("after", text("Starts after this name: the previous page's `next`.")),
+                common.LIMIT,
+                common.CONSISTENCY,
+            ),
+        )
+    },
+}
+
+SCHEMAS = {
+    "Session": record(
+        {"session": common.session_id("The id, which is a secret."), "ttl_seconds": number()}
+    ),
+    "ListedSession": record(
+        {
+            "session": common.SESSION_NUMBER,
+            "owner": nullable(text("The user who opened it.")),
+            "ttl_seconds": number(),
+            "seconds_left": number(),
+            "keys": nullable(
+                count("Null if the keys may include some that the caller cannot read.")
+            ),
+        }
+    ),
+    "SessionPage": record(
+        {"sessions": array(ref("ListedSession")), "next": common.NEXT_KEY["next"]}
+    ),
+    "LockContender": record(
+        {
+            **common.KEY,
+            "value": nullable(text("Null if it is longer than 1 KiB.")),
+            "encoding": nullable(ENCODING),
+            "token": count("The fencing token."),
+            "limit": count("The number of holders that this contender accepts."),
+            "ends": ref("Expiry"),
+        },
+        "A holder or waiter of a lock.",
+    ),
+    "Lock": record(
+        {
+            "name": text(),
+            "name_encoding": ENCODING,
+            "holder": ref("LockContender"),
+            "holders": array(ref("LockContender"), "Several for a semaphore, `holder` first."),
+            "waiting": array(ref("LockContender"), "In the order of the queue."),
+        }
+    ),
+}

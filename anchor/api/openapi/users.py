@@ -1,0 +1,168 @@
+"""Describes ``/whoami``, ``/users`` and ``/tokens``."""
+
+from __future__ import annotations
+
+from anchor.api.openapi import common
+from anchor.api.openapi.builders import (
+    array,
+    body,
+    content,
+    count,
+    done,
+    flag,
+    nullable,
+    operation,
+    parameter,
+    problem,
+    record,
+    ref,
+    response,
+    strict,
+    text,
+)
+from anchor.security.names import ACCOUNT_NAME
+from anchor.security.users import TOKEN_ID_DIGITS
+
+_NAME = parameter(
+    "path", "name", text("The user's name.", pattern=f"^{ACCOUNT_NAME.pattern}$"), "ann@example.com"
+)
+_TOKEN_ID = text("The token's public id.", pattern=f"^[0-9a-f]{{{TOKEN_ID_DIGITS},64}}$")
+_PERMISSIONS = {
+    "read": array(ref("Grant"), "The keys that may be read."),
+    "write": array(ref("Grant"), "The keys that may be written and deleted."),
+    "state": flag("Allows reading the status, the events and the metrics."),
+    "compact": flag("Allows compacting the history."),
+    "admin": flag("Allows everything."),
+}
+_APP = {"read": [{"prefix": "app/"}], "write": [{"key": "app/flag"}]}
+_GRANTED = {**_APP, "state": False, "compact": False, "admin": False}
+_TOKEN = {"id": "3f2a41c5a1d0", "created": 1772357400}
+_USER = content(ref("User"), {"name": "ann", **_GRANTED, "roles": [], "tokens": [_TOKEN]})
+_NOT_SECURE = {404: problem("`not_found`: the node runs without `--secure`.")}
+_UNKNOWN = {404: problem("`not_found`: it does not exist, or the node runs without `--secure`.")}
+_LAST = {409: problem("`last_administrator`: no administrator would remain.")}
+_LINKS = {
+    "revokeToken": {"operationId": "revokeToken", "parameters": {"token_id": "$response.body#/id"}},
+    "getUser": {"operationId": "getUser", "parameters": {"name": "$response.body#/user"}},
+}
+
+PATHS = {
+    "/whoami": {
+        "get": operation(
+            "whoami",
+            "Describe the caller. A client without credentials learns whether it has to log in.",
+            {
+                200: response(
+                    "The caller.",
+                    content(
+                        ref("Caller"),
+                        {"secure": True, "login_required": True, "user": "ann"}
+                        | {"permissions": _GRANTED},
+                    ),
+                ),
+                401: problem("`unauthenticated`: the credentials are invalid.", "WWW-Authenticate"),
+                **common.CLUSTER_ERRORS,
+            },
+        )
+    },
+    "/users": {
+        "get": operation(
+            "listUsers",
+            "List the users.",
+            {
+                200: response(
+                    "All users, by name.", content(record({"users": array(ref("User"))}))
+                ),
+                **_NOT_SECURE,
+                **common.CLUSTER_ERRORS,
+            },
+        )
+    },
+    "/users/{name}": {
+        "get": operation(
+            "getUser",
+            "Describe a user.",
+            {200: response("The user.", _USER), **_UNKNOWN, **common.CLUSTER_ERRORS},
+            (_NAME,),
+        ),
+        "post": operation(
+            "changeUser",
+            "Grant and revoke permissions. This creates the user if necessary. A grant must be "
+            "revoked exactly as it was given.",
+            {200: response("The changed user.", _USER), **_NOT_SECURE, **_LAST}
+            | common.BODY_ERRORS
+            | common.WRITE_ERRORS,
+            (_NAME,),
+            body(
+                content(
+                    strict({"grant?": ref("Grants"), "revoke?": ref("Grants")}), {"grant": _APP}
+                )
+            ),
+        ),
+        "delete": operation(
+            "deleteUser",
+            "Delete a user and its tokens.",
+            {200: done("The user is deleted."), **_UNKNOWN, **_LAST, **common.WRITE_ERRORS},
+            (_NAME,),
+        ),
+    },
+    "/users/{name}/tokens": {
+        "post": operation(
+            "createToken",
+            "Create a token. A user that does not exist is created with the permissions in the body.",
+            {
+                201: response(
+                    "The token, which is never shown again.",
+                    content(
+                        record({"user": text(), "id": _TOKEN_ID, "token": text("The secret.")}),
+                        {"user": "ann", "id": _TOKEN["id"], "token": "anchor_…"},
+                    ),
+                )
+                | {"links": _LINKS},
+                409: problem("`user_exists`: the user has other permissions than those given."),
+                **_NOT_SECURE,
+                **common.BODY_ERRORS,
+                **common.WRITE_ERRORS,
+            },
+            (_NAME,),
+            body(content(ref("Grants"), _APP), required=False),
+        )
+    },
+    "/tokens/{token_id}": {
+        "delete": operation(
+            "revokeToken",
+            "Revoke a token.",
+            {200: done("The token is revoked."), **_UNKNOWN, **_LAST, **common.WRITE_ERRORS},
+            (parameter("path", "token_id", _TOKEN_ID, _TOKEN["id"]),),
+        )
+    },
+}
+
+SCHEMAS = {
+    "Grant": {
+        "description": "All keys with a prefix, or one key.",
+        "oneOf": [
+            strict({"prefix": text(), "encoding?": common.ENCODING}),
+            strict({"key": text(minLength=1), "encoding?": common.ENCODING}),
+        ],
+    },
+    "Grants": strict(common.optional(_PERMISSIONS), "Permissions, with at most 1,000 grants."),
+    "Permissions": record(_PERMISSIONS),
+    "User": record(
+        {
+            "name": text(),
+            **_PERMISSIONS,
+            "roles": array(text(), "Its etcd roles, which add further permissions."),
+            "tokens": array(record({"id": _TOKEN_ID, "created": count("In seconds since 1970.")})),
+        }
+    ),
+    "Caller": record(
+        {
+            "secure": flag("Whether the node runs with `--secure`."),
+            "login_required": flag("Whether clients without credentials are denied."),
+            "user": nullable(text()),
+            "permissions": nullable(ref("Permissions")),
+        },
+        "A caller, with the permissions of its roles included.",
+    ),
+}

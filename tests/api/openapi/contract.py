@@ -1,0 +1,41 @@
+"""The OpenAPI document, made strict so that a response cannot have anything that it omits."""
+
+from __future__ import annotations
+
+from functools import cache
+
+from anchor.api.openapi.document import build_document
+
+
+def tightened(value):
+    """Return a copy without ``default`` responses, in which objects have no other fields."""
+    if isinstance(value, list):
+        return [*map(tightened, value)]
+    if not isinstance(value, dict):
+        return value
+    copy = {name: tightened(each) for name, each in value.items()}
+    if "operationId" in copy and "responses" in copy:
+        del copy["responses"]["default"]
+    if copy.get("type") in ("object", ["object", "null"]) and "properties" in copy:
+        copy.setdefault("additionalProperties", False)
+    return copy
+
+
+def operations(document):
+    """Yield the route, the method and the description of every operation."""
+    for route, methods in document["paths"].items():
+        for method, operation in methods.items():
+            yield route, method, operation
+
+
+@cache
+def _components():
+    return tightened(build_document()["components"])
+
+
+def validate(instance, schema):
+    """Raise ValueError unless the instance matches a schema of the document."""
+    import jsonschema_rs  # noqa: PLC0415 - only these tests need it
+
+    root = {**tightened(schema), "components": _components()}
+    jsonschema_rs.Draft202012Validator(root, validate_formats=True).validate(instance)

@@ -1,0 +1,88 @@
+"""The OpenAPI document is valid, and describes exactly the routes that the application has."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from anchor.api.openapi.document import build_document
+from tests.api.auth.secured_app import SecuredApp
+from tests.api.auth.test_routes import routes
+from tests.api.openapi.contract import operations, validate
+
+NOT_NATIVE = re.compile(r"/(v2|v3|v3beta|ui)(/.*)?")  # etcd's APIs and the console's files
+HINT = "describe it in anchor/api/openapi"
+
+
+def test_every_route_and_method_is_described():
+    served = {
+        (route, method.lower())
+        for route, methods in routes(SecuredApp()).items()
+        for method in methods
+        if not NOT_NATIVE.fullmatch(route)
+    }
+    described = {(route, method) for route, method, _ in operations(build_document())}
+    implied = {(route, "head") for route, method in described if method == "get"}
+    assert served == described | implied, HINT
+
+
+def test_every_query_parameter_is_described():
+    """The error for an unknown parameter lists those that the route takes."""
+    app, compared = SecuredApp(), 0
+    for route, method, operation in operations(build_document()):
+        if method == "head":
+            continue
+        target = re.sub(r"{\w+}", "a", route) + "?unknown=1"
+        text = app.request("admin", method.upper(), target).text
+        if found := re.search(r"no parameter 'unknown'; there are ([a-z_, ]*)", text):
+            parameters = operation.get("parameters", ())
+            described = {each["name"] for each in parameters if each["in"] == "query"}
+            assert described == set(re.findall(r"\w+", found[1])), f"{method} {route}: {HINT}"
+            compared += 1
+    assert compared > 10
+
+
+def test_anyone_can_read_the_document_and_it_is_valid():
+    from openapi_spec_validator import OpenAPIV31SpecValidator  # noqa: PLC0415 - slow
+
+    response = SecuredApp().request(None, "GET", "/openapi.json")
+    assert response.json == build_document()
+    OpenAPIV31SpecValidator(response.json).validate()
+
+
+@pytest.mark.parametrize("target", ["/watch?since=", "/kv/a?revision=", "/kv?revision="])
+def test_a_revision_beyond_int64_is_rejected(target):
+    assert SecuredApp().request("admin", "HEAD", f"{target}{2**63}").status_code == 400
+
+
+def test_every_schema_is_used():
+    document = build_document()
+    used = set(re.findall(r"#/components/(\w+)/([\w-]+)", str(document)))
+    components = document["components"]
+    kinds = ("schemas", "headers", "responses")
+    assert used == {(kind, name) for kind in kinds for name in components[kind]}
+
+
+def test_every_example_matches_its_schema():
+    document = build_document()
+    examples = [each for each in objects_in(document["paths"]) if "example" in each]
+    assert len(examples) > 50
+    for each in examples:
+        validate(each["example"], each["schema"])
+
+
+@pytest.mark.parametrize("change", [{"surprise": 1}, {"term": "3"}])
+def test_the_tests_notice_a_field_that_is_not_described(change):
+    leader = {"leader_id": "a", "http_address": "", "term": 3}
+    validate(leader, {"$ref": "#/components/schemas/Leader"})
+    with pytest.raises(ValueError, match=r"surprise|integer"):
+        validate(leader | change, {"$ref": "#/components/schemas/Leader"})
+
+
+def objects_in(value):
+    if isinstance(value, dict):
+        yield value
+        value = [*value.values()]
+    for each in value if isinstance(value, list) else ():
+        yield from objects_in(each)
