@@ -5,6 +5,8 @@ import io
 import json
 import stat
 import tarfile
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
@@ -25,8 +27,27 @@ def files_in(content):
         return {each.name.partition("/")[2]: bundle.extractfile(each).read() for each in bundle}
 
 
+class _DenyingS3(BaseHTTPRequestHandler):
+    """Quotes the credentials in its error, as S3 does."""
+
+    def do_GET(self):
+        body = f"<Error><Code>AccessDenied</Code><Message>{self.headers}</Message></Error>".encode()
+        self.send_response(403)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+@pytest.fixture
+def s3_url():
+    with HTTPServer(("127.0.0.1", 0), _DenyingS3) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
 @pytest.mark.system
-def test_a_bundle_has_every_member_and_no_planted_secret(tmp_path):
+def test_a_bundle_has_every_member_and_no_planted_secret(tmp_path, s3_url):
     certificates = create_pki(tmp_path / "secure", "node1", "node2", "node3")
     (backups := tmp_path / "backups").mkdir()
     cluster = Cluster(tmp_path, 3, "--slow-threshold", "1ms")
@@ -39,7 +60,7 @@ def test_a_bundle_has_every_member_and_no_planted_secret(tmp_path):
         "AWS_ACCESS_KEY_ID": "planted-key-id",
         "AWS_SECRET_ACCESS_KEY": "planted-secret-key",
         "AWS_SESSION_TOKEN": "planted-session-token",
-        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_ports(1)[0]}",
+        "AWS_ENDPOINT_URL": s3_url,
     }
     try:
         for node in cluster.nodes:
