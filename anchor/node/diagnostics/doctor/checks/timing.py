@@ -96,8 +96,7 @@ def check_clocks(cluster: Cluster) -> list[Finding]:
         seconds = offset(member_id, reference)
         message = (
             f"the clock of {member_id} is {format_seconds(abs(seconds))} "
-            f"{'ahead of' if seconds > 0 else 'behind'} that of {reference}, which misdates the "
-            "history and backups"
+            f"{'ahead of' if seconds > 0 else 'behind'} that of {reference}"
         )
         fix = Fix(
             f"On the host of {member_id}, synchronize the clock", "sudo timedatectl set-ntp true"
