@@ -63,7 +63,8 @@ def check_members(cluster: Cluster) -> list[Finding]:
             advice = f"Read the log of {member_id}. If it hangs, stop it, and run on its host"
         else:
             address = cluster.members[member_id]["address"]
-            message = f"{cluster.node_id} cannot reach {member_id} at {address}: {report.detail}"
+            reason = report.detail.removeprefix(f"{address}: ")
+            message = f"{cluster.node_id} cannot reach {member_id} at {address}: {reason}"
             advice = (
                 f"If {member_id} is gone for good, use 'member remove {member_id}'. Otherwise "
                 "check the network, and start it on its host"
