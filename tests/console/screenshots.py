@@ -45,9 +45,11 @@ def capture(browser, node, state, arguments):
             for look, (theme, size) in LOOKS.items():
                 page.emulate_media(color_scheme=theme)
                 page.set_viewport_size(size)
+                height = page.evaluate("document.documentElement.scrollHeight")
+                page.set_viewport_size(size | {"height": height})
                 name = re.sub(r"\W+", "-", f"{view}-{state}-{look}")
                 path = arguments.directory / f"{name}.png"
-                page.screenshot(path=path, full_page=True, animations="disabled")
+                page.screenshot(path=path, animations="disabled")
 
 
 def main():

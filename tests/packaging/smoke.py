@@ -160,6 +160,9 @@ def check_three_nodes(pyz: Path, directory: Path, cleanup: ExitStack) -> None:
     status, metrics = request(http_ports["node2"], "GET", "/metrics")
     if status != 200 or b"\nanchor_server_has_leader 1.0\n" not in metrics:
         raise SmokeError(f"GET /metrics: {status} {metrics[:500]!r}")
+    for path in ("/ui/", "/ui/views/cluster/index.js"):
+        if (status := request(http_ports["node2"], "GET", path)[0]) != 200:
+            raise SmokeError(f"GET {path}: {status}")
     check_subcommands(pyz, http_ports["node2"])
     for node in nodes.values():
         node.stop(signal.SIGTERM)

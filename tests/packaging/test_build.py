@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import build_zipapp
+from anchor import console
 from anchor.cli import manual
 from tests.packaging.conftest import ROOT, build
 from tests.packaging.dockerfile import copy_context
@@ -85,6 +86,13 @@ def test_the_file_contains_the_manual(names: list[str]) -> None:
     pages = {f"site-packages/anchor/manual/{name}.md" for name in manual.pages()}
     assert pages
     assert pages <= set(names)
+
+
+def test_the_file_contains_the_console(names: list[str]) -> None:
+    package = Path(console.__file__).parent
+    files = [path.relative_to(package) for path in package.glob("static/**/*.*")]
+    assert files
+    assert {f"site-packages/anchor/console/{path}" for path in files} <= set(names)
 
 
 def test_every_module_is_compiled(names: list[str]) -> None:

@@ -218,6 +218,7 @@ def check_secure_cluster(new: Environment) -> None:
             == "aw=="
         )
         assert b'status="200"' in request("GET", "/metrics")
+        assert b"export function mount" in request("GET", "/ui/views/cluster/index.js")
 
         trust = grpc.ssl_channel_credentials((secure / "ca.crt").read_bytes())
         with grpc.secure_channel(f"localhost:{port + 1}", trust) as channel:

@@ -90,6 +90,13 @@ def node(store: FakeStore) -> TestClient:
         ("GET", "/status", LOCAL, LINK, 200),
         ("GET", "/kv/k", LOCAL, LINK, 403),  # a value would download, an error would render
         ("GET", "/status", LOCAL, FRAME, 403),
+        ("GET", "/", LOCAL, LINK, 302),
+        ("GET", "/ui", LOCAL, LINK, 302),
+        ("GET", "/ui/", LOCAL, LINK, 200),
+        ("GET", "/", LOCAL, FRAME, 403),
+        ("GET", "/ui/", LOCAL, FRAME, 403),
+        ("GET", "/ui/", "evil.example", TYPED, 403),
+        ("GET", "/ui/main.js", LOCAL, SCRIPT, 403),
         ("POST", "/leader", LOCAL, FORM, 403),
         ("POST", "/status", LOCAL, LINK, 403),
         ("GET", "/kv/k", LOCAL, IMAGE, 403),

@@ -83,8 +83,9 @@ export class Session {
     this.failure = error.status === 401 ? null : error;
     if (error.status === 401 && this.hasToken) {
       this.logOut("Your token was revoked or has expired. Log in again.");
-    } else {
-      this.#onChange();
+      return;
     }
+    if (error.status === 401) this.user = null;
+    this.#onChange();
   }
 }

@@ -14,11 +14,15 @@ const RESULTS = {
   pass: { tone: "good", label: "Passed", count: (number) => `${number} passed` },
 };
 
-/** Return the card's element, and a function that runs the checks again. */
+/**
+ * Return the card's `element`, `refresh()` to run the checks again, and `problems()`, which returns
+ * a button that counts the failures and warnings and leads to them.
+ */
 export function checksCard(signal) {
   const [counts, list] = [h(".row"), h(".feed", { tabindex: 0 })];
+  let groups = [];
   const render = ({ findings }) => {
-    const groups = Object.entries(RESULTS)
+    groups = Object.entries(RESULTS)
       .map(([result, style]) => [style, findings.filter((each) => each.result === result)])
       .filter(([, group]) => group.length);
     patch(counts, groups.map(([{ count, tone }, group]) => badge(count(group.length), tone)));
@@ -29,7 +33,13 @@ export function checksCard(signal) {
   const again = button("Check again", {
     kind: "ghost", icon: "refresh", iconOnly: true, small: true, onclick: refresh,
   });
-  return { element: card({ title: "Checks", actions: [counts, again], flush: true }, list), refresh };
+  const problems = () => {
+    const found = groups.filter(([style]) => style !== RESULTS.pass);
+    const text = found.map(([{ count }, group]) => count(group.length)).join(", ");
+    return text && button(text, { icon: "alert", small: true, onclick: () => list.focus() });
+  };
+  const element = card({ title: "Checks", actions: [counts, again], flush: true }, list);
+  return { element, refresh, problems };
 }
 
 function finding({ check, message, advice, command: fix }, { tone, label }) {

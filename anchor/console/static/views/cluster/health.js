@@ -13,15 +13,16 @@ const STATES = {
 };
 
 /** Return the card for a response of /cluster. After a `failure`, that response is out of date. */
-export function healthCard(cluster, sample, failure) {
+export function healthCard(cluster, sample, failure, problems) {
   const [tone, title] = (!failure && STATES[cluster.health]) || ["warn", "Unknown"];
   const summary = failure
     ? `${cluster.node_id} has not reported the cluster's health since ${formatTime(sample.time)}.`
     : cluster.summary;
+  const verdict = [toneIcon(tone), h("h2", title), h("p", summary)];
   return h(
     "section.card.health",
     { "aria-label": "Health", class: `tone-${tone}` },
-    h(".health-summary", { role: "status" }, toneIcon(tone), h("h2", title), h("p", summary)),
+    h("header", h(".health-summary", { role: "status" }, verdict), !failure && problems),
     h(".stats", figures(cluster, failure ? {} : sample)),
   );
 }

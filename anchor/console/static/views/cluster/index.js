@@ -28,8 +28,11 @@ export function mount(root, context) {
   let cluster = null;
 
   const draw = (failure) => {
-    patch(health, cluster ? healthCard(cluster, samples.last, failure) : errorState(failure));
-    if (!cluster) return;
+    if (!cluster) {
+      patch(health, errorState(failure));
+      return;
+    }
+    patch(health, healthCard(cluster, samples.last, failure, checks.problems()));
     details.hidden = false;
     members.classList.toggle("stale", Boolean(failure));
     patch(members, membersCard(cluster, samples.last));

@@ -1,0 +1,145 @@
+"""The Cluster view, while the cluster works and while members fail."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import contextmanager
+from urllib.parse import quote
+
+from playwright.sync_api import expect
+
+from tests.cluster.harness.secure import new_token, request_as
+from tests.cluster.processes import eventually
+from tests.console.tabs import MARKUP, origin
+
+
+def region(page, name):
+    return page.get_by_role("region", name=name, exact=True)
+
+
+def health(page):
+    return region(page, "Health").get_by_role("status")
+
+
+def member(page, node):
+    return region(page, "Members").get_by_role("row").filter(has_text=node.node_id)
+
+
+@contextmanager
+def killed(cluster, node):
+    node.kill()
+    try:
+        yield
+    finally:
+        node.start()
+        if all(each.process for each in cluster.nodes):
+            cluster.wait_until_healthy()
+
+
+def test_it_shows_health_members_load_and_findings(tabs, cluster):
+    node = cluster.nodes[0]
+    page = tabs.open(node, "cluster")
+    expect(health(page)).to_contain_text("All 3 members are up")
+    expect(member(page, cluster.leader())).to_contain_text("Leader")
+    expect(region(page, "Members").get_by_text("Follower")).to_have_count(2)
+
+    def charts_show_writes():
+        assert cluster.nodes[1].request("PUT", "/kv/cluster/load", b"x")[0] == 200
+        text = " ".join(page.locator(".legend").all_text_contents())
+        return re.search(r"Writes[1-9].*Write p50[\d.]+ m?s", text)
+
+    eventually("the charts show another member's writes", charts_show_writes)
+    chart = region(page, "Throughput").get_by_role("img")
+    chart.press("ArrowLeft")
+    expect(region(page, "Latency").locator("time")).to_be_visible()
+
+    findings = json.loads(node.request("GET", "/doctor")[2])["findings"]
+    backup = next(each for each in findings if "backup" in each["check"])
+    shown = region(page, "Checks").locator(f"[data-check={backup['check']}]")
+    expect(shown).to_contain_text("Warning")
+    expect(shown.locator("code")).to_have_text(backup["command"])
+    page.wait_for_event("requestfinished", lambda request: request.url.endswith("/cluster"))
+    expect(chart).to_be_focused()
+
+
+def test_a_failover_and_the_loss_of_the_quorum_show_without_a_reload(tabs, cluster):
+    leader = cluster.leader()
+    node, other = (each for each in cluster.nodes if each is not leader)
+    page = tabs.open(node, "cluster")
+    expect(health(page)).to_contain_text("Healthy")
+    with killed(cluster, leader):
+        expect(health(page)).to_contain_text(f"leads, but {leader.node_id} is down")
+        expect(member(page, leader)).to_contain_text("Down")
+        successor = cluster.leader()
+        expect(member(page, successor)).to_contain_text("Leader")
+        expect(region(page, "Throughput")).to_contain_text(f"{successor.node_id} leads")
+        expect(region(page, "Events")).to_contain_text(f"term {successor.status()['term']}")
+        expect(region(page, "Checks").locator("li").first).to_contain_text(leader.node_id)
+        with killed(cluster, other):
+            expect(health(page)).to_contain_text("No quorum")
+            page.get_by_role("link", name="Access").click()
+            expect(page.get_by_text(f"{node.node_id} knows no leader")).to_be_visible()
+            page.go_back()
+    expect(health(page)).to_contain_text("Healthy")
+
+
+def test_the_page_outlives_the_node_that_serves_it(tabs, secure_cluster):
+    node = secure_cluster.leader()
+    other = next(each for each in secure_cluster.nodes if each is not node)
+    page = tabs.open(node, "cluster")
+    expect(health(page)).to_contain_text("Healthy")
+    expect(page.get_by_text(f"Connected to {node.node_id}")).to_be_visible()
+    with killed(secure_cluster, node):
+        banner = page.get_by_role("alert")
+        expect(banner).to_contain_text(f"{node.node_id} is not responding")
+        link = banner.get_by_role("link", name=other.node_id)
+        expect(link).to_have_attribute("href", f"{origin(other)}/ui/#/cluster")
+        expect(health(page)).to_contain_text("Unknown")
+    expect(health(page)).to_contain_text("Healthy")
+    expect(banner).to_have_count(0)
+
+
+def test_a_node_that_hangs_is_reported_too(tabs, cluster):
+    node = next(each for each in cluster.nodes if each is not cluster.leader())
+    page = tabs.open(node, "cluster")
+    expect(health(page)).to_contain_text("Healthy")
+    node.pause()
+    try:
+        expect(page.get_by_role("alert")).to_contain_text(f"{node.node_id} is not responding")
+    finally:
+        node.resume()
+        cluster.wait_until_healthy()
+    expect(page.get_by_role("alert")).to_have_count(0)
+
+
+def test_events_show_markup_as_text(tabs, secure_cluster):
+    node = secure_cluster.nodes[0]
+    page = tabs.open(node, "cluster")
+    page.get_by_role("button", name="Audit").click()
+    token = new_token(node, "auditee", MARKUP)["token"]
+    assert request_as(node, token, "GET", f"/kv/other/{quote(MARKUP)}") == 403
+    page.reload()
+    expect(region(page, "Events")).to_contain_text(MARKUP)
+    expect(region(page, "Events").locator("img, script")).to_have_count(0)
+
+
+def test_a_load_test_runs_only_after_confirmation(tabs, cluster):
+    node = cluster.nodes[0]
+    page = tabs.open(node, "cluster")
+    runs = []
+
+    def shorten(route):
+        fields = route.request.post_data_json
+        runs.extend([] if fields.get("dry_run") else [fields])
+        route.continue_(post_data=json.dumps(fields | {"duration_seconds": 0.3, "clients": 2}))
+
+    page.route("**/bench", shorten)
+    for answer in ("Cancel", "Run the test"):
+        assert not runs
+        page.get_by_role("button", name="Run a load test").click()
+        page.get_by_role("dialog").get_by_role("button", name=answer).click()
+        expect(page.get_by_role("dialog")).to_have_count(0)
+    for phase in ("Writes", "Reads"):
+        expect(region(page, phase)).to_contain_text(re.compile(rf"{phase} per second[1-9].*≤"))
+    assert json.loads(node.request("GET", "/kv?prefix=anchor-bench")[2])["entries"] == []
