@@ -78,7 +78,7 @@ class _FileResource:
             raise not_found("the web console has no such file; open /ui/")
         etag, response = _load(path)
         if etag in req.env.get("HTTP_IF_NONE_MATCH", ""):
-            response = Response(304, response.headers, b"")
+            response = Response(304, f"ETag: {etag}\r\n{_HEADERS}".encode(), b"")
         if req.scheme == "https" or "HTTP_SEC_FETCH_SITE" in req.env:
             # Browsers accept this header only in a secure context, and report it elsewhere.
             resp.set_header("Cross-Origin-Opener-Policy", "same-origin")

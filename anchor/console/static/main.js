@@ -57,7 +57,7 @@ function openViews(signal) {
   return redraw;
 }
 
-/** Ask for a token where the node does not demand one: in permissive mode, or with a certificate. */
+/** Ask for a token where none is required: in permissive mode, or with a client certificate. */
 function showLogin() {
   const token = tokenInput();
   const action = () => session.logIn(token.value.trim()).catch((error) => {

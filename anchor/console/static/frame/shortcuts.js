@@ -8,7 +8,7 @@ import { VIEWS } from "./views.js";
 
 const SEQUENCE_MS = 1500;
 
-/** Listen for the shortcuts until the signal is aborted. A view can claim a key by preventDefault. */
+/** Listen for the shortcuts until the signal is aborted. preventDefault() claims a key. */
 export function listenForShortcuts(user, signal) {
   let sequenceStart = -Infinity;
   const onKey = (event) => {

@@ -58,7 +58,8 @@ export async function request(method, path, options = {}) {
   const body = json === undefined ? options.body : JSON.stringify(json);
   const signals = [signal, timeoutMs && AbortSignal.timeout(timeoutMs)].filter(Boolean);
   const init = { method, headers, body, cache: "no-store", signal: AbortSignal.any(signals) };
-  const response = await overNetwork(fetch(ROOT + path.slice(1) + queryString(query), init), signal);
+  const url = ROOT + path.slice(1) + queryString(query);
+  const response = await overNetwork(fetch(url, init), signal);
   if (response.ok || response.status === 304) return response;
   const problem = await response.json().catch(() => ({}));
   signal?.throwIfAborted();

@@ -40,7 +40,7 @@ export function percentEncode(value) {
 export function printable(value, encoding = "utf-8") {
   const isText = typeof value === "string" && encoding !== "base64";
   const text = isText ? value : toText(toBytes(value, encoding));
-  if (text !== null) return text.replace(INVISIBLE, (character) => escaped(character.charCodeAt(0)));
+  if (text !== null) return text.replace(INVISIBLE, (found) => escaped(found.charCodeAt(0)));
   return Array.from(toBytes(value, encoding), (byte) =>
     byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : escaped(byte),
   ).join("");

@@ -1,4 +1,4 @@
-// Who is logged in, and what that user may do. The node enforces it; views only hide what would fail.
+// Who is logged in, and what that user may do. Views use it to hide what the node would deny.
 
 import { toBytes } from "./bytes.js";
 

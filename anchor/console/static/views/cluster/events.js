@@ -20,7 +20,8 @@ export function eventsCard(context) {
 
   const load = async (signal) => {
     const page = await getJson("/events", { query: { since }, signal });
-    if (page.next < since) Object.assign(events, { cluster: [], audit: [] }); // a clock was set back
+    // After a restart with an earlier clock, the node sends all its events.
+    if (page.next < since) Object.assign(events, { cluster: [], audit: [] });
     since = page.next;
     for (const event of page.events) {
       const group = events[["audit", "refusal"].includes(event.kind) ? "audit" : "cluster"];

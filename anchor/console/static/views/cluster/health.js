@@ -35,7 +35,7 @@ function figures(cluster, sample) {
     stat("Writes per second", formatCount(sample.writes)),
     stat("Write latency, p99", formatMs(sample.writeP99)),
     stat("Revision", formatCount(largest((status) => status.revision))),
-    stat("Data size", formatBytes(largest((status) => status.disk.used_bytes))),
+    stat("Size on disk", formatBytes(largest((status) => status.disk.directory_bytes ?? 0) || NaN)),
     stat("Sessions", formatCount(largest((status) => status.sessions))),
   ];
 }

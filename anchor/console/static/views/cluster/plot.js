@@ -9,7 +9,7 @@ const SIZE = 1000;
 /**
  * Return the parts of a chart.
  *
- * @param {object} chart Its `series` ({field, color, dashed, filled}), `formatAxis` and `emptyText`.
+ * @param {object} chart An item of CHARTS in charts.js.
  * @param {import("./samples.js").Sample[]} samples
  * @param {{start: number, end: number}} period
  * @param {import("./samples.js").Sample} [selected] The sample to mark.
