@@ -89,6 +89,9 @@ def check_usage(shell: list[str], voters_up: int) -> None:
 
 def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[str]) -> None:
     check_usage(shell, voters_up=3)
+    usage, busiest, *_ = run_all(shell, "Diagnose a problem")
+    assert "greeting" in usage
+    assert "greeting" in busiest
     transferred, _, value, members = run_all(shell, "Kill the leader")
     assert "node3" in transferred
     assert value == "myvalue"
