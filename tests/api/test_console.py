@@ -79,7 +79,9 @@ def test_a_browser_is_redirected_before_it_needs_a_token():
 )
 def test_a_browser_may_not_run_any_other_response(node, path, accept):
     node.simulate_put("/kv/a.html", body=b"<script>", headers={"Content-Type": "text/html"})
-    headers = node.simulate_get(path, headers=PLAIN_HTTP | {"Host": LOCAL, "Accept": accept}).headers
+    headers = node.simulate_get(
+        path, headers=PLAIN_HTTP | {"Host": LOCAL, "Accept": accept}
+    ).headers
     assert re.fullmatch(r"application/(octet-stream|json|problem\+json)", headers["content-type"])
     assert headers["x-content-type-options"] == "nosniff"
     assert "sandbox" in headers["content-security-policy"].split("; ")

@@ -2,6 +2,9 @@
 
 Each view is shown in both themes and at phone width, first with an empty cluster and then with data
 and load. A view can have parameters, as in ``keys?key=config/checkout/settings``.
+
+``examples/console.png`` is the light result of ``cluster --only full --wait 60 --height 676
+--scale 1.5``, reduced to 256 colours.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ def parse_arguments():
     parser.add_argument("--wait", type=float, default=1.5, help="seconds to watch each view")
     parser.add_argument("--click", action="append", default=[], help="a selector to click first")
     parser.add_argument("--scale", type=float, default=1, help="device pixels per CSS pixel")
+    parser.add_argument("--height", type=int, help="the window's height; the default fits the page")
     return parser.parse_args()
 
 
@@ -46,7 +50,7 @@ def capture(browser, node, state, arguments):
                 page.emulate_media(color_scheme=theme)
                 page.set_viewport_size(size)
                 height = page.evaluate("document.documentElement.scrollHeight")
-                page.set_viewport_size(size | {"height": height})
+                page.set_viewport_size(size | {"height": arguments.height or height})
                 name = re.sub(r"\W+", "-", f"{view}-{state}-{look}")
                 path = arguments.directory / f"{name}.png"
                 page.screenshot(path=path, animations="disabled")

@@ -28,7 +28,9 @@ def test_the_token_stays_in_the_tab_until_the_user_logs_out(tabs, secure_cluster
 
     log_in(page, f" {node.token} ")
     page.reload()
-    expect(navigation(page)).to_have_text(["Cluster", "Keys", "History", "Locks", "Usage", "Access"])
+    expect(navigation(page)).to_have_text(
+        ["Cluster", "Keys", "History", "Locks", "Usage", "Access"]
+    )
     stored = json.dumps(page.context.storage_state(indexed_db=True))
     assert node.token not in " ".join([*urls, page.url, stored, page.content()])
     other_tab = page.context.new_page()

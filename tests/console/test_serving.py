@@ -48,7 +48,9 @@ def test_a_stored_value_never_runs(tabs, request, name, protocol):
     credentials = {"Authorization": f"Bearer {node.token}"} if node.token else {}
     page = tabs.blank(node, extra_http_headers=credentials)
 
-    html = '<script src="/kv/inert/a.js"></script><script type=module src="/kv/inert/a.js"></script>'
+    html = (
+        '<script src="/kv/inert/a.js"></script><script type=module src="/kv/inert/a.js"></script>'
+    )
     serve_page(page, f"{origin(node)}/careless", html)
     assert any("MIME type" in problem for problem in tabs.problems)
     for key in values:
@@ -60,13 +62,17 @@ def test_a_stored_value_never_runs(tabs, request, name, protocol):
     tabs.problems.clear()
 
     page.goto(f"{origin(node)}/ui/")
-    assert page.evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol") == protocol
+    assert (
+        page.evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol") == protocol
+    )
     assert page.evaluate("localStorage.ran") is None
 
 
 def test_the_page_cannot_turn_text_into_markup(tabs, cluster):
     page = tabs.open(cluster.nodes[0])
-    attempt = "() => { try { document.body.innerHTML = '<b>' } catch (error) { return error.name } }"
+    attempt = (
+        "() => { try { document.body.innerHTML = '<b>' } catch (error) { return error.name } }"
+    )
     assert page.evaluate(attempt) == "TypeError"
     expect(page.get_by_role("heading", name="Cluster")).to_be_visible()
     assert tabs.problems, "the fixture notices a violation"

@@ -54,7 +54,8 @@ export function meter(fraction, tone = "info") {
 
 /** Return a shell command or a token, with a button that copies it. */
 export function command(text, copyLabel = "Copy the command") {
-  return h(".command", h("code", text), copyButton(text, copyLabel));
+  const words = text.split(/(\s+)/).map((part, index) => (index % 2 ? part : h("span", part)));
+  return h(".command", h("code", words), copyButton(text, copyLabel));
 }
 
 /** Return a time in the local zone, with UTC as its tooltip. */

@@ -19,6 +19,7 @@ function unreachable(failure, members) {
   const others = (members?.members ?? []).filter(
     (member) => member.id !== members.node_id && consoleUrl(member.http_address),
   );
+  others.sort((a, b) => b.connected - a.connected);
   const links = others.map(({ id, http_address: address }, index) => [
     index > 0 && (index === others.length - 1 ? " or " : ", "),
     h("a", { href: consoleUrl(address) }, id),

@@ -71,7 +71,8 @@ function outcome({ writes, reads, error, cleaned_up: isClean }) {
   return [
     error && notice("bad", sentence(error.detail)),
     !isClean && notice("warn", "The test's keys could not be deleted. They expire by themselves."),
-    h(".columns", phase("Writes", writes, "--series-2"), phase("Reads", reads, "--series-1")),
+    h(".columns.bench-phases",
+      phase("Writes", writes, "--series-2"), phase("Reads", reads, "--series-1")),
   ];
 }
 

@@ -17,7 +17,7 @@ const CHARTS = [
     ],
     format: formatCount,
     formatAxis: formatCompact,
-    emptyText: "No requests",
+    minTop: 10,
   },
   {
     title: "Latency",
@@ -30,7 +30,7 @@ const CHARTS = [
     ],
     format: formatMs,
     formatAxis: (ms) => (ms >= 1000 ? `${ms / 1000} s` : `${Number(ms.toPrecision(3))} ms`),
-    emptyText: "No requests",
+    minTop: 1,
   },
 ];
 

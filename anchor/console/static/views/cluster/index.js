@@ -12,7 +12,7 @@ import { healthCard } from "./health.js";
 import { membersCard } from "./members.js";
 import { Samples } from "./samples.js";
 
-const INTERVAL_MS = 1000;
+const INTERVAL_MS = 500; // shorter than an election, so that one is seen
 const TIMEOUT_MS = 10_000;
 const samples = new Samples(); // outlives the view, so the charts keep their past
 

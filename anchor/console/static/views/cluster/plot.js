@@ -14,10 +14,10 @@ const SIZE = 1000;
  * @param {{start: number, end: number}} period
  * @param {import("./samples.js").Sample} [selected] The sample to mark.
  */
-export function plot({ series, formatAxis, emptyText }, samples, { start, end }, selected) {
+export function plot({ series, formatAxis, minTop }, samples, { start, end }, selected) {
   const values = samples.flatMap((sample) => series.map(({ field }) => sample[field] ?? 0));
   const highest = Math.max(0, ...values);
-  const top = axisTop(highest);
+  const top = axisTop(Math.max(highest, minTop));
   const x = (time) => Math.round((SIZE * (time - start)) / (end - start));
   const y = (value) => Math.round(SIZE * (1 - value / top));
   const levels = [top, top / 2, 0];
@@ -29,7 +29,7 @@ export function plot({ series, formatAxis, emptyText }, samples, { start, end },
     series.map((each) => line(each, segments(samples, each.field), x, y)),
     svg("path.plot-cursor", { d: selected && `M${x(selected.time)} 0V${SIZE}` }),
   );
-  const note = highest === 0 && h("p.plot-note", emptyText);
+  const note = highest === 0 && h("p.plot-note", "No requests");
   return [
     h(".plot-levels", levels.map((level) => h("span", formatAxis(level)))),
     h(".plot-area", drawing, h("div", leaderChanges(samples, x)), note),
@@ -39,7 +39,6 @@ export function plot({ series, formatAxis, emptyText }, samples, { start, end },
 
 /** Return a round number that is at least `value`, and whose half is round too. */
 function axisTop(value) {
-  if (value === 0) return 10;
   const unit = 10 ** Math.floor(Math.log10(value));
   return unit * [1, 2, 3, 4, 6, 8, 10].find((factor) => factor * unit >= value * 0.999);
 }

@@ -1,6 +1,7 @@
 // Turns successive responses of /cluster into the figures of the charts.
 
-export const KEPT_MS = 5 * 60_000;
+const KEPT_MS = 5 * 60_000;
+const MIN_GAP_MS = 1000;
 /** Samples that are further apart are not connected: the tab was hidden, or the node was down. */
 export const MAX_GAP_MS = 5000;
 
@@ -24,10 +25,11 @@ export class Samples {
     return this.all.at(-1);
   }
 
-  /** Add a sample for a response that arrived at `time`. */
+  /** Add a sample for a response that arrived at `time`, if one is due or the leader changed. */
   add(cluster, time) {
     const statuses = cluster.members.map((member) => member.status).filter(Boolean);
     const elapsedMs = time - this.last?.time;
+    if (elapsedMs >= 0 && elapsedMs < MIN_GAP_MS && cluster.leader_id === this.last.leader) return;
     const rates = new Map();
     for (const status of elapsedMs > 0 && elapsedMs <= MAX_GAP_MS ? statuses : []) {
       const before = this.#statuses.get(status.node_id);
