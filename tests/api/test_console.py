@@ -1,4 +1,4 @@
-"""The node serves the console's files, sends browsers there, and keeps all other responses inert."""
+"""The node serves the console, sends browsers there, and keeps all other responses inert."""
 
 from __future__ import annotations
 

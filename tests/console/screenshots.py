@@ -4,7 +4,7 @@ Each view is shown in both themes and at phone width, first with an empty cluste
 and load. A view can have parameters, as in ``keys?key=config/checkout/settings``.
 
 ``examples/console.png`` is the light result of ``cluster --only full --wait 60 --height 676
---scale 1.5``, reduced to 256 colours.
+--scale 1.5``.
 """
 
 from __future__ import annotations
