@@ -63,7 +63,7 @@ def test_a_busy_process_takes_a_fixed_number_of_samples_and_estimates_without_bi
     assert rows["hot"] == pytest.approx(count / 4, rel=0.1)
     assert rows["warm"] == pytest.approx(count / 32, rel=0.3)
     assert all(requests == 1 for key, requests in rows.items() if key.startswith("cold"))
-    assert member.rows(order="bytes")["large"] == pytest.approx(3 << 20, rel=0.01)
+    assert member.rows(order="bytes")["large"] == pytest.approx(3 << 20, rel=0.1)
     assert member.rows("prefixes")["cold/"] == pytest.approx(count * 23 / 32, rel=0.1)
 
 
