@@ -138,6 +138,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("POST", "/members", '[{"id":"a","addr":"h:1"}]', {}, {*ADMINS}),
     ("POST", "/members/a/promote", "", {}, {*ADMINS}),
     ("GET", "/leader", "", {}, {*KNOWN}),
+    ("GET", "/top?prefix=app/&seconds=10&limit=5", "", {}, {*KNOWN}),
     ("POST", "/leader", "", {}, {*ADMINS}),
     ("GET", "/snapshot", "", {}, {*ADMINS}),
     ("GET", "/sessions", "", {}, {*KNOWN}),
