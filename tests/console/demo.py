@@ -15,6 +15,8 @@ from tests.cluster.harness.secure import new_token
 
 SERVICES = ("checkout", "catalog", "payments", "search", "shipping", "accounts")
 LOCKS = {"locks/nightly-report": 3, "locks/schema-migration": 1, "elections/scheduler": 2}
+LOCKS["locks/video-encoders"] = 9
+SEMAPHORES = {"locks/video-encoders": 2}
 
 
 @contextmanager
@@ -115,10 +117,13 @@ def _register_services(node, token):
         )
     for name, clients in LOCKS.items():
         for number in range(clients):
-            opened = _send(node, "POST", "/sessions", '{"ttl_seconds": 600}', token)
+            body = json.dumps({"ttl_seconds": (600, 120, 300)[number % 3]})
+            opened = _send(node, "POST", "/sessions", body, token)
             session = json.loads(opened)["session"]
             path = f"/kv/{name}/{session[:16]}?session={session}"
             _send(node, "PUT", path, f"worker-{number + 1} pid {4100 + 37 * number}", token)
+            if name in SEMAPHORES:
+                _send(node, "PUT", path.replace("?", f".limit={SEMAPHORES[name]}?"), "", token)
 
 
 def _send_load(node, token, done):

@@ -1,0 +1,44 @@
+// The dialog that breaks a lock, or removes a waiter from its queue.
+
+import { confirm, InputError } from "../../components/dialog.js";
+import { toast } from "../../components/toast.js";
+import { explainFailure, messageField } from "../../components/writing.js";
+import { h } from "../../lib/dom.js";
+import { spell } from "../../lib/keys.js";
+import { removeEntry } from "./requests.js";
+
+const BREAK = {
+  title: "Break this lock?",
+  confirmLabel: "Break lock",
+  verb: "holds",
+  effect:
+    "The next waiter gets the lock at once. The holder may continue its work until it notices, " +
+    "so both can run at the same time unless they use fencing tokens.",
+  done: "Broke the lock.",
+};
+const REMOVE = {
+  title: "Remove this waiter?",
+  confirmLabel: "Remove waiter",
+  verb: "waits for",
+  effect: "It loses its place in the queue, or the lock if it has just got it.",
+  done: "Removed the waiter.",
+};
+
+/** Ask for confirmation and delete the entry's key. Resolve to whether that was done. */
+export function askToRemove(lock, entry, client) {
+  const { title, confirmLabel, verb, effect, done } = entry.position ? REMOVE : BREAK;
+  const message = messageField();
+  const body = [
+    h("p", h("strong", client), ` ${verb} `, h("code", spell(lock.name)), "."),
+    h("p", effect),
+    message.element,
+  ];
+  async function action() {
+    const isRemoved = await removeEntry(entry, message.read()).catch((error) => {
+      throw explainFailure(error);
+    });
+    if (!isRemoved) throw new InputError("This client has left the queue, so nothing was changed.");
+    toast(done);
+  }
+  return confirm({ title, confirmLabel, body, action });
+}

@@ -1,0 +1,94 @@
+// Reads locks and sessions, and removes an entry from a lock's queue.
+
+import { getJson, requestJson } from "../../lib/api.js";
+import { percentEncode } from "../../lib/bytes.js";
+import { bytesOf, fromBytes, fromJson, keyFields } from "../../lib/keys.js";
+import { deadlineAfter } from "./parts.js";
+
+const LOCKS_PER_PAGE = 50;
+const MAX_SESSIONS = 1000;
+
+/**
+ * Return a page of the locks that the user may see, and the name that the next page follows.
+ * Names and keys are byte strings.
+ */
+export async function loadLocks(user, { prefix, after, signal }) {
+  const locks = [];
+  for (const readable of readablePrefixes(user, prefix)) {
+    const limit = LOCKS_PER_PAGE + 1 - locks.length;
+    const query = { prefix: bytesOf(readable), after: after ? bytesOf(after) : null, limit };
+    locks.push(...(await getJson("/locks", { query, signal })).locks.map(toLock));
+    if (locks.length > LOCKS_PER_PAGE) break;
+  }
+  const next = locks.length > LOCKS_PER_PAGE ? locks[LOCKS_PER_PAGE - 1].name : null;
+  return { locks: locks.slice(0, LOCKS_PER_PAGE), next };
+}
+
+/** Return the disjoint prefixes below `wanted` that the user may read, in order. */
+function readablePrefixes(user, wanted) {
+  if (user.mayReadPrefix(bytesOf(wanted))) return [wanted];
+  const granted = user.readable.filter((each) => each.isPrefix).map((each) => fromBytes(each.bytes));
+  const below = [...new Set(granted)].filter((prefix) => prefix.startsWith(wanted)).sort();
+  return below.filter((prefix) => !below.some((each) => each < prefix && prefix.startsWith(each)));
+}
+
+function toLock({ name, name_encoding, holders, waiting }) {
+  return {
+    name: fromJson(name, name_encoding),
+    limit: Math.min(...new Set(holders.map((entry) => entry.limit))),
+    holders: holders.map((entry) => toEntry(entry, 0)),
+    waiting: waiting.map((entry, index) => toEntry(entry, index + 1)),
+  };
+}
+
+/** `position` is 0 for a holder, and otherwise the place in the queue. */
+function toEntry({ key, key_encoding, value, encoding, token, ends }, position) {
+  return {
+    key: fromJson(key, key_encoding),
+    value: value === null ? null : fromJson(value, encoding),
+    token,
+    position,
+    session: ends.session,
+    deadline: deadlineAfter(ends.seconds_left),
+  };
+}
+
+/** Return a page of sessions as in the response of /sessions, each with its `deadline`. */
+export async function loadSessions({ after, limit, signal }) {
+  const page = await getJson("/sessions", { query: { after: after || null, limit }, signal });
+  for (const session of page.sessions) session.deadline = deadlineAfter(session.seconds_left);
+  return page;
+}
+
+/** Return the `after` parameter of the page that starts with a session. */
+export function before(session) {
+  if (!/^[0-9a-f]{16}$/i.test(session) || /^0+$/.test(session)) return "";
+  return (BigInt(`0x${session}`) - 1n).toString(16).padStart(16, "0");
+}
+
+/**
+ * Return a map from each of these sessions to its TTL and owner, or to null if the user may not
+ * see them. They never change, so `known` is reused. Beyond one request, the rest is left out.
+ */
+export async function describeSessions(numbers, known, signal) {
+  const unknown = numbers.filter((number) => !known.has(number)).sort();
+  const kept = numbers.filter((number) => known.has(number));
+  const described = new Map(kept.map((number) => [number, known.get(number)]));
+  if (!unknown.length) return described;
+  const page = await loadSessions({ after: before(unknown[0]), limit: MAX_SESSIONS, signal });
+  const listed = new Map(page.sessions.map((each) => [each.session, each]));
+  for (const number of unknown) {
+    if (page.next === null || number <= page.next) described.set(number, listed.get(number) ?? null);
+  }
+  return described;
+}
+
+/** Delete an entry's key unless it was created anew. Return whether it was deleted. */
+export async function removeEntry({ key, token }, message) {
+  const json = {
+    if: [{ ...keyFields("key", key), create_revision: token }],
+    then: [keyFields("delete", key)],
+  };
+  const headers = { "X-Message": percentEncode(message) };
+  return (await requestJson("POST", "/txn", { json, headers })).succeeded;
+}

@@ -1,0 +1,67 @@
+// The Sessions section: sessions and etcd leases, with the time that each has left.
+
+import { card, notice } from "../../components/display.js";
+import { emptyState } from "../../components/states.js";
+import { table } from "../../components/table.js";
+import { h } from "../../lib/dom.js";
+import { formatCount, formatDuration } from "../../lib/format.js";
+import { liveCountdown, pageLinks, timeLeft } from "./parts.js";
+import { before, loadSessions } from "./requests.js";
+
+const SESSIONS_PER_PAGE = 100;
+
+/** Fill `root` until `signal` is aborted. Return a function to call when the URL has changed. */
+export function showSessions(root, context, signal) {
+  const { user } = context;
+
+  async function load(roundSignal) {
+    const selected = context.params.get("session") ?? "";
+    const query = { after: context.params.get("after"), limit: SESSIONS_PER_PAGE };
+    let page = await loadSessions({ ...query, signal: roundSignal });
+    if (page.next !== null && selected > page.next) {
+      query.after = before(selected);
+      page = await loadSessions({ ...query, signal: roundSignal });
+    }
+    return { ...page, selected, isFirst: !query.after };
+  }
+
+  function render({ sessions, next, selected, isFirst }) {
+    const columns = [
+      { label: "Session", cell: (row) => h("span.mono", row.session) },
+      { label: "Owner", grow: true, optional: !user.isSecure, cell: ownerOf },
+      { label: "Keys", numeric: true, optional: user.isSecure, cell: (row) => formatCount(row.keys) },
+      { label: "TTL", numeric: true, optional: true, cell: (row) => formatDuration(row.ttl_seconds) },
+      { label: "Time left", numeric: true, cell: (row) => timeLeft(row.deadline, row.ttl_seconds) },
+    ];
+    const hasEnded = selected && !sessions.some((row) => row.session === selected);
+    return [
+      hasEnded && h(".live-warning", { key: "ended" }, notice("info", "That session has ended.")),
+      table({
+        label: "Sessions",
+        columns,
+        rows: sessions,
+        key: (row) => row.session,
+        rowProps: (row) => ({ "aria-current": row.session === selected }),
+        empty: noSessions(isFirst),
+      }),
+      pageLinks({ tab: "sessions" }, { isFirst, next }),
+    ];
+  }
+
+  const body = h("div");
+  const subtitle = user.permissions.admin ? "Including etcd leases" : "Yours, and those without an owner";
+  root.append(card({ title: "Sessions", subtitle, class: "locks-card", flush: true }, body));
+  return liveCountdown(body, { load, render, signal }).refresh;
+}
+
+function ownerOf({ owner }) {
+  return owner ?? h("span.muted", "–");
+}
+
+function noSessions(isFirst) {
+  if (!isFirst) return emptyState({ icon: "clock", title: "No more sessions" });
+  const text =
+    "Clients open a session or an etcd lease to hold locks, to register keys that disappear " +
+    "with them, and to retry writes safely.";
+  return emptyState({ icon: "clock", title: "No sessions", text });
+}
