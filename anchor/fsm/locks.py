@@ -66,12 +66,15 @@ class Lock(NamedTuple):
 def list_locks(store: StateStore, query: ListQuery) -> Iterator[Lock | None]:
     """Yield the locks whose names match the query, in order.
 
+    The prefix ``NAME/`` matches the lock NAME too: it covers all its keys, and is what its users
+    may read.
+
     None is yielded after each store access, so that the caller can yield to its event loop. The
     cost is a few µs per session with attached keys, regardless of how many it has.
     """
     queues: dict[bytes, dict[bytes, int]] = {}
     for name, key, limit in _first_keys(store):
-        if name.startswith(query.prefix) and name > query.after:
+        if (name + b"/").startswith(query.prefix) and name > query.after:
             queues.setdefault(name, {})[key] = limit
         yield None
     for name in sorted(queues):

@@ -37,3 +37,13 @@ def test_listing_locks_reads_one_key_per_session() -> None:
     (lock,) = filter(None, found)
     assert (lock.name, len(lock.queue)) == (b"nightly", 2)
     assert len(found) == 3 + 2 + 1  # sessions, queue entries, locks
+
+
+def test_the_prefix_of_a_locks_keys_lists_that_lock() -> None:
+    driver = Driver(has_revisions=True)
+    for name in (b"a", b"a/b", b"ab"):
+        number = driver.open()
+        lifetime = Lifetime(session=session_id(number, TOKEN))
+        driver.apply_write(Write(b"%b/%016x" % (name, number), b"", lifetime=lifetime))
+    locks = filter(None, list_locks(driver.store, ListQuery(b"a/")))
+    assert [lock.name for lock in locks] == [b"a", b"a/b"]

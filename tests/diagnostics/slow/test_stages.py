@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import grpc
 import pytest
+from hpack import Encoder
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.cli.processes import run
@@ -283,26 +284,43 @@ def test_a_client_that_stops_reading_is_blamed_on_sending(cluster, name):
         time.sleep(4 * DELAY_MS / 1000)
 
 
+def start_call(sock, method, request):
+    """Send the headers of a gRPC call, and return its message, which is still to be sent."""
+    path = f"/etcdserverpb.KV/{method}"
+    fields = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":path": path,
+        "content-type": "application/grpc",
+    }
+    block = Encoder().encode(fields)
+    sock.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0) + frame(1, 4, 1, block))
+    return request.ByteSize().to_bytes(5, "big") + request.SerializeToString()
+
+
 def test_a_grpc_client_with_a_closed_window_is_blamed_on_sending(cluster):
     node = cluster.leader()
-    fields = {
-        b":method": b"POST",
-        b":scheme": b"http",
-        b":path": b"/etcdserverpb.KV/Range",
-        b"content-type": b"application/grpc",
-    }
-    block = b"".join(b"\0%c%b%c%b" % (len(k), k, len(v), v) for k, v in fields.items())
-    message = pb.RangeRequest(key=b"large/2").SerializeToString()
     with (
         blames(node, "sending", api="grpc", key="large/2", status="CANCELLED"),
         narrow_socket(node) as sock,
     ):
-        sock.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0) + frame(1, 4, 1, block))
-        sock.sendall(frame(0, 1, 1, len(message).to_bytes(5, "big") + message))
+        sock.sendall(frame(0, 1, 1, start_call(sock, "Range", pb.RangeRequest(key=b"large/2"))))
         received = 0
         while received < 60_000:
             received += len(sock.recv(65536))
         time.sleep(2 * DELAY_MS / 1000)
+
+
+@pytest.mark.parametrize("status", ["OK", "CANCELLED"])
+def test_a_slow_grpc_upload_is_blamed_on_sending(cluster, status):
+    node = cluster.leader()
+    with narrow_socket(node) as sock, blames(node, "sending", operation="Put", status=status):
+        message = start_call(sock, "Put", pb.PutRequest(key=b"upload", value=VALUE))
+        sock.sendall(frame(0, 0, 1, message[:10]))
+        sock.recv(1)
+        time.sleep(2 * DELAY_MS / 1000)
+        cancel = frame(3, 0, 1, (8).to_bytes(4, "big"))
+        sock.sendall(frame(0, 1, 1, message[10:]) if status == "OK" else cancel)
 
 
 def test_a_slow_upload_is_blamed_on_sending(cluster):
@@ -325,7 +343,7 @@ def test_waiting_on_purpose_is_not_slow(cluster):
         time.sleep(DELAY_MS / 1000)
     with slow_apply(node), blames(node, "apply", key="a key"):
         put(node)
-    assert {request["key"] for request in requests_since(node, since)} == {"a key"}
+    assert {request.get("key") for request in requests_since(node, since)} == {"a key"}
 
 
 def test_any_member_lists_all_members_and_names_the_missing(cluster):
@@ -340,7 +358,6 @@ def test_any_member_lists_all_members_and_names_the_missing(cluster):
     assert [member["threshold_ms"] for member in document["members"]] == [THRESHOLD_MS] * 3
     absent.kill()
     result = run("slow", endpoint)
-    print(result.stdout.decode())
     assert result.returncode == 0
     assert rb"PUT /kv/\x1b[2J\n" in result.stdout
     assert b"\x1b" not in result.stdout

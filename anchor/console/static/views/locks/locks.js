@@ -2,6 +2,7 @@
 
 import { button, searchInput } from "../../components/controls.js";
 import { badge, card, command } from "../../components/display.js";
+import { icon } from "../../components/icon.js";
 import { emptyState } from "../../components/states.js";
 import { h } from "../../lib/dom.js";
 import { formatCount, plural } from "../../lib/format.js";
@@ -52,17 +53,18 @@ export function showLocks(root, context, signal) {
   }
 
   function oninput() {
-    context.setParams({ prefix: search.querySelector("input").value, after: "" }, { replace: true });
+    context.setParams({ prefix: filter.value, after: "" }, { replace: true });
     region.refresh();
   }
 
   const search = searchInput("Filter by prefix", { value: parameter("prefix"), oninput });
+  const filter = search.querySelector("input");
   const body = h("div");
   const heading = { title: "Locks", subtitle: "Including semaphores and elections" };
   root.append(card({ ...heading, class: "locks-card", actions: search, flush: true }, body));
   const region = liveCountdown(body, { load, render, signal });
   return () => {
-    search.querySelector("input").value = parameter("prefix");
+    filter.value = parameter("prefix");
     region.refresh();
   };
 }
@@ -77,7 +79,7 @@ function noLocks(prefix, after) {
     const text = `No lock that you may see starts with “${prefix}”.`;
     return emptyState({ icon: "search", title: "No matching locks", text });
   }
-  const text = "A lock appears here with its queue while a client holds it. To try one, run:";
+  const text = "Locks appear here with their queues. To try one, run:";
   const example = command("anchor.pyz lock jobs/nightly -- sleep 60");
   return emptyState({ icon: "lock", title: "No locks are held", text }, example);
 }
@@ -100,8 +102,8 @@ function lockRows(lock, state) {
     lock.limit > 1 && badge(`${lock.holders.length} of ${plural(lock.limit, "slot")}`, "info"),
     lock.waiting.length > 0 && h("span.muted.small", `${formatCount(lock.waiting.length)} waiting`),
   ];
+  const heading = h("th", { scope: "rowgroup", ...wide }, h(".row", summary));
   const toggle = button(isExpanded ? "Show fewer" : "Show more", {
-    kind: "ghost",
     small: true,
     "aria-expanded": isExpanded,
     onclick: () => state.expand(isExpanded ? "" : name),
@@ -110,7 +112,7 @@ function lockRows(lock, state) {
   return h(
     "tbody",
     { key: lock.name, "aria-label": name },
-    h("tr.locks-name", { key: "name" }, h("th", { scope: "rowgroup", ...wide }, h(".row", summary))),
+    h("tr.locks-name", { key: "name" }, heading),
     entries.map((entry) => entryRow(lock, entry, state)),
     (hidden > 0 || isExpanded) && h("tr", { key: "rest" }, h("td", wide, h(".row", toggle, rest))),
   );
@@ -131,9 +133,12 @@ function entryRow(lock, entry, { user, sessions, remove }) {
     timeLeft(entry.deadline, session?.ttl_seconds),
   ];
   const label = entry.position ? `Remove ${client} from the queue` : `Break the lock of ${client}`;
-  const options = { kind: "ghost", icon: "close", iconOnly: true, small: true };
-  const action = user.mayWrite(bytesOf(entry.key)) &&
-    button(label, { ...options, onclick: () => remove(lock, entry) });
+  const action = user.mayWrite(bytesOf(entry.key)) && h(
+    "button.button.ghost.small",
+    { type: "button", "aria-label": label, onclick: () => remove(lock, entry) },
+    icon("close"),
+    h("span.optional", entry.position ? "Remove" : "Break"),
+  );
   return h(
     "tr",
     { key: entry.token },

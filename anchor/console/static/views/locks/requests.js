@@ -14,21 +14,21 @@ const MAX_SESSIONS = 1000;
  */
 export async function loadLocks(user, { prefix, after, signal }) {
   const locks = [];
+  const limit = LOCKS_PER_PAGE + 1;
   for (const readable of readablePrefixes(user, prefix)) {
-    const limit = LOCKS_PER_PAGE + 1 - locks.length;
     const query = { prefix: bytesOf(readable), after: after ? bytesOf(after) : null, limit };
     locks.push(...(await getJson("/locks", { query, signal })).locks.map(toLock));
-    if (locks.length > LOCKS_PER_PAGE) break;
   }
+  locks.sort((left, right) => (left.name < right.name ? -1 : 1));
   const next = locks.length > LOCKS_PER_PAGE ? locks[LOCKS_PER_PAGE - 1].name : null;
   return { locks: locks.slice(0, LOCKS_PER_PAGE), next };
 }
 
-/** Return the disjoint prefixes below `wanted` that the user may read, in order. */
+/** Return the disjoint prefixes below `wanted` that the user may read. */
 function readablePrefixes(user, wanted) {
   if (user.mayReadPrefix(bytesOf(wanted))) return [wanted];
-  const granted = user.readable.filter((each) => each.isPrefix).map((each) => fromBytes(each.bytes));
-  const below = [...new Set(granted)].filter((prefix) => prefix.startsWith(wanted)).sort();
+  const granted = user.readable.filter((each) => each.isPrefix).map((each) => each.bytes);
+  const below = [...new Set(granted.map(fromBytes))].filter((prefix) => prefix.startsWith(wanted));
   return below.filter((prefix) => !below.some((each) => each < prefix && prefix.startsWith(each)));
 }
 
@@ -78,7 +78,8 @@ export async function describeSessions(numbers, known, signal) {
   const page = await loadSessions({ after: before(unknown[0]), limit: MAX_SESSIONS, signal });
   const listed = new Map(page.sessions.map((each) => [each.session, each]));
   for (const number of unknown) {
-    if (page.next === null || number <= page.next) described.set(number, listed.get(number) ?? null);
+    if (page.next !== null && number > page.next) break;
+    described.set(number, listed.get(number) ?? null);
   }
   return described;
 }

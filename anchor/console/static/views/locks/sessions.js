@@ -12,7 +12,7 @@ const SESSIONS_PER_PAGE = 100;
 
 /** Fill `root` until `signal` is aborted. Return a function to call when the URL has changed. */
 export function showSessions(root, context, signal) {
-  const { user } = context;
+  const { isSecure, permissions } = context.user;
 
   async function load(roundSignal) {
     const selected = context.params.get("session") ?? "";
@@ -27,10 +27,10 @@ export function showSessions(root, context, signal) {
 
   function render({ sessions, next, selected, isFirst }) {
     const columns = [
-      { label: "Session", cell: (row) => h("span.mono", row.session) },
-      { label: "Owner", grow: true, optional: !user.isSecure, cell: ownerOf },
-      { label: "Keys", numeric: true, optional: user.isSecure, cell: (row) => formatCount(row.keys) },
-      { label: "TTL", numeric: true, optional: true, cell: (row) => formatDuration(row.ttl_seconds) },
+      { label: "Session", grow: !isSecure, cell: (row) => h("span.mono", row.session) },
+      isSecure && { label: "Owner", grow: true, cell: ownerOf },
+      { label: "Keys", numeric: true, optional: isSecure, cell: (row) => formatCount(row.keys) },
+      { label: "TTL", numeric: true, optional: true, cell: ttlOf },
       { label: "Time left", numeric: true, cell: (row) => timeLeft(row.deadline, row.ttl_seconds) },
     ];
     const hasEnded = selected && !sessions.some((row) => row.session === selected);
@@ -49,9 +49,13 @@ export function showSessions(root, context, signal) {
   }
 
   const body = h("div");
-  const subtitle = user.permissions.admin ? "Including etcd leases" : "Yours, and those without an owner";
+  const subtitle = permissions.admin ? "Including etcd leases" : "Yours, and unowned ones";
   root.append(card({ title: "Sessions", subtitle, class: "locks-card", flush: true }, body));
   return liveCountdown(body, { load, render, signal }).refresh;
+}
+
+function ttlOf({ ttl_seconds: seconds }) {
+  return formatDuration(seconds);
 }
 
 function ownerOf({ owner }) {
