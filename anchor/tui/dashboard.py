@@ -194,11 +194,7 @@ class Dashboard:
                 self._is_paused = not self._is_paused
                 self.model = replace(self.model, is_paused=self._is_paused)
             case "r":
-                self._poll_now()
-                self._keys_view.refresh()
-                self._locks_view.refresh()
-                if self._screen == "diagnostics":  # elsewhere, r must not cause a scan of all keys
-                    self._diagnostics_view.refresh()
+                self._refresh()
             case "tab" | "backtab" if members:
                 ids = [member.id for member in members]
                 step = 1 if key == "tab" else -1
@@ -207,6 +203,13 @@ class Dashboard:
                 self.show(FUNCTION_KEYS[key])
             case _ if key in "123456789" and 0 < int(key or 0) <= len(members):
                 self.select(members[int(key) - 1].id)
+
+    def _refresh(self) -> None:
+        self._poll_now()
+        self._keys_view.refresh()
+        self._locks_view.refresh()
+        if self._screen == "diagnostics":  # elsewhere, this must not cause a scan of all keys
+            self._diagnostics_view.refresh()
 
     def click(self, x: int, y: int) -> None:
         """Handle a mouse click."""

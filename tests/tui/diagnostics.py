@@ -6,7 +6,8 @@ from anchor.bench.plan import Plan
 def counts(requests, writes, read_bytes, written_bytes):
     return {
         "requests": requests, "reads": requests - writes, "writes": writes,
-        "bytes": read_bytes + written_bytes, "read_bytes": read_bytes, "written_bytes": written_bytes,
+        "bytes": read_bytes + written_bytes, "read_bytes": read_bytes,
+        "written_bytes": written_bytes,
     }  # fmt: skip
 
 
@@ -46,8 +47,10 @@ def phase(latencies_ms, histogram):
 PLAN = {"plan": {"prefix": "anchor-bench-5f1c09e27ab4/", **Plan(b"x" * 26).fields()}}
 RESULT = {
     **PLAN,
-    "writes": phase((1.7, 2.6, 4.4, 12.5, 14.0), {1.5: 6100, 2: 14_000, 3: 5200, 5: 900, 7: 0, 10: 4, 15: 30}),
-    "reads": phase((0.42, 0.61, 0.88, 0.95, 0.99), {0.3: 9000, 0.5: 71_000, 0.7: 22_000, 1: 3100}),
+    "writes": phase((1.7, 2.6, 4.4, 12.5, 14.0),
+                    {1.5: 6100, 2: 14_000, 3: 5200, 5: 900, 7: 0, 10: 4, 15: 30}),
+    "reads": phase((0.42, 0.61, 0.88, 0.95, 0.99),
+                   {0.3: 9000, 0.5: 71_000, 0.7: 22_000, 1: 3100}),
     "error": None,
     "cleaned_up": True,
 }  # fmt: skip

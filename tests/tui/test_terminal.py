@@ -220,3 +220,13 @@ def cpu_seconds(pid: int) -> float:
     """Return the CPU seconds that a process has used (Linux only)."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def test_the_diagnostics_open_in_ascii_and_report_an_old_cluster(cluster: Cluster) -> None:
+    with dashboard(cluster, "--ascii", "--read-only") as terminal:
+        terminal.type("\x1b[18~")  # F7
+        terminal.shows("version has no doctor")
+        terminal.type("h")
+        terminal.shows("version has no bench")
+        terminal.shows("< > switch")
+        assert terminal.written.isascii()

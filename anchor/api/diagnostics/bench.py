@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import json
 import math
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.auth.authorized_store import AuthorizedStore
@@ -71,12 +72,9 @@ class BenchResource:
             resp.set_header("Cache-Control", "no-store")
             resp.stream = run
             return
-        try:
-            for document in run.documents():
-                last = document
-        finally:
-            run.close()
-        send(json_response(last), resp)
+        with closing(run):
+            *_, result = run.documents()
+        send(json_response(result), resp)
 
     def _plan(self, fields: dict[str, Any]) -> plans.Plan:
         """Return a plan that the caller may run and the cluster has room for."""

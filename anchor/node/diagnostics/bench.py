@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
+    from anchor.client.history.points import Point
     from anchor.fsm import Compact
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
-    from anchor.node.reads.queries import Queries
+    from anchor.node.reads.history import ResolvedPoint
 
 _AGE_MARGIN = 1.1  # a busy node's oldest change is always just about to be compacted
 
 
-def room(space: DiskSpaceMonitor, store: Queries, history: Compact) -> dict[str, int | None]:
+class _Store(Protocol):
+    @property
+    def revision(self) -> int: ...
+
+    @property
+    def compacted(self) -> int: ...
+
+    def resolve_point(
+        self, point: Point | None, consistency: Consistency, timeout_seconds: float
+    ) -> ResolvedPoint: ...
+
+
+def room(space: DiskSpaceMonitor, store: _Store, history: Compact) -> dict[str, int | None]:
     """Return the room on the disk, below the quota and in the history; None means no limit."""
     return {
         "disk_bytes": space.free_bytes - space.reserve_bytes,
@@ -32,7 +45,7 @@ def _quota_room(space: DiskSpaceMonitor) -> int | None:
     return 0 if space.is_over_quota else space.quota_bytes - space.used_bytes
 
 
-def _spare_revisions(store: Queries, history: Compact) -> int | None:
+def _spare_revisions(store: _Store, history: Compact) -> int | None:
     """Return the writes after which a quiet store starts to lose changes older than ``--history``.
 
     Such changes are kept only because they are among the most recent revisions.

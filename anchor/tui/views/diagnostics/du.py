@@ -126,13 +126,20 @@ class UsagePanel(Panel):
             names.append((f"({format_count(other['children'])} more)", Style.FAINT))
         shares = [row["bytes"] / max(1, document["bytes"]) for row in rows]
         bars = [(bar(share, _BAR_CELLS)[0], Style.ACCENT) for share in shares]
-        first = page.table([
-            Column("SIZE", [(format_size(row["bytes"]), Style.PLAIN) for row in rows], 4, min_width=8),
-            Column("SHARE", [(f"{share:.0%}", Style.PLAIN) for share in shares], 2, gap=1),
-            Column("", bars, 1, align_right=False, min_width=_BAR_CELLS),
-            Column("KEYS", [(format_count(row["keys"]), Style.PLAIN) for row in rows], 3),
-            Column("PREFIX OR KEY", names, 5),
-        ])  # fmt: skip
+        first = page.table(
+            [
+                Column(
+                    "SIZE",
+                    [(format_size(row["bytes"]), Style.PLAIN) for row in rows],
+                    4,
+                    min_width=8,
+                ),
+                Column("SHARE", [(f"{share:.0%}", Style.PLAIN) for share in shares], 2, gap=1),
+                Column("", bars, 1, align_right=False, min_width=_BAR_CELLS),
+                Column("KEYS", [(format_count(row["keys"]), Style.PLAIN) for row in rows], 3),
+                Column("PREFIX OR KEY", names, 5),
+            ]
+        )
         self._prefix_rows = {row for row, field in enumerate(fields, first) if field == "prefix"}
         page.links |= dict(enumerate(map(bytes_of, children, fields), first))
 

@@ -77,12 +77,18 @@ class SlowPanel(Panel):
         stages = [max(each["stages_ms"], key=each["stages_ms"].get) for each in requests]
         names = [(_name(each), Style.WARN if each["failed"] else Style.PLAIN) for each in requests]
         return [
-            Column("TIME", [(f"{time:%H:%M:%S}", Style.FAINT) for time in times], 3, align_right=False),
-            Column("NODE", [(each["member"], Style.PLAIN) for each in requests], 1, align_right=False),
-            Column("TOTAL", [(format_latency(each["total_ms"]), Style.STRONG) for each in requests], 4),
+            Column(
+                "TIME", [(f"{time:%H:%M:%S}", Style.FAINT) for time in times], 3, align_right=False
+            ),
+            Column(
+                "NODE", [(each["member"], Style.PLAIN) for each in requests], 1, align_right=False
+            ),
+            Column(
+                "TOTAL", [(format_latency(each["total_ms"]), Style.STRONG) for each in requests], 4
+            ),
             Column("MOSTLY", [(stage, Style.PLAIN) for stage in stages], 2, align_right=False),
             Column("REQUEST", names, 5),
-        ]  # fmt: skip
+        ]
 
 
 def _summary(document: Document) -> str:

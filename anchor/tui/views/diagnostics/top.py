@@ -106,7 +106,7 @@ def _rate(per_second: float) -> str:
 
 
 def _key(row: Document) -> str:
-    return text_of(row, "key") + "…" * row["truncated"] + "*" * row["is_prefix"]
+    return f"{text_of(row, 'key')}{'…' * row['truncated']}{'*' * row['is_prefix']}"
 
 
 def _prefix(row: Document) -> str:
