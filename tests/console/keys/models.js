@@ -78,13 +78,28 @@ async ([seed, rounds]) => {
       const first = below(tree.rows.length + 1);
       load(() => tree.wanted(tree.rows.slice(first, first + 3)));
       if (below(2)) continue;
-      for (const row of tree.rows) if (row.type === "earlier") tree.restart(row.parent);
-      load(() => tree.wanted(tree.rows));
+      load(() => {
+        for (const row of tree.rows) if (row.type === "earlier") tree.restart(row.parent);
+        return tree.wanted(tree.rows);
+      });
       const ids = tree.rows.map((row) => row.id);
       check(`${ids}` === `${expected("")}`, "rows", ids, expected(""));
     }
   }
 
+  function checkWindow() {
+    const tree = new Tree();
+    const name = (number) => String(number).padStart(6, "0");
+    for (let start = 0; start < 50_000; start += 1000) {
+      const items = [...Array(1000).keys()].map((at) => ({ type: "key", name: name(start + at) }));
+      tree.merge(tree.wanted(tree.rows.slice(-1)), { items, next: name(start + 999) });
+    }
+    const [marker, first] = tree.rows;
+    check(tree.rows.length === 20_002 && marker.type === "earlier", "window", tree.rows.length);
+    check(first.name === name(30_000) && !tree.wanted([first]), "window start", first.name);
+  }
+
+  checkWindow();
   for (let round = 0; round < rounds && !failures.length; round++) {
     checkSpelling();
     checkDiff();

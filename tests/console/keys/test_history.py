@@ -54,6 +54,9 @@ def test_the_timeline_is_live_and_can_be_filtered(tabs, secure_cluster):
     assert (old["y"], old["x"] < new["x"]) == (new["y"], True)
 
     third = put(node, f"log/{MARKUP}", MARKUP)
+    expect(page.get_by_role("button", name="Show newer changes")).to_be_visible()
+    expect_revisions(second, first)  # nothing moves while the keyboard is in the timeline
+    page.get_by_label("Key prefix").focus()
     fourth = delete(node, "log/json")
     expect_revisions(fourth, third, second, first)
     page.get_by_label("Type of change").select_option("delete")
@@ -82,7 +85,7 @@ def test_long_histories_and_large_revisions_are_paged(tabs, node):
     page = tabs.open(node, "history?prefix=paged/")
     entries = page.locator(".history-entry")
     expect(entries).to_have_count(100)
-    expect(entries.first).to_contain_text("and over 498 more")
+    expect(entries.first).to_contain_text("and at least 198 more")
     expect(entries.last).to_contain_text("paged/1101")
     press(page, "Older changes")
     expect(entries.first).to_contain_text("paged/1100")
@@ -92,6 +95,12 @@ def test_long_histories_and_large_revisions_are_paged(tabs, node):
     submit(page, "Close")
     press(page, "Show more keys")
     expect(page.locator(".history-change")).to_have_count(40)
+
+    expect(entries.first).to_contain_text(f"#{revision}")
+    entries.nth(1).hover()
+    put(node, "paged/new")
+    press(page, "Show newer changes")
+    expect(entries.first).to_contain_text("paged/new")
 
 
 def test_undo_previews_and_follows_the_rules_of_the_command_line(tabs, node):

@@ -43,6 +43,21 @@ def timed(label):
     print(f"{label}: {time.monotonic() - start:.2f} s")
 
 
+@contextmanager
+def timed_frames(page, frames):
+    """Print the CPU time of the page's main thread, which a busy machine does not inflate."""
+    session = page.context.new_cdp_session(page)
+    session.send("Performance.enable", {"timeDomain": "threadTicks"})
+
+    def seconds():
+        metrics = session.send("Performance.getMetrics")["metrics"]
+        return next(each["value"] for each in metrics if each["name"] == "TaskDuration")
+
+    start = seconds()
+    yield
+    print(f"CPU per frame: {1000 * (seconds() - start) / frames:.1f} ms")
+
+
 @pytest.mark.parametrize("shape", SHAPES)
 def test_the_work_depends_on_the_screen_and_not_on_the_number_of_keys(tabs, lone_cluster, shape):
     node, name_of = lone_cluster.nodes[0], SHAPES[shape]
@@ -68,8 +83,9 @@ def test_the_work_depends_on_the_screen_and_not_on_the_number_of_keys(tabs, lone
         go(page, "keys?search=nested/&match=prefix")
         expect(row(page, name_of(1))).to_contain_text(name_of(1))
     tree = page.get_by_role("tree").element_handle()
-    frames = min(COUNT // 50, 1500)
-    print(f"ms per frame at 20 rows each, median and p99: {page.evaluate(SCROLL, [tree, frames])}")
+    frames = min(COUNT // 50, 1200)
+    with timed_frames(page, frames):
+        print(f"ms per frame of 20 rows, median and p99: {page.evaluate(SCROLL, [tree, frames])}")
     assert page.get_by_role("treeitem").count() < 60
 
     anchor = page.locator(".keys-name").nth(20).get_attribute("title")

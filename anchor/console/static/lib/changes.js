@@ -36,8 +36,8 @@ export function followChanges(user, { signal, onChange }) {
 }
 
 /**
- * Run `task()` now, and again on request, one run at a time. `soon()` first rests four times as long
- * as the last run took, which bounds the load that a busy store causes, and `now()` does not.
+ * Run `task()` now, and again on `now()` or `soon()`, one run at a time. `soon()` first rests four
+ * times as long as the last run took, which bounds the load that a busy store causes.
  * An ApiError goes to `onError`, and the task is repeated unless the request itself was at fault.
  */
 export function reloader(task, { signal, onError }) {

@@ -63,7 +63,7 @@ export function filterBar(onChange) {
   };
 }
 
-/** The node would read a time without a zone in its own zone, not in the one that the view shows. */
+/** The node would read a time without a zone in its own zone, not in that of the browser. */
 function withZone(point) {
   const [, date, time = "00:00"] = point.match(LOCAL_TIME) ?? [];
   return (date && new Date(`${date}T${time}`).toJSON()) ?? point;

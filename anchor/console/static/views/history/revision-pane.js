@@ -67,7 +67,7 @@ function changeView(change) {
     expire: ["expired", "warn"],
   }[type];
   const expiries = [previous, type === "put" && change].filter(Boolean).map(expiryOf);
-  const expiry = expiries.some((each) => each !== "permanent") && [...new Set(expiries)].join(" → ");
+  const expiry = (previous?.ends || change.ends) && [...new Set(expiries)].join(" → ");
   return h("article.history-change",
     h("header", badge(label, tone),
       h("a.mono", { href: keyHref(key, encoding) }, spell(fromJson(key, encoding))),

@@ -4,8 +4,9 @@ import { getJson } from "../../lib/api.js";
 import { fromJson } from "../../lib/keys.js";
 
 export const PAGE_REVISIONS = 100;
-const CHANGES_PER_REQUEST = 500;
-const MAX_PAGES = 20; // with changes; the node does not filter by author, message or type
+const PAGE_CHANGES = 200;
+const FILTERED_PAGE_CHANGES = 1000; // the node does not filter by author, message or type
+const MAX_PAGES = 10; // that have changes
 const SAMPLE_KEYS = 2;
 
 /**
@@ -21,12 +22,13 @@ const SAMPLE_KEYS = 2;
  * @param {object} filter Has a `scope` for /history, and optionally `until`, `text` and `type`.
  */
 export async function readRevisions(filter, since, signal) {
-  const base = { ...filter.scope, since, order: "desc", readable: true };
+  const limit = filter.text || filter.type ? FILTERED_PAGE_CHANGES : PAGE_CHANGES;
+  const base = { ...filter.scope, since, limit, order: "desc", readable: true };
   const result = { revisions: [], until: null, older: null };
   let position = { until: filter.until };
   let [oldest, oldestCount] = [null, 0];
   for (let pages = 0; pages < MAX_PAGES; ) {
-    const query = { ...base, ...position, limit: CHANGES_PER_REQUEST };
+    const query = { ...base, ...position };
     const page = await getJson("/history", { query, signal });
     result.until ??= page.until;
     if (page.changes.length) pages++;
@@ -41,7 +43,7 @@ export async function readRevisions(filter, since, signal) {
     }
     if (page.next === null) return result;
     position = { ...position, after: page.next };
-    if (oldestCount >= CHANGES_PER_REQUEST) {
+    if (oldestCount >= limit) {
       // Counting all changes of a huge revision would use up the pages.
       const last = result.revisions.at(-1);
       if (last?.revision === oldest) last.isPartial = true;

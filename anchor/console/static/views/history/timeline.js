@@ -1,4 +1,5 @@
-// One page of revisions, newest first. The newest page follows the store.
+// One page of revisions, newest first. The newest page follows the store, except while the user
+// points at it, has scrolled it or moves through it by keyboard.
 
 import { button } from "../../components/controls.js";
 import { notice, timestamp } from "../../components/display.js";
@@ -16,16 +17,32 @@ const CLOCK = new Intl.DateTimeFormat("en-US", { timeStyle: "medium", hourCycle:
 /** Show the revisions that match a Filter in `container`. */
 export function showTimeline(container, filter, { params, navigate, signal }) {
   const scroller = h(".history-scroll", { onkeydown: moveFocus });
-  let [page, failure, selected] = [null, null, null];
+  const catchUp = button("Show newer changes", {
+    kind: "primary",
+    small: true,
+    class: "history-newer",
+    hidden: true,
+    onclick() {
+      draw({ showLatest: true });
+      scroller.scrollTop = 0;
+      scroller.querySelector(".history-entry").focus();
+    },
+  });
+  let [page, latest] = [null, null]; // as it is shown, and as it was last read
+  let [failure, selected, isOwnChange] = [null, null, false];
 
   async function load() {
-    const newer = await readRevisions(filter, page?.until, signal).catch((error) => {
-      if (!page || error.code !== "compacted") throw error;
-      page = null; // the history has moved on while the tab was hidden
+    const isWanted = isOwnChange;
+    isOwnChange = false;
+    const newer = await readRevisions(filter, latest?.until, signal).catch((error) => {
+      if (!latest || error.code !== "compacted") throw error;
+      latest = null; // the history has moved on while the tab was hidden
       return readRevisions(filter, null, signal);
     });
-    [page, failure] = [page ? withNewer(page, newer) : newer, null];
-    draw();
+    [latest, failure] = [latest ? withNewer(latest, newer) : newer, null];
+    const isInUse = scroller.scrollTop > 0 ||
+      scroller.querySelector(".history-entry:is(:hover, :focus-visible)");
+    draw({ showLatest: isWanted || !isInUse });
   }
 
   function onError(error) {
@@ -33,7 +50,9 @@ export function showTimeline(container, filter, { params, navigate, signal }) {
     draw();
   }
 
-  function draw() {
+  function draw({ showLatest = false } = {}) {
+    if (showLatest) page = latest;
+    catchUp.hidden = !latest || latest.revisions[0] === page?.revisions[0];
     if (!page) {
       patch(scroller, failure ? errorState(failure, loader.now) : loadingState());
       return;
@@ -44,8 +63,9 @@ export function showTimeline(container, filter, { params, navigate, signal }) {
       const url = href("history", { ...Object.fromEntries(params), revision: each.revision });
       const props = { href: url, tabindex: each === tabStop ? 0 : -1 };
       const day = dayOf(each);
+      const startsDay = index === 0 || day !== dayOf(revisions[index - 1]);
       return [
-        (index === 0 || day !== dayOf(revisions[index - 1])) && h("h2", { key: `${day}:${index}` }, day),
+        startsDay && h("h2", { key: `${day}:${index}` }, day),
         entry(each, { ...props, "aria-current": each.revision === selected ? "true" : null }),
       ];
     });
@@ -58,12 +78,15 @@ export function showTimeline(container, filter, { params, navigate, signal }) {
       items.length > 0 && h("footer", { key: "end" }, next || "The retained history starts here."));
   }
 
-  container.replaceChildren(scroller);
+  container.replaceChildren(catchUp, scroller);
   const loader = reloader(load, { signal, onError });
   const isLive = !filter.until;
   return {
     changed: () => isLive && loader.soon(),
-    reload: () => isLive && loader.now(),
+    reload() {
+      isOwnChange = true;
+      if (isLive) loader.now();
+    },
     newestRevision: () => page?.until,
     select(revision) {
       selected = revision;
@@ -78,6 +101,7 @@ function dayOf({ time }) {
 
 function entry({ revision, time, author, message, sample, count, isPartial }, props) {
   const hidden = count - sample.length;
+  const more = `and ${isPartial ? "at least " : ""}${formatCount(hidden)} more`;
   return h("a.history-entry", { key: revision, ...props },
     h("span.history-origin",
       time && timestamp(time, (each) => CLOCK.format(new Date(each))),
@@ -86,7 +110,7 @@ function entry({ revision, time, author, message, sample, count, isPartial }, pr
     message && h("span.truncate", message),
     sample.map(({ key, type }) => h("span.history-key",
       h("span", { class: `history-${type}` }, type), h("span.truncate", spell(key)))),
-    hidden > 0 && h("span.small.muted", `and ${isPartial ? "over " : ""}${formatCount(hidden)} more`));
+    hidden > 0 && h("span.small.muted", more));
 }
 
 function nothingFound({ name, text, type, until }, next) {

@@ -86,10 +86,11 @@ function findObstacle({ revision, steps, isTooLarge }, filter, user) {
   }
   const conflicts = steps.filter((step) => step.state === "conflict");
   if (conflicts.length) {
-    const text = `An undo never overwrites a later change, and ${plural(conflicts.length, "key")} ` +
-      "changed after this revision. To discard all later changes to a prefix, use ";
+    const text = `${plural(conflicts.length, "key")} changed after this revision, and an undo ` +
+      "never overwrites a later change. To discard all later changes to a prefix, use ";
     const revert = h("code", `./anchor.pyz revert PREFIX --to ${revision - 1}`);
-    return [notice("bad", text, revert, "."), h("ul.history-conflicts", conflicts.map(conflictView))];
+    const list = h("ul.history-conflicts", conflicts.map(conflictView));
+    return [notice("bad", text, revert, "."), list];
   }
   const pending = steps.filter((step) => step.state === "pending");
   if (!pending.length) return [notice("info", "There is nothing left to undo.")];

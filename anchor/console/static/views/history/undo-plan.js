@@ -66,7 +66,8 @@ export function toTransaction({ steps }) {
   }));
   const operations = steps.filter((step) => step.state === "pending").map(({ key, before }) => {
     if (!before) return keyFields("delete", key);
-    return { ...keyFields("put", key), value: btoa(fromBytes(valueOf(before))), encoding: "base64" };
+    const value = btoa(fromBytes(valueOf(before)));
+    return { ...keyFields("put", key), value, encoding: "base64" };
   });
   return { if: conditions, then: operations };
 }

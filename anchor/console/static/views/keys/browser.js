@@ -69,7 +69,8 @@ export function showKeys(container, search, { user, signal, select, create }) {
   container.replaceChildren(warning, list.element, empty);
   const onError = (error) => {
     // The frame already reports an unreachable node.
-    patch(warning, error.status > 0 && notice("warn", `Not up to date. ${sentence(error.message)}`));
+    const message = `Not up to date. ${sentence(error.message)}`;
+    patch(warning, error.status > 0 && notice("warn", message));
   };
   const loader = reloader(load, { signal, onError });
   poll(() => {

@@ -9,6 +9,7 @@ import { h } from "../../lib/dom.js";
 import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { isSame } from "../../lib/values.js";
 import { expiryField } from "./expiry-field.js";
+import { describeEnds } from "./expiry.js";
 import { writeKey } from "./requests.js";
 import { valueField } from "./value-field.js";
 import { explainFailure, messageField } from "../../components/writing.js";
@@ -45,11 +46,13 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
   }
 
   function showConflict(current, bytes) {
+    const expires = (each) => (each?.ends ? `with ${describeEnds(each.ends)}` : "never");
+    const remark = expires(current) === expires(base) ? "" : `It now expires ${expires(current)}. `;
     base = current;
     expiry.rebase(current);
     const explanation = current
       ? `This key was changed at revision ${current.mod_revision}, while you were editing it. ` +
-        "Nothing was saved. Merge the change into your value, or overwrite it."
+        `${remark}Nothing was saved. Merge the change into your value, or overwrite it.`
       : "This key was deleted or has expired while you were editing it. Nothing was saved.";
     const diff = current ? [diffView(current.bytes, bytes, ["Stored now", "Yours"])] : [];
     // Without this, the second half of a double click could overwrite what the first has found.
@@ -65,7 +68,7 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
     title: isNew ? "New key" : `Edit ${spell(key)}`,
     body: [
       conflict,
-      isNew && field("Key", name, "A / starts a folder. \\xNN is one byte."),
+      isNew && field("Key", name, "Slashes make folders. \\xNN stands for one byte."),
       value.element,
       h(".columns.keys-options", expiry.element, message.element),
     ],

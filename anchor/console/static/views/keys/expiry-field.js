@@ -42,8 +42,8 @@ export function expiryField(entry) {
 
   function draw() {
     ttl.hidden = choice.value !== "ttl";
-    if (ends?.session) hint.textContent = choice.value === "keep" ? "" : "The key leaves its session.";
-    else hint.textContent = HINTS[choice.value] ?? "";
+    const sessionHint = choice.value === "keep" ? "" : "The key leaves its session.";
+    hint.textContent = ends?.session ? sessionHint : HINTS[choice.value] ?? "";
   }
 
   function read() {
@@ -53,5 +53,6 @@ export function expiryField(entry) {
   }
 
   rebase(entry);
-  return { element: h("div", h(".keys-expiry", field("Expires", choice), ttl), hint), read, rebase };
+  const element = h("div", h(".keys-expiry", field("Expires", choice), ttl), hint);
+  return { element, read, rebase };
 }

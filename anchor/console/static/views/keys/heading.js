@@ -9,7 +9,7 @@ import { SEPARATOR } from "./tree.js";
 
 const MAX_LINKS = 32;
 
-/** Return a name in which each folder is a link, with some controls. `back` leaves it on a phone. */
+/** Return a name in which each folder is a link, with controls. `back` leaves it on a phone. */
 export function heading(name, controls, back) {
   const parts = [];
   let start = 0;
@@ -21,7 +21,9 @@ export function heading(name, controls, back) {
   const options = { kind: "ghost", icon: "chevron-left", iconOnly: true, class: "keys-back" };
   return h("header.keys-heading",
     back && button("Back to the keys", { ...options, onclick: back }),
-    h(".keys-title", h("h2", parts, spell(name.slice(start))), copyButton(spell(name), "Copy the name")),
+    h(".keys-title",
+      h("h2", parts, spell(name.slice(start))),
+      copyButton(spell(name), "Copy the name")),
     h(".row", controls));
 }
 

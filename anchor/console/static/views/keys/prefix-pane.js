@@ -66,5 +66,6 @@ function changeTable(changes, prefix) {
     { label: "Key", cell: link, grow: true },
   ];
   const key = (change) => `${change.revision}:${change.key}`;
-  return [h("h3", "Latest changes"), table({ label: "Latest changes", columns, rows: changes, key })];
+  const label = "Latest changes";
+  return [h("h3", label), table({ label, columns, rows: changes, key })];
 }

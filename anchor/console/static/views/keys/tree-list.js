@@ -3,6 +3,7 @@
 // The element keeps the focus itself, because a row leaves the DOM when it is scrolled away.
 
 import { h, patch } from "../../lib/dom.js";
+import { timeLeft } from "./expiry.js";
 import { rowContent } from "./row.js";
 
 const ROW_PIXELS = matchMedia("(pointer: coarse)").matches ? 36 : 28;
@@ -18,6 +19,7 @@ export class TreeList {
   #window = h(".keys-rows", { role: "none" });
   #canvas = h("div", { role: "none" }, this.#window);
   #drawn = []; // all rows as of the last drawing, which is what the scroll position refers to
+  #elements = new Map(); // by row
   #cursorId = null;
   #selectedId = null;
 
@@ -60,9 +62,27 @@ export class TreeList {
     const shown = rows.slice(start, first + count + SPARE_ROWS);
     const cursor = shown.findIndex((row) => row.id === this.#cursorId);
     this.#window.style.transform = `translateY(${start * ROW_PIXELS}px)`;
-    patch(this.#window, shown.map((row, index) => this.#row(row, start + index)));
+    this.#drawRows(shown, start);
     if (cursor < 0) this.element.removeAttribute("aria-activedescendant");
     else this.element.setAttribute("aria-activedescendant", `keys-row-${start + cursor}`);
+  }
+
+  /** Build only the rows that are new or look different, because this runs in every frame. */
+  #drawRows(rows, start) {
+    const looks = rows.map((row, offset) => JSON.stringify([
+      start + offset,
+      row.id === this.#cursorId,
+      row.id === this.#selectedId,
+      this.#tree.isOpen(row),
+      row.ends && timeLeft(row),
+    ]));
+    patch(this.#window, rows.map((row, offset) => {
+      const known = this.#elements.get(row);
+      return known?.look === looks[offset] ? known.element : this.#row(row, start + offset);
+    }));
+    const elements = this.#window.children;
+    this.#elements = new Map(rows.map((row, offset) =>
+      [row, { look: looks[offset], element: elements[offset] }]));
   }
 
   #viewport() {

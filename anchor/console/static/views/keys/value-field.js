@@ -69,7 +69,7 @@ export function valueField(initial, { autofocus }) {
     const indent = () => setDraft({ ...draft, text: indentJson(area.value) });
     const small = { kind: "ghost", small: true };
     patch(toolbar, h("label.field-label", { for: area.id }, "Value"), h(".spacer"),
-      isJson && button("Indent JSON", { ...small, key: "indent", disabled: !!error, onclick: indent }),
+      isJson && !error && button("Indent JSON", { ...small, key: "indent", onclick: indent }),
       button("Load a file", { ...small, onclick: () => picker.click() }),
       segmented("Notation", NOTATIONS, draft.notation, convert));
     const warning = problem ?? (wasJson && error && `This is no longer valid JSON: ${error}`);
