@@ -140,24 +140,13 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route("/history", HistoryResource(store, limits))
     app.add_route("/diff", DiffResource(store, limits))
     app.add_route("/revision", RevisionResource(store, limits))
-    app.add_route("/du", UsageResource(store, limits))
-    app.add_route("/bench", BenchResource(store, limits))
     app.add_route("/txn", TransactionResource(store, limits))
     app.add_route("/compact", CompactResource(store, limits))
     app.add_route("/status", StatusResource(store))
-    app.add_route("/cluster", ClusterResource(store))
-    app.add_route("/doctor", DoctorResource(store))
     app.add_route("/whoami", WhoAmIResource(authorizer))
-    app.add_route("/top", TopResource(store))
-    app.add_route("/slow", SlowResource(store))
     events = EventsResource(store)
     app.add_route("/events", events)
     app.add_route("/metrics", MetricsResource(store, counters, events.subscribers, audit.denials))
-    app.add_route("/join", JoinResource(store, limits))
-    app.add_route("/remove", RemoveResource(store, limits))
-    app.add_route("/members", MembersResource(store, limits))
-    app.add_route("/members/{member_id}/promote", PromoteResource(store, limits))
-    app.add_route("/leader", LeaderResource(store, limits))
     app.add_route("/snapshot", BackupResource(store, limits))
     sessions = Sessions(store, limits)
     app.add_route("/sessions", SessionsResource(sessions, SessionListing(store, limits), limits))
@@ -176,6 +165,8 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     app.add_route(GATEWAY_ROUTE, gateway)
     app.add_route("/v3beta/{call:path}", gateway)
     app.add_route("/v2/{path:path}", V2Resource())
+    _add_diagnostic_routes(app, store, limits)
+    _add_membership_routes(app, store, limits)
     if isinstance(store, AuthorizedStore):
         _add_user_routes(app, store.user_admin, limits)
     if has_console:
@@ -195,6 +186,23 @@ def etcd_service(store: Store, limits: Limits) -> EtcdService:
         user_admin,
         progress_seconds=limits.watch_progress_interval,
     )
+
+
+def _add_diagnostic_routes(app: App, store: Store, limits: Limits) -> None:
+    app.add_route("/cluster", ClusterResource(store))
+    app.add_route("/du", UsageResource(store, limits))
+    app.add_route("/top", TopResource(store))
+    app.add_route("/slow", SlowResource(store))
+    app.add_route("/doctor", DoctorResource(store))
+    app.add_route("/bench", BenchResource(store, limits))
+
+
+def _add_membership_routes(app: App, store: Store, limits: Limits) -> None:
+    app.add_route("/join", JoinResource(store, limits))
+    app.add_route("/remove", RemoveResource(store, limits))
+    app.add_route("/members", MembersResource(store, limits))
+    app.add_route("/members/{member_id}/promote", PromoteResource(store, limits))
+    app.add_route("/leader", LeaderResource(store, limits))
 
 
 def _add_user_routes(app: App, user_admin: UserAdmin, limits: Limits) -> None:

@@ -77,6 +77,7 @@ def parse_json(body: bytes) -> object:
         return json.loads(
             body.decode("utf-8"),
             object_pairs_hook=_reject_duplicates,
+            parse_float=_parse_number,
             parse_constant=_reject_constant,
         )
     except ValueError as error:
@@ -107,6 +108,12 @@ def _reject_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
         duplicate = next(name for name, count in counts.items() if count > 1)
         raise bad_request(f"the field {_quote(duplicate)} appears twice")
     return parsed
+
+
+def _parse_number(text: str) -> float:
+    """Read ``5.0`` as 5, as JSON Schema does, unless a float may have rounded the integer."""
+    number = float(text)
+    return int(number) if number.is_integer() and abs(number) < 2**53 else number
 
 
 def _reject_constant(constant: str) -> NoReturn:

@@ -86,7 +86,7 @@ def ref(name: str) -> Json:
 
 
 def parameter(location: str, name: str, schema: Json, example: object = None) -> Json:
-    """Return a parameter with the schema's description. A ``?`` after the name makes it optional."""
+    """Return a parameter with the schema's description. A ``?`` marks an optional name."""
     rest = dict(schema)
     return {
         "name": name.removesuffix("?"),

@@ -33,8 +33,8 @@ PATHS = {
     "/du": {
         "get": operation(
             "getDiskUsage",
-            "Count keys and bytes per sub-prefix. It reads all keys with the prefix that the caller "
-            "may read, at one revision.",
+            "Count keys and bytes per sub-prefix. It reads all keys with the prefix that the "
+            "caller may read, at one revision.",
             {
                 200: response("The usage.", content(ref("DiskUsage")), "X-Consistency"),
                 **common.CLUSTER_ERRORS,
@@ -80,7 +80,7 @@ PATHS = {
             "examineCluster",
             "Check the cluster for problems. It needs no leader.",
             {200: response("The findings, whatever they are.", content(ref("Examination")))},
-            (query("reports", flag("Adds the members' reports to the checks.", default=False)),),
+            (query("reports", flag("Adds the reports that were checked.", default=False)),),
         )
     },
 }

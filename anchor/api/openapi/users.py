@@ -109,7 +109,7 @@ PATHS = {
     "/users/{name}/tokens": {
         "post": operation(
             "createToken",
-            "Create a token. A user that does not exist is created with the permissions in the body.",
+            "Create a token. If the user is new, it is created with the permissions in the body.",
             {
                 201: response(
                     "The token, which is never shown again.",

@@ -14,17 +14,14 @@ from tests.cluster.processes import RESPONSE_SECONDS
 
 NDJSON = "application/x-ndjson"
 PHASES = ("examples", "coverage", "fuzzing", "stateful")
-# A request that matches its schemas may get 400 only for these rules, which the document has as text.
+# A request that matches its schemas may get 400 only for these rules, which no schema expresses.
 RULES_IN_TEXT = re.compile(
-    "|".join(
-        (
-            "a ttl or a session|excludes .ttl. and|ttl is not a duration|not valid base64",
-            "X-Sequence|X-Acked|Idempotency-Key is not|X-Message|is neither . nor a list of tags",
-            "^(at|since|until|from|to)=|the newest revision is|give the earlier point first",
-            "since requires wait|give the prefix of the keys|keep_ttl needs a key|allows no write",
-            "another operation (writes|deletes)|no such grant|names no voter|two members have",
-        )
-    )
+    r"a ttl or a session|excludes .ttl. and|ttl is not a duration|not valid base64"
+    r"|X-Sequence|X-Acked|Idempotency-Key is not|X-Message|is neither . nor a list of tags"
+    r"|^(at|since|until|from|to)=|the newest revision is|give the earlier point first"
+    r"|since requires wait|give one of revision, at and wait|after is not the next of"
+    r"|give the prefix of the keys|keep_ttl needs a key|allows no write"
+    r"|another operation (writes|deletes)|no such grant|names no voter|two members have"
 )
 
 
@@ -103,6 +100,8 @@ def run_schemathesis(node, document, phases, examples, findings):
             if callable(selects) and not selects(tag["name"])
         ],
     }
+    for name in ("examples", "coverage"):  # Values from responses would differ between runs.
+        settings["phases"][name]["extra-data-sources"] = {"responses": False}
     settings["phases"]["coverage"]["unexpected-methods"] = ["PATCH", "PUT"]
     schema = schemathesis.openapi.from_dict(
         document, config=schemathesis.Config.from_dict(settings)

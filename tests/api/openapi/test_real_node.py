@@ -27,31 +27,33 @@ FLAGS = ("--slow-threshold=1ms",)
 BINARY = {"key_encoding": "base64", "encoding": "base64"}
 
 
-@pytest.fixture(scope="module", params=["open", "secure"])
-def node(request, tmp_path_factory):
+@pytest.fixture(params=["open", "secure"])
+def node(request, tmp_path):
     """A node with binary, expiring, changed and deleted keys, and a lock."""
-    directory = tmp_path_factory.mktemp("openapi")
     if request.param == "open":
-        running = running_cluster(directory, 1, *FLAGS)
+        running = running_cluster(tmp_path, 1, *FLAGS)
     else:
-        running = running_secure_cluster(create_pki(directory / "pki", "node1"), 1, *FLAGS)
+        running = running_secure_cluster(create_pki(tmp_path / "pki", "node1"), 1, *FLAGS)
     with running as cluster:
         (node,) = cluster.nodes
-        node.ca = str(directory / "pki" / "ca.crt") if node.token else True
+        node.ca = str(tmp_path / "pki" / "ca.crt") if node.token else True
         node.document = json.loads(node.request("GET", "/openapi.json")[2])
-        opened = node.request("POST", "/sessions", b'{"ttl_seconds": 86400}')
-        node.session = json.loads(opened[2])["session"]
+        session = open_session(node)
         for method, target, value in (
             ("PUT", "/kv/app/flag", b"off"),
             ("PUT", "/kv/app/flag?ttl=24h", b"on"),
             ("PUT", "/kv/app/%FF/%FE", b"\xff"),
             ("PUT", "/kv/app/old", b""),
             ("DELETE", "/kv/app/old", None),
-            ("PUT", f"/kv/jobs/a/{node.session[:16].lstrip('0')}?session={node.session}", b"me"),
+            ("PUT", f"/kv/jobs/a/{session[:16].lstrip('0')}?session={session}", b"me"),
         ):
             assert node.request(method, target, value, {"X-Message": "a reason"})[0] == 200
         yield node
         assert "Traceback" not in node.log_path.read_text()
+
+
+def open_session(node):
+    return fetch(node, "POST", "/sessions", {"ttl_seconds": 86400})[0]["session"]
 
 
 def fetch(node, method, target, body=None, accept=JSON, lines=None):
@@ -94,7 +96,9 @@ def test_responses_with_all_their_optional_parts_match(node):
     assert fetch(node, "POST", "/txn", {"then": [*operations, {"delete": "x"}]})[0]["succeeded"]
     bench = {"duration_seconds": 0.2, "clients": 1}
     assert fetch(node, "POST", "/bench", bench, NDJSON)[-1]["cleaned_up"]
-    fetch(node, "GET", "/slow")
+    large = node.request("POST", "/kv", b'{"key": "n", "value": ""}\n' * 2000, {"Content-Type": NDJSON})
+    assert large[0] == 200
+    assert fetch(node, "GET", "/slow")[0]["requests"]
 
 
 @pytest.mark.timeout(scaled(900))
@@ -103,10 +107,11 @@ def test_generated_requests_get_the_described_responses(node):
 
     is_secure, is_long, findings = bool(node.token), scaled(1) > 1, Findings()
     for number in range(VARIANTS) if is_long else [is_secure * (VARIANTS - 1)]:
-        document = variant(node.document, number, node.session)
+        document = variant(node.document, number, open_session(node))
         if is_long:
             phases = dict.fromkeys(("examples", "coverage", "fuzzing", "stateful"), True)
-        else:  # The nodes share the boundary values: only the secure one has users.
+            phases["coverage"] = lambda tag: is_secure or tag != "users"
+        else:  # The nodes share the work. Only the secure one has the routes for users.
             phases = {"examples": True, "coverage": lambda tag: (tag == "users") == is_secure}
         run_schemathesis(node, document, phases, scaled(5), findings)
     print(f"responses by status: {dict(findings.statuses)}")
