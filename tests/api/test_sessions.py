@@ -156,7 +156,7 @@ def test_the_least_recently_used_session_is_evicted(client: TestClient) -> None:
 @pytest.mark.parametrize(
     "session",
     [
-        "0" * 31, "0" * 33, "g" * 32, "0x" + "0" * 30, "%30" * 32, "0" * 31 + "%20", "_" * 32,
+        "0" * 31, "0" * 33, "g" * 32, "0x" + "0" * 30, "%2530" * 32, "0" * 31 + "%20", "_" * 32,
         "-" + "0" * 31, "1_" * 16, "%C2%B2" * 32, "null",
     ],
 )  # fmt: skip

@@ -88,7 +88,9 @@ def objects_in(value):
         yield from objects_in(each)
 
 
-@pytest.mark.parametrize(("number", "status"), [("1.0", 200), ("1.5", 400), (f"{2**53 + 1}.0", 400)])
+@pytest.mark.parametrize(
+    ("number", "status"), [("1.0", 200), ("1.5", 400), (f"{2**53 + 1}.0", 400)]
+)
 def test_an_integer_may_have_a_zero_fraction_if_that_is_exact(number, status):
     body = f'{{"if": [{{"key": "a", "version": {number}}}]}}'
     assert SecuredApp().request("admin", "POST", "/txn", body).status_code == status

@@ -96,7 +96,9 @@ def test_responses_with_all_their_optional_parts_match(node):
     assert fetch(node, "POST", "/txn", {"then": [*operations, {"delete": "x"}]})[0]["succeeded"]
     bench = {"duration_seconds": 0.2, "clients": 1}
     assert fetch(node, "POST", "/bench", bench, NDJSON)[-1]["cleaned_up"]
-    large = node.request("POST", "/kv", b'{"key": "n", "value": ""}\n' * 2000, {"Content-Type": NDJSON})
+    large = node.request(
+        "POST", "/kv", b'{"key": "n", "value": ""}\n' * 2000, {"Content-Type": NDJSON}
+    )
     assert large[0] == 200
     assert fetch(node, "GET", "/slow")[0]["requests"]
 
