@@ -17,8 +17,6 @@ from anchor.api.http.responses import Response, not_found, send
 if TYPE_CHECKING:
     import falcon
 
-    from anchor.api.app import App
-
 _STATIC = Path(console.__file__).parent / "static"
 _MEDIA_TYPES = {
     ".css": "text/css; charset=utf-8",
@@ -45,7 +43,7 @@ _REDIRECT = Response(
 )
 
 
-def add_console(app: App) -> None:
+def add_console(app: falcon.App[falcon.Request, falcon.Response]) -> None:
     """Add the console's routes, and the redirect of browsers from ``/``."""
     app.add_route("/ui", _RedirectResource())
     app.add_route("/ui/", _FileResource())

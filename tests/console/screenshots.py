@@ -4,7 +4,7 @@ Each view is shown in both themes and at phone width, first with an empty cluste
 and load. A view can have parameters, as in ``keys?key=config/checkout/settings``.
 
 ``examples/console.png`` is the light result of ``cluster --only full --wait 60 --height 676
---scale 1.5``.
+--scale 1.5 --warm-up 20``, on an idle machine.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import io
 import os
 import re
 import tempfile
+import time
 from contextlib import closing, redirect_stdout
 from pathlib import Path
 
@@ -35,6 +36,7 @@ def parse_arguments():
     parser.add_argument("--click", action="append", default=[], help="a selector to click first")
     parser.add_argument("--scale", type=float, default=1, help="device pixels per CSS pixel")
     parser.add_argument("--height", type=int, help="the window's height; the default fits the page")
+    parser.add_argument("--warm-up", type=float, default=0, help="seconds of load before that")
     return parser.parse_args()
 
 
@@ -68,6 +70,7 @@ def main():
                 capture(browser, cluster.nodes[0], "empty", arguments)
             if arguments.only != "empty":
                 with demo.in_use(cluster):
+                    time.sleep(arguments.warm_up)
                     capture(browser, cluster.nodes[0], "full", arguments)
     print(*sorted(arguments.directory.glob("*.png")), sep="\n")
 
