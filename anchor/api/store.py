@@ -143,7 +143,7 @@ class Store(EtcdStore, Protocol):
     def measure_usage(
         self, query: UsageQuery, consistency: Consistency, timeout_seconds: float
     ) -> Usage:
-        """Add up the keys of a prefix from one snapshot. This takes a second per million keys."""
+        """Add up the keys of a prefix from one snapshot. This reads all of their values."""
 
     def history_changes(
         self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float

@@ -79,8 +79,8 @@ def _largest_keys(usage: Mapping[str, Any]) -> Iterator[Line]:
 
 def _storage(storage: Mapping[str, Any]) -> Iterator[Line]:
     yield [(f"{'SIZE':>10}  STORAGE OF {printable(storage['node_id'])}", Style.HEADING)]
-    yield _sized(storage["state_bytes"], "state: all keys and their history, compressed")
-    yield _sized(storage["log_bytes"], "Raft log")
+    yield _sized(storage["state_bytes"], "state: keys and history, compressed")
+    yield _sized(storage["log_bytes"], "Raft log, with the newest data, which the state gets later")
     yield _sized(storage["snapshot_bytes"], "snapshots, beyond what they share with the state")
     yield _sized(storage["other_bytes"], "other files, mostly the reserve for a full disk")
     yield _sized(storage["disk_bytes"], f"(total; {format_size(storage['free_bytes'])} are free)")

@@ -13,7 +13,8 @@ export function bytesIn(row, name) {
 
 /** Format a part of a total: "12.5%". */
 export function formatShare(part, total) {
-  return total ? `${((100 * part) / total).toFixed(1)}%` : "–";
+  const percent = (100 * part) / total;
+  return percent < 0.05 ? "<0.1%" : `${percent.toFixed(1)}%`;
 }
 
 /** Return the URL of this view for another prefix, which is a byte string. */
@@ -34,7 +35,8 @@ export function pathTo(prefix, separator) {
 /** Return a link for each step on the way to `prefix`. */
 export function breadcrumbs(params, prefix, separator) {
   const links = pathTo(prefix, separator).map((step, index, path) => {
-    const props = { href: usageHref(params, step), "aria-current": step === prefix ? "page" : null };
+    const current = step === prefix ? "page" : null;
+    const props = { href: usageHref(params, step), "aria-current": current };
     if (!index) return h("li", h("a", props, "All keys"));
     return h("li", h("a.mono", props, spell(step.slice(path[index - 1].length))));
   });

@@ -17,7 +17,7 @@ import { treemap } from "./treemap.js";
 
 const LIMIT = 200;
 const FIRST_ROWS = 12;
-const LARGEST_KEYS = 8;
+const LARGEST_KEYS = 6;
 const PREFIX_COLOURS = 5;
 const TREEMAP_INSET_PIXELS = 18; // the card's border and padding
 
@@ -125,7 +125,7 @@ function mapHeader(usage) {
 
 function noKeys(usage) {
   const title = usage.prefix ? "No keys have this prefix" : "There are no keys yet";
-  const text = "Once there are keys, a treemap shows which prefixes take the space.";
+  const text = "A treemap will show which prefixes take the space.";
   return emptyState({ icon: "usage", title: usage.restricted ? "No keys to show" : title, text });
 }
 

@@ -7,7 +7,7 @@ import { stackedBar, swatch } from "./parts.js";
 
 const PARTS = [
   ["state_bytes", "State", "keys and history, compressed", 1],
-  ["log_bytes", "Raft log", "recent changes", 2],
+  ["log_bytes", "Raft log", "includes the newest data", 2],
   ["snapshot_bytes", "Snapshots", "beyond the state's files", 3],
   ["other_bytes", "Other", "mostly a reserve", 6],
 ];

@@ -6,6 +6,7 @@ import { formatShare } from "./parts.js";
 import { squarify } from "./squarify.js";
 
 const MIN_TILE_PIXELS = 400; // smaller tiles join the rest, because nobody could click them
+const MIN_REST_SHARE = 0.01; // a smaller rest would be a sliver, and is only in the table
 const DIRECTIONS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
 /**
@@ -28,7 +29,9 @@ export function treemap({ children, other, bytes, width, onUp }) {
     rest.keys += child.keys;
     rest.bytes += child.bytes;
   }
-  if (rest.children) items.push({ ...rest, shortName: plural(rest.children, "other") });
+  if (rest.bytes >= MIN_REST_SHARE * bytes) {
+    items.push({ ...rest, shortName: plural(rest.children, "other") });
+  }
   const boxes = squarify(items.map((item) => item.bytes), width, height);
   const tiles = items.map((item, index) => {
     const box = boxes[index];
@@ -70,9 +73,7 @@ function navigate(event, onUp) {
   else if (event.key in DIRECTIONS) next = neighbour(event.target, tiles, DIRECTIONS[event.key]);
   else return;
   event.preventDefault();
-  if (!next) return;
-  for (const each of tiles) each.tabIndex = each === next ? 0 : -1;
-  next.focus();
+  next?.focus();
 }
 
 /** Return the nearest tile in a direction. Of those that touch this one, it is the first. */
