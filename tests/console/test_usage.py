@@ -2,6 +2,7 @@
 
 import json
 import re
+from contextlib import closing
 from itertools import combinations
 from urllib.parse import quote
 
@@ -25,6 +26,13 @@ def node(secure_cluster):
     for key, size in SIZES.items():
         put(secure_cluster.nodes[0], f"/usage/{key}", bytes(size - len(f"/usage/{key}")))
     return secure_cluster.nodes[0]
+
+
+@pytest.fixture(scope="module")
+def own_node(tmp_path_factory):
+    """A node whose rankings no other module fills, and on which a large write is slow."""
+    with running_cluster(tmp_path_factory.mktemp("usage"), 1, "--slow-threshold=1ms") as cluster:
+        yield cluster.nodes[0]
 
 
 def tile(page, name):
@@ -112,26 +120,30 @@ def test_markup_binary_and_flat_keys_are_text_and_fit_a_phone(tabs, cluster):
 
 def test_a_restricted_user_sees_only_its_own_keys(tabs, node):
     token = new_token(node, "usage-team", "/usage/pods/db/")["token"]
-    for key in ("pods/db/a", "events/a"):
-        assert node.request("GET", f"/kv//usage/{key}")[0] == 200
     page = tabs.open(node, "usage", token=token)
     main = page.get_by_role("main")
     expect(page.get_by_role("heading", name="11.7 KiB in 1 key")).to_be_visible()
     expect(main).to_contain_text("Only the keys that you may read")
     expect(main).not_to_contain_text("Storage of")
     page.get_by_role("button", name="Load").click()
-    expect(rows(page, "Busiest keys")).to_contain_text(["/usage/pods/db/a"])
+
+    def is_listed():
+        for key in ("pods/db/a", "events/a"):
+            assert node.request("GET", f"/kv//usage/{key}")[0] == 200
+        return rows(page, "Busiest keys").filter(has_text="/usage/pods/db/a").count()
+
+    eventually("the user's key is among the busiest", is_listed)
     expect(main).not_to_contain_text(re.compile(r"events|Clients|127\.0\.0\.1"))
     page.get_by_role("button", name="Slow requests").click()
     expect(main).to_contain_text("Permission needed")
 
 
-def test_the_load_of_all_members_is_ranked_and_follows_new_requests(tabs, cluster):
-    page = tabs.open(cluster.nodes[0], "usage?tab=load&prefix=usage-load/")
+def test_the_load_is_ranked_and_follows_new_requests(tabs, own_node):
+    page = tabs.open(own_node, "usage?tab=load&prefix=usage-load/")
     expect(page.get_by_role("region", name="Keys", exact=True)).to_contain_text("No requests")
-    put(cluster.nodes[1], "usage-load/big/key", bytes(50_000))
-    for node in cluster.nodes:
-        put(node, f"usage-load/hot/{MARKUP}")
+    put(own_node, "usage-load/big/key", bytes(50_000))
+    for _ in range(3):
+        put(own_node, f"usage-load/hot/{MARKUP}")
     keys = rows(page, "Busiest keys")
     expect(keys).to_contain_text([MARKUP, "usage-load/big/key"])
     expect(keys.first.locator("td").nth(3)).to_have_text("3")
@@ -144,23 +156,33 @@ def test_the_load_of_all_members_is_ranked_and_follows_new_requests(tabs, cluste
     assert_fits(page)
 
 
-def test_a_slow_request_is_shown_with_a_bar_of_its_stages(tabs, tmp_path):
-    with running_cluster(tmp_path, 1, "--slow-threshold=1ms") as cluster:
-        node = cluster.nodes[0]
+def test_a_watcher_that_does_not_read_is_listed(tabs, own_node):
+    with closing(own_node.connection(60)) as watcher:
+        watcher.request("GET", "/watch?prefix=stalled/")
+        assert watcher.getresponse().status == 200
 
-        def recorded():
-            put(node, f"slow/{MARKUP}", bytes(1 << 20))
-            requests = json.loads(node.request("GET", "/slow")[2])["requests"]
-            return [each for each in requests if MARKUP in each.get("key", "")]
+        def is_behind():
+            put(own_node, "stalled/key", bytes(1 << 19))
+            return json.loads(own_node.request("GET", "/top")[2])["watchers"]
 
-        request = eventually("a write is slow", recorded)[-1]
-        page = tabs.open(node, "usage?tab=slow")
-        row = rows(page, "Slow requests").filter(has_text=MARKUP).last
-        expect(row).to_contain_text("PUT /kv/{key}")
-        bar = row.get_by_role("img", name=re.compile("queueing.*replication.*disk.*apply.*sending"))
-        stage, time_ms = max(request["stages_ms"].items(), key=lambda item: item[1])
-        share = bar.get_by_title(stage).bounding_box()["width"] / bar.bounding_box()["width"]
-        assert share == pytest.approx(time_ms / request["total_ms"], abs=0.03)
-        page.set_viewport_size(PHONE)
-        assert_fits(page)
-        page.close()
+        eventually("the watcher is behind", is_behind)
+        page = tabs.open(own_node, "usage?tab=load")
+        expect(rows(page, "Slowest watchers")).to_contain_text([re.compile(r"stalled/\*.*node1")])
+
+
+def test_a_slow_request_is_shown_with_a_bar_of_its_stages(tabs, own_node):
+    def recorded():
+        put(own_node, f"slow/{MARKUP}", bytes(1 << 20))
+        requests = json.loads(own_node.request("GET", "/slow")[2])["requests"]
+        return [each for each in requests if MARKUP in each.get("key", "")]
+
+    request = eventually("a write is slow", recorded)[-1]
+    page = tabs.open(own_node, "usage?tab=slow")
+    row = rows(page, "Slow requests").filter(has_text=MARKUP).last
+    expect(row).to_contain_text("PUT /kv/{key}")
+    bar = row.get_by_role("img", name=re.compile("queueing.*replication.*disk.*apply.*sending"))
+    stage, time_ms = max(request["stages_ms"].items(), key=lambda item: item[1])
+    share = bar.get_by_title(stage).bounding_box()["width"] / bar.bounding_box()["width"]
+    assert share == pytest.approx(time_ms / request["total_ms"], abs=0.03)
+    page.set_viewport_size(PHONE)
+    assert_fits(page)
