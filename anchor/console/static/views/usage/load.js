@@ -52,7 +52,8 @@ function sections(top, order, params) {
   };
   const client = (row) => [clientName(row), " ", badge(row.api)];
   const ranked = (title, label, lists, cell) => {
-    return lists && ranking({ title, label, cell, order, top, rows: lists[`by_${order}`] });
+    const scope = lists === top.clients && params.get("prefix") ? ", all keys" : "";
+    return lists && ranking({ title, label, scope, cell, order, top, rows: lists[`by_${order}`] });
   };
   return [
     missingNotice(top.missing),
@@ -76,7 +77,7 @@ function totals({ total, seconds, exact, members }) {
   const period = `Last ${formatDuration(seconds)} on ${members.join(", ")}`;
   const subtitle = exact ? period : `${period}; ~ marks an estimate from a sample`;
   return card(
-    { key: "totals", title: "Throughput", subtitle },
+    { key: "totals", title: "Total throughput", subtitle },
     h(
       ".stats",
       stat("Reads", rate(total.reads)),
@@ -87,7 +88,7 @@ function totals({ total, seconds, exact, members }) {
   );
 }
 
-function ranking({ title, label, cell, order, top, rows }) {
+function ranking({ title, label, scope, cell, order, top, rows }) {
   const figure = (format, field) => (row) => {
     return row[field] ? `${top.exact ? "" : "~"}${format(row[field])}` : h("span.muted", "–");
   };
@@ -102,7 +103,7 @@ function ranking({ title, label, cell, order, top, rows }) {
   const period = `last ${formatDuration(top.seconds)}`;
   const empty = h("p.usage-none", `No requests in the ${period}.`);
   return card(
-    { title, subtitle: `By ${order}, ${period}`, flush: true },
+    { title, subtitle: `By ${order}, ${period}${scope}`, flush: true },
     table({ label: `Busiest ${title.toLowerCase()}`, columns, rows, key: identity, empty }),
   );
 }
