@@ -140,7 +140,7 @@ def test_a_restricted_user_sees_only_its_own_keys(tabs, node):
 
 def test_the_load_is_ranked_and_follows_new_requests(tabs, own_node):
     page = tabs.open(own_node, "usage?tab=load&prefix=usage-load/")
-    expect(page.get_by_role("region", name="Keys", exact=True)).to_contain_text("No requests")
+    expect(page.get_by_role("region", name="Keys", exact=True)).to_contain_text("No key had")
     put(own_node, "usage-load/big/key", bytes(50_000))
     for _ in range(3):
         put(own_node, f"usage-load/hot/{MARKUP}")
@@ -176,8 +176,9 @@ def test_a_slow_request_is_shown_with_a_bar_of_its_stages(tabs, own_node):
         requests = json.loads(own_node.request("GET", "/slow")[2])["requests"]
         return [each for each in requests if MARKUP in each.get("key", "")]
 
-    request = eventually("a write is slow", recorded)[-1]
     page = tabs.open(own_node, "usage?tab=slow")
+    expect(page.get_by_role("region", name="Slow requests")).to_contain_text("Over 1.0 ms")
+    request = eventually("a write is slow", recorded)[-1]
     row = rows(page, "Slow requests").filter(has_text=MARKUP).last
     expect(row).to_contain_text("PUT /kv/{key}")
     bar = row.get_by_role("img", name=re.compile("queueing.*replication.*disk.*apply.*sending"))

@@ -9,7 +9,7 @@ import { h, patch } from "../../lib/dom.js";
 import { formatBytes, formatCompact, formatCount, formatDuration } from "../../lib/format.js";
 import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { breadcrumbs, bytesIn, clientName, keyLink, missingNotice } from "./parts.js";
-import { restrictedNotice, usageHref } from "./parts.js";
+import { restrictedNotice, usageHref, wrapped } from "./parts.js";
 
 const INTERVAL_MS = 2000;
 const ORDERS = { requests: "By requests", bytes: "By bytes" };
@@ -48,7 +48,7 @@ export function showLoad(root, context, signal) {
 function sections(top, order, params) {
   const prefixLink = (row) => {
     const prefix = bytesIn(row, "prefix");
-    return h("a.mono", { href: usageHref(params, prefix) }, spell(prefix), row.truncated && "…");
+    return h("a.mono", { href: usageHref(params, prefix) }, wrapped(spell(prefix)));
   };
   const client = (row) => [clientName(row), " ", badge(row.api)];
   const ranked = (title, label, lists, cell) => {
@@ -101,7 +101,9 @@ function ranking({ title, label, scope, cell, order, top, rows }) {
   ];
   const share = (row) => row[order] / rows[0][order];
   const period = `last ${formatDuration(top.seconds)}`;
-  const empty = h("p.usage-none", `No requests in the ${period}.`);
+  // A sample cannot tell rare names apart, so the route lists none of them.
+  const finding = top.exact ? "had requests" : "stood out";
+  const empty = h("p.usage-none", `No ${label.toLowerCase()} ${finding} in the ${period}.`);
   return card(
     { title, subtitle: `By ${order}, ${period}${scope}`, flush: true },
     table({ label: `Busiest ${title.toLowerCase()}`, columns, rows, key: identity, empty }),

@@ -6,9 +6,19 @@ import { sentence } from "../../lib/format.js";
 import { fromJson, keyHref, prefixHref, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 
+const MAX_SHOWN_CHARACTERS = 256;
+
 /** Return the byte string in the field `name` of a document. */
 export function bytesIn(row, name) {
   return fromJson(row[name], row[`${name}_encoding`]);
+}
+
+/** Return a key's spelling for a table: shortened if it is long, and wrapping after each "/". */
+export function wrapped(spelling) {
+  const characters = [...spelling];
+  const isLong = characters.length > MAX_SHOWN_CHARACTERS;
+  const text = isLong ? `${characters.slice(0, MAX_SHOWN_CHARACTERS).join("")}…` : spelling;
+  return h("span", text.split(/(?<=\/)/).map((part) => [part, h("wbr")]));
 }
 
 /** Format a part of a total: "12.5%". */
@@ -50,7 +60,7 @@ export function keyLink(row) {
   const target = isPrefix || row.truncated ? prefixHref : keyHref;
   const suffix = row.truncated ? "…" : isPrefix && "*";
   const link = { href: target(row[name], row[`${name}_encoding`]) };
-  return h("a.mono", link, spell(bytesIn(row, name)), suffix && h("span.muted", suffix));
+  return h("a.mono", link, wrapped(spell(bytesIn(row, name))), suffix && h("span.muted", suffix));
 }
 
 /** Return the user and the address of a row's client. */

@@ -9,6 +9,7 @@ import { formatMs } from "../../lib/format.js";
 import { clientName, keyLink, missingNotice, stackedBar, swatch } from "./parts.js";
 
 const INTERVAL_MS = 3000;
+const LIMIT = 50;
 const STAGES = ["queueing", "replication", "disk", "apply", "sending"];
 const MIN_NAMED_SHARE = 0.1; // shorter stages appear only in the bar
 
@@ -21,7 +22,7 @@ export function showSlow(root, { user }, signal) {
   }
   const body = h(".stack");
   root.append(body);
-  const load = (roundSignal) => getJson("/slow", { signal: roundSignal });
+  const load = (roundSignal) => getJson("/slow", { query: { limit: LIMIT }, signal: roundSignal });
   live(body, { load, render, intervalMs: INTERVAL_MS, signal });
 }
 
@@ -59,7 +60,7 @@ function noRequests(limit) {
     const text = "Start the nodes with a --slow-threshold above 0 to record them.";
     return emptyState({ icon: "clock", title: "Slow requests are not recorded", text });
   }
-  const text = `A request that takes over ${limit} appears here, with the time of each stage.`;
+  const text = `Requests over ${limit} appear here with their stages.`;
   return emptyState({ icon: "pass", title: "No slow requests", text });
 }
 
@@ -67,6 +68,7 @@ function describe(row) {
   return [
     h("div", row.operation, " ", row.failed && badge(row.status, "bad")),
     ("key" in row || "prefix" in row) && keyLink(row),
+    "range_end" in row && h("span.muted", " and following keys"),
     h(".usage-origin.muted.small", timestamp(row.time), ` on ${row.member}`),
   ];
 }

@@ -11,7 +11,7 @@ import { formatBytes, formatCount, formatTime, plural } from "../../lib/format.j
 import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 import { breadcrumbs, bytesIn, formatShare, keyLink, pathTo } from "./parts.js";
-import { restrictedNotice, usageHref } from "./parts.js";
+import { restrictedNotice, usageHref, wrapped } from "./parts.js";
 import { storageCard } from "./storage.js";
 import { treemap } from "./treemap.js";
 
@@ -149,7 +149,7 @@ function describeChildren(usage, params) {
 function childrenCard(usage, rows, showAll) {
   const link = ({ href: target, isPrefix, shortName, colour }) => {
     const mark = h("span", { style: { color: colour } }, icon(isPrefix ? "folder" : "file"));
-    return h("a.usage-child.mono", { href: target }, mark, shortName);
+    return h("a.usage-child.mono", { href: target }, mark, wrapped(shortName));
   };
   const columns = [
     { label: "Prefix or key", grow: true, cell: link },
