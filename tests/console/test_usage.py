@@ -157,9 +157,10 @@ def test_the_load_is_ranked_and_follows_new_requests(tabs, own_node):
 
 
 def test_a_watcher_that_does_not_read_is_listed(tabs, own_node):
-    with closing(own_node.connection(60)) as watcher:
-        watcher.request("GET", "/watch?prefix=stalled/")
-        assert watcher.getresponse().status == 200
+    watcher = own_node.connection(60)
+    watcher.request("GET", "/watch?prefix=stalled/")
+    with closing(watcher), watcher.getresponse() as response:
+        assert response.status == 200
 
         def is_behind():
             put(own_node, "stalled/key", bytes(1 << 19))
