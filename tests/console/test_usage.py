@@ -86,7 +86,9 @@ def test_the_layout_fills_the_rectangle_without_overlap(tabs, cluster):
     page = tabs.open(cluster.nodes[0], "usage?tab=slow")
     layout = "async (a) => (await import('./views/usage/squarify.js')).squarify(...a)"
     example = page.evaluate(layout, [[6, 6, 4, 3, 2, 2, 1], 6, 4])  # the one in the paper
-    assert [each["width"] for each in example] == pytest.approx([3, 3, 12 / 7, 9 / 7, 1.2, 1.2, 0.6])
+    assert [each["width"] for each in example] == pytest.approx(
+        [3, 3, 12 / 7, 9 / 7, 1.2, 1.2, 0.6]
+    )
     boxes = page.evaluate(layout, [[1000 / n for n in range(1, 100)], 900, 300])
     assert sum(each["width"] * each["height"] for each in boxes) == pytest.approx(900 * 300)
     axes = ("x", "width", 900), ("y", "height", 300)
