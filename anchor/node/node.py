@@ -108,8 +108,7 @@ class Node(Queries):
     """One running member of a cluster. Clients' reads and writes enter through ``submit``."""
 
     def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:
-        self._deps = deps
-        self._fatal = fatal
+        self._deps, self._fatal = deps, fatal
         self._transport = deps.transport
         self.raft = deps.raft
         signal = deps.work_signal

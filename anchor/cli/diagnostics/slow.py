@@ -115,7 +115,7 @@ def _summary(requests: list[dict[str, Any]], members: list[dict[str, Any]]) -> I
         count = sum(member["count"] for member in members)
         yield f"{len(requests)} of {count} requests over {threshold} since the members started."
         stage, times = Counter(map(_longest_stage, requests)).most_common(1)[0]
-        yield f"The longest stage of {times} was {stage}: {_ADVICE[stage]}."
+        yield f"In {times} of them, the longest stage was {stage}: {_ADVICE[stage]}."
     elif thresholds:
         yield f"No request has taken more than {threshold} since the members started."
     if off := [printable(member["id"]) for member in members if not member["threshold_ms"]]:

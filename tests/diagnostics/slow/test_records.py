@@ -61,7 +61,7 @@ def test_storage_that_is_behind_or_blocks_counts_as_disk():
     node.after(2)
     node.now += 3
     node.timeline.log_written()
-    assert node.timeline.split_write(100, 100, 105) == pytest.approx((0, 5, 0), abs=0.02)
+    assert node.timeline.split_write(100, 100, 105) == (0, 5, 0)
 
 
 def test_a_pause_of_the_process_counts_as_queueing():

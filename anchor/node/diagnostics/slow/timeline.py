@@ -18,7 +18,6 @@ REPLICATION, DISK, APPLY, QUEUEING = range(4)
 MAX_CHANGES = 2048
 """A request that outlasts this many changes is overtaken by others, so it waits for the leader."""
 
-_BLOCKED_SECONDS = 0.01  # a longer write to the log has waited for the disk
 _LATE_TIMER_SECONDS = 0.02  # a later timer means that the process did not run
 
 
@@ -61,19 +60,18 @@ class Timeline:
 
     def resume(self) -> None:
         """Call this before the replica runs. A pause of the process counts as queueing."""
-        self._check_gap(self._max_idle_seconds, QUEUEING)
-
-    def log_written(self) -> None:
-        """Call this after a write to the log, which blocks if the disk does not accept it."""
-        self._check_gap(_BLOCKED_SECONDS, DISK)
-
-    def _check_gap(self, allowed_seconds: float, stage: int) -> None:
         now = self._clock()
-        if now - self._seen_at > allowed_seconds:
+        if now - self._seen_at > self._max_idle_seconds:
             previous = self._sent.stage
-            self._sent.enter(stage, self._seen_at + allowed_seconds)
+            self._sent.enter(QUEUEING, self._seen_at + self._max_idle_seconds)
             self._sent.enter(previous, now)
         self._seen_at = now
+
+    def log_written(self) -> None:
+        """Call this after a write to the log, whose own duration counts as disk too."""
+        if self._sent.stage != DISK:
+            self._sent.enter(DISK, self._seen_at)
+        self._seen_at = self._clock()
 
     def applied(self, started_at: float, now: float) -> None:
         """Call this after the state machine has worked."""
