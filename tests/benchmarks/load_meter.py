@@ -130,7 +130,7 @@ def measure(node, path: str, seconds: float) -> dict[int, float]:
                     sock.sendall(next(batches[sock]))
             if phase() != current:
                 used = sum(int(file.read_text().split()[0]) for file in statistics_files)
-                if served and used_before:
+                if served >= 2 * BATCH and 0 < used_before < used:
                     costs[current] = (used - used_before) / served
                 current, served, used_before = phase(), 0, used
     return costs
