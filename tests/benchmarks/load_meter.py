@@ -2,7 +2,8 @@
 
 One real node serves reads of many different keys as fast as it can. Its processes switch counting
 on and off several times a second, and the result is the median ratio of the CPU time per request
-between neighbouring phases, so other load on the machine affects both alike. Linux only.
+between neighbouring phases. Run it on an idle Linux machine: samples are taken at a fixed rate, so
+a node that gets a quarter of a core spends four times the share of its time on them.
 """
 
 import argparse
@@ -101,10 +102,14 @@ PATHS = {
 }
 
 
+def cpu_nanoseconds(node) -> int:
+    files = [Path(f"/proc/{pid}/schedstat") for pid in node._pids()[1:]]
+    return sum(int(file.read_text().split()[0]) for file in files)
+
+
 def measure(node, path: str, seconds: float) -> dict[int, float]:
     """Return the nanoseconds of CPU time per request in each phase."""
     _, connections, size, batches_of, marker = PATHS[path]
-    statistics_files = [Path(f"/proc/{pid}/schedstat") for pid in node._pids()[1:]]
     shared, costs = http_batches(size), {}
     with ExitStack() as stack:
         address = node.host, node.http_port
@@ -129,7 +134,7 @@ def measure(node, path: str, seconds: float) -> dict[int, float]:
                     received[sock] = b""
                     sock.sendall(next(batches[sock]))
             if phase() != current:
-                used = sum(int(file.read_text().split()[0]) for file in statistics_files)
+                used = cpu_nanoseconds(node)
                 if served >= 2 * BATCH and 0 < used_before < used:
                     costs[current] = (used - used_before) / served
                 current, served, used_before = phase(), 0, used
@@ -158,13 +163,16 @@ def main() -> None:
             headers = {"Content-Type": "application/x-ndjson"}
             assert node.request("POST", "/kv", lines, headers)[0] == 200
             assert node.request("POST", "/txn", b"{}")[0] == 200  # enables revisions
+            started = cpu_nanoseconds(node)
             costs = measure(node, path, arguments.seconds)
+            cores = (cpu_nanoseconds(node) - started) / 1e9 / arguments.seconds
         pairs = [n for n in sorted(costs)[20:] if n % 2 and n - 1 in costs]  # after the burst
         added = sorted(costs[n] / costs[n - 1] - 1 for n in pairs)
         # A distribution-free 95% confidence interval of the median.
         low, high = (added[round(len(added) / 2 + side * len(added) ** 0.5)] for side in (-1, 1))
         print(
-            f"{path:<10}  {statistics.median(costs.values()) / 1000:5.1f} µs per request, "
+            f"{path:<10}  {statistics.median(costs.values()) / 1000:5.1f} µs per request on "
+            f"{cores:.2f} cores, "
             f"{statistics.median(added):+.1%} for counting ({low:+.1%} to {high:+.1%})"
         )
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-SAMPLES_PER_SECOND = 200
+SAMPLES_PER_SECOND = 100
 BURST_SAMPLES = 2000
 _REQUEST_COST = 1024  # in bytes; it balances the estimates of requests against those of bytes
 _DEBT_PER_DOUBLING = 50
