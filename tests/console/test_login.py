@@ -7,6 +7,7 @@ import json
 from playwright.sync_api import expect
 
 from tests.cluster.harness.secure import new_token
+from tests.console.clusters import cluster_with_tokens
 from tests.console.tabs import log_in, origin
 
 
@@ -63,3 +64,17 @@ def test_the_views_follow_the_permissions_until_the_token_is_revoked(tabs, secur
     assert page.evaluate("sessionStorage.length") == 0
     log_in(page, node.token)
     expect(page.get_by_role("table", name="Members")).to_be_visible()
+
+
+def test_a_login_is_optional_in_permissive_mode(tabs, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    with cluster_with_tokens(tmp_path, 1, "--secure-mode=permissive") as cluster:
+        node = cluster.nodes[0]
+        page = tabs.open(node, token="")
+        expect(page.get_by_text("Anonymous")).to_be_visible()
+        expect(navigation(page).last).to_have_text("Usage")
+        page.get_by_role("button", name="Log in").click()
+        log_in(page, node.token)
+        expect(navigation(page).last).to_have_text("Access")
+        page.get_by_role("button", name="Log out").click()
+        expect(page.get_by_text("Anonymous")).to_be_visible()
