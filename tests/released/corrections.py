@@ -70,6 +70,7 @@ _IMPORT_AND_EXPORT = (
     Correction(f"export <files>/app/ {_ENDPOINTS}", "A prefix was taken for a file name."),
     Correction(f"get partial {_ENDPOINTS}", "An invalid import file was applied in part."),
 )
+_SESSION_LIST = Correction("node2: PUT /sessions", "The route now has a GET.", "/headers/Allow")
 RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": (
         Correction(
@@ -80,6 +81,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         Correction("node2: DELETE /kv", "The route now deletes keys by prefix."),
         *_REWORDED,
         *_IMPORT_AND_EXPORT,
+        _SESSION_LIST,
     ),
     "48be48a": (
         Correction("node2: GET /", "The human-readable index was reworded.", "/body"),
@@ -93,6 +95,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         ),
         *_REWORDED,
         *_IMPORT_AND_EXPORT,
+        _SESSION_LIST,
     ),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""

@@ -97,7 +97,7 @@ def build_document() -> Json:
 def _completed(operation: Json, tag: str, requirement: Requirement | None) -> Json:
     """Add the tag, the permission, and the errors that any operation can have."""
     shared = {"400": "Invalid", "default": "OtherError"}
-    description, security = operation.get("description", ""), [{"token": []}, {}]
+    description = operation.get("description", "")
     if requirement is not None and requirement is not Requirement.NONE:
         shared |= {"401": "Unauthenticated", "403": "Forbidden"}
         description += f"\n\nWith `--secure`, this needs {requirement.value}."
@@ -106,7 +106,7 @@ def _completed(operation: Json, tag: str, requirement: Requirement | None) -> Js
         "tags": [tag],
         **operation,
         **({"description": description.strip()} if description else {}),
-        "security": security,
+        "security": [{"token": []}, {}],  # the second is for a node without --secure
         "responses": dict(sorted((references | operation["responses"]).items())),
     }
 

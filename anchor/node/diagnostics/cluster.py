@@ -76,7 +76,7 @@ def _describe_member(
 ) -> Document:
     member_id, lag, is_up = member["id"], None, responded
     if leader is not None:
-        peer = next((each for each in leader["peers"] if each["id"] == member_id), {})
+        peer = {each["id"]: each for each in leader["peers"]}.get(member_id, {})
         is_up = responded or peer.get("connected", False)
         if leader["node_id"] == member_id:
             lag = 0
