@@ -7,9 +7,10 @@ from types import SimpleNamespace
 import gevent
 import pytest
 from gevent.event import Event
+from gevent.queue import Queue
 
 from anchor.node.diagnostics.inspection import (
-    MAX_CALLS_PER_MEMBER,
+    MAX_CALLS_PER_TOPIC,
     MAX_DOCUMENT_BYTES,
     Inspection,
     missing_members,
@@ -96,4 +97,23 @@ def test_many_callers_leave_a_member_s_call_slots_to_raft(net):
         gevent.spawn(errors, net) for _ in range(TransportOptions().max_concurrent_calls + 1)
     ]
     assert [caller.get() for caller in callers] == [{}] * len(callers)
-    assert max(most) <= MAX_CALLS_PER_MEMBER
+    assert max(most) <= MAX_CALLS_PER_TOPIC
+
+
+def test_a_report_that_hangs_does_not_hold_up_another_topic(net):
+    waiting, released = Queue(), Event()
+
+    def hang(_parameters):
+        waiting.put(None)
+        return {"waited": released.wait()}
+
+    net.nodes["b"].inspection.register("slow", hang)
+    collect = net.nodes["a"].inspection.collect
+    callers = [gevent.spawn(collect, "slow", None, 2 * PATIENT) for _ in range(MAX_CALLS_PER_TOPIC)]
+    for _ in callers:
+        waiting.get(timeout=PATIENT)
+    try:
+        assert errors(net) == {}
+    finally:
+        released.set()
+        gevent.joinall(callers)

@@ -41,7 +41,8 @@ _log = logging.getLogger("anchor.node")
 MAX_DOCUMENT_BYTES = 1 << 20
 DEFAULT_TIMEOUT_SECONDS = 2.0
 # A member's calls share a limit with votes and heartbeats, so diagnostics take only a few.
-MAX_CALLS_PER_MEMBER = 4
+# Each topic has its own, or waiting for a slow report would make a healthy member look unreachable.
+MAX_CALLS_PER_TOPIC = 4
 # A member that the failure detector has lost gets this long, plus the round trips of a handshake.
 _LOST_MEMBER_SECONDS = 0.25
 _HANDSHAKE_ROUND_TRIPS = 4
@@ -85,7 +86,7 @@ class Inspection:
         self._raft = raft
         self._transport = transport
         self._topics: dict[str, Topic] = {}
-        self._slots: dict[str, BoundedSemaphore] = {}
+        self._slots: dict[str, dict[str, BoundedSemaphore]] = {}  # by topic and member
 
     def register(self, topic: str, report: Topic) -> None:
         """Serve a topic. ``report`` takes the parameters and returns at most 1 MiB of JSON."""
@@ -103,13 +104,14 @@ class Inspection:
         """
         request = InspectRequest(topic, json.dumps(parameters or {}).encode())
         member_ids = sorted({*self._raft.configuration.members, self._raft.id})
-        self._slots = {
-            member_id: self._slots.get(member_id) or BoundedSemaphore(MAX_CALLS_PER_MEMBER)
+        known = self._slots.get(topic, {})
+        self._slots[topic] = {
+            member_id: known.get(member_id) or BoundedSemaphore(MAX_CALLS_PER_TOPIC)
             for member_id in member_ids
         }
         calls = [
             gevent.spawn(self._report_of, member_id, slots, request, timeout_seconds)
-            for member_id, slots in self._slots.items()
+            for member_id, slots in self._slots[topic].items()
         ]
         return [call.get() for call in calls]
 
