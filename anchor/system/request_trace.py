@@ -112,7 +112,7 @@ class Trace:
 
 
 def _key_of(request: object) -> bytes:
-    """Return the key of a read or write, or the first key that a transaction writes."""
+    """Return the key of a read or write, or the lowest key that a transaction writes."""
     key: bytes = getattr(request, "key", None) or min(getattr(request, "keys", None) or (b"",))
     return key
 

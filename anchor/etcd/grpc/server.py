@@ -308,8 +308,14 @@ class GrpcServer:
         """Make the call's client that of the current greenlet. Raises EtcdError."""
         client_address.set(connection.client.host)
         current_message.set(call.history_message)
-        if self._authenticate is not None:
+        if self._authenticate is None:
+            return
+        try:
             self._authenticate(call.token, connection.client, call.handler.name)
+        except EtcdError:
+            call.uncounted = b""  # It counts for its client only, and is never parsed.
+            self.count(connection, call)
+            raise
 
     def _run_unary(self, connection: Connection, call: Call) -> None:
         try:

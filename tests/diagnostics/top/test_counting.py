@@ -150,6 +150,8 @@ def test_a_quiet_readable_key_is_not_crowded_out_and_long_keys_stay_apart():
         (b"k", b"\0", b""),
         (b"z", b"a", b""),
         (b"", b"a", b""),
+        (b"\0a\x7f", b"\0a\xff", b"\0a"),
+        (b"a/", b"a/x", b"a/"),
     ],
 )
 def test_a_range_counts_for_the_prefix_of_all_its_keys(key, range_end, prefix):

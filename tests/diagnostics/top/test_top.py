@@ -259,17 +259,21 @@ def test_stalled_watchers_of_every_api_are_listed_until_they_leave(nodes, certif
     eventually("the others have left", lambda: not top(node, "w/")["watchers"])
 
 
-def test_a_user_sees_only_what_it_may_read(secure):
+def test_a_user_sees_only_what_it_may_read(secure, certificates):
     node = secure.nodes[0]
     token = new_token(node, "ann", "r/mine/")["token"]
     as_ann = {"Authorization": f"Bearer {token}"}
     send(node, "PUT", "/kv/r/mine/k", b"secret value", as_ann)
     send(node, "PUT", "/kv/r/theirs/k", b"12", as_ann, status=403)
     send(node, "PUT", "/kv/r/anonymous", b"1", {"Authorization": "Bearer wrong"}, status=401)
+    with grpc_channel(node, certificates) as (channel, _), pytest.raises(grpc.RpcError):
+        put = pb.PutRequest(key=b"r/mine/anonymous").SerializeToString()
+        channel.unary_unary("/etcdserverpb.KV/Put")(put, timeout=60)
     listing = send(node, "GET", "/kv?prefix=r/")
     expected = {"r/mine/k": (0, 1, 0, 12), "r/theirs/k": (0, 1, 0, 2)}
     everything = await_keys(node, "r/", expected | {"r/*": (1, 0, len(listing), 0)})
-    assert "ann" in {row["user"] for row in everything["clients"]["by_requests"]}
+    clients = {(row["user"], row["api"]) for row in everything["clients"]["by_requests"]}
+    assert {("ann", "http"), (None, "grpc")} <= clients
     assert not any(secret in json.dumps(everything) for secret in (token, "secret value"))
     load = top(secure.nodes[1], token=token)
     assert (load["restricted"], load["total"], load["clients"]) == (True, None, None)

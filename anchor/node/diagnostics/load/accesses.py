@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.fsm import Put, Range, Transaction, prefix_end
@@ -39,9 +38,16 @@ def range_access(key: bytes, range_end: bytes, size_bytes: int = 0, *, is_write:
         return Access(key or None, False, is_write, size_bytes)
     if range_end == FROM_KEY:
         return Access(b"", True, is_write, size_bytes)
-    shared = commonprefix([key, range_end]) or b""  # noqa: RUF071 - these are keys, not paths
+    shared = _common_prefix(key, range_end)
     longer = key[: len(shared) + 1]  # A later page of a listing still ends with its prefix.
     return Access(longer if prefix_end(longer) == range_end else shared, True, is_write, size_bytes)
+
+
+def _common_prefix(first: bytes, second: bytes) -> bytes:
+    """Avoids a loop over the bytes, because the bounds of a range may fill a whole request."""
+    length = min(len(first), len(second))
+    difference = int.from_bytes(first[:length]) ^ int.from_bytes(second[:length])
+    return first[: length - (difference.bit_length() + 7) // 8]
 
 
 def transaction_accesses(transaction: Transaction) -> Iterator[Access]:
