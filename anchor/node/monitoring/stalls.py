@@ -6,18 +6,24 @@ the loop bounds the delay that one request can cause for all others.
 The CPU time of an iteration is work that the node failed to split up, and does not depend on how
 busy the machine is. The wall-clock value is how late a timer fired, so it also includes blocking
 system calls and time in which the process was not scheduled.
+
+To name the code that stalls, a thread makes the loop's thread record its own stack in a signal
+handler. Reading the frames of another thread can crash the interpreter if that thread resumes
+meanwhile.
 """
 
 from __future__ import annotations
 
 import gc
 import logging
+import signal
 import sys
 import time
 import traceback
 from collections import deque
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -28,6 +34,7 @@ from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from types import FrameType
 
 _log = logging.getLogger("anchor.node")
 
@@ -42,9 +49,10 @@ RESOLUTION_SECONDS = 0.002
 """Shorter iterations are timed together, because each reading of a CPU clock is a system call."""
 
 SAMPLE_SECONDS = 0.03
-"""After an iteration of this length, a thread samples the loop's stack at this interval."""
+"""After an iteration of this length, the loop's stack is sampled at this interval."""
 SAMPLER_IDLE_SECONDS = 600.0
 FRAMES_LOGGED = 6
+_SAMPLE_SIGNAL = signal.SIGURG  # only simulated, so it interrupts no system call
 
 # Linux has a second CPU clock for each thread, which counts scheduler ticks (CPUCLOCK_PROF in
 # include/linux/posix-timers.h). It is coarse, but a pause of the virtual machine delivers no ticks,
@@ -115,6 +123,8 @@ class StallMonitor:
 
     def stop(self) -> None:
         self._sample_until = 0.0
+        if signal.getsignal(_SAMPLE_SIGNAL) == self._record_stack:
+            signal.signal(_SAMPLE_SIGNAL, signal.SIG_DFL)
         if self._watcher is not None:
             gc.callbacks.remove(self._on_collection)
             self._watcher.close()
@@ -150,29 +160,29 @@ class StallMonitor:
         self._sample_until = now + SAMPLER_IDLE_SECONDS
         if not self._is_sampling:  # a node without stalls needs no thread that wakes up
             self._is_sampling = True
-            loop_thread = get_original("_thread", "get_ident")()
-            get_original("_thread", "start_new_thread")(self._run_sampler, (loop_thread,))
+            with suppress(ValueError):  # only the main thread can handle signals
+                signal.signal(_SAMPLE_SIGNAL, self._record_stack)
+                get_original("_thread", "start_new_thread")(self._run_sampler, ())
         if seconds >= WARNING_SECONDS and now >= self._next_log:
             self._next_log = now + LOG_INTERVAL_SECONDS
             sampled, code = self._collection if self._collection[0] == iteration else self._sample
             where = f", in {code}" if sampled == iteration else ""
             _log.warning("the event loop stalled for %d ms of CPU time%s", seconds * 1000, where)
 
-    def _run_sampler(self, loop_thread: int) -> None:
-        """Record the stack of each iteration that lasts from one sample to the next."""
-        sleep = get_original("time", "sleep")
+    def _run_sampler(self) -> None:
+        """Interrupt each iteration that lasts from one sample to the next."""
+        sleep, interrupt = get_original("time", "sleep"), get_original("_thread", "interrupt_main")
         while time.monotonic() < self._sample_until:
             iteration = self._polled_at
             sleep(SAMPLE_SECONDS)
-            if iteration == self._polled_at and (code := _running_code(loop_thread)):
-                self._sample = iteration, code
+            if iteration == self._polled_at:
+                interrupt(_SAMPLE_SIGNAL)
         self._is_sampling = False
 
-
-def _running_code(thread: int) -> str:
-    """Return the innermost frames of a thread, or nothing if its loop is waiting for events."""
-    frame = sys._current_frames().get(thread)  # noqa: SLF001 - documented, despite its name
-    if frame is None or frame.f_globals.get("__name__") == "gevent.hub":
-        return ""
-    calls = [(each.f_code, line) for each, line in traceback.walk_stack(frame)][:FRAMES_LOGGED]
-    return " < ".join(f"{c.co_name} ({Path(c.co_filename).name}:{line})" for c, line in calls)
+    def _record_stack(self, _signal: int, frame: FrameType | None) -> None:
+        """Record the innermost frames, unless the loop was only waiting for events."""
+        if frame is None or frame.f_globals.get("__name__") in {"gevent.hub", __name__}:
+            return
+        calls = islice(traceback.walk_stack(frame), FRAMES_LOGGED)
+        names = [f"{f.f_code.co_name} ({Path(f.f_code.co_filename).name}:{n})" for f, n in calls]
+        self._sample = self._polled_at, " < ".join(names)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+import subprocess
+import sys
 import time
 from itertools import count
 from typing import TYPE_CHECKING
@@ -147,3 +149,27 @@ def test_both_clocks_are_exported() -> None:
     node.stats.stalls.cpu.add(0.25)
     node.stats.timer_fired(0.5)
     assert node.metric("event_loop_stall_max_seconds") == {"cpu": 0.25, "wall": 0.5}
+
+
+SWITCHING_PROGRAM = """
+import gc, sys, time
+import gevent
+from anchor.node.monitoring import stalls
+
+def descend(depth):
+    return [descend(depth - 1)] if depth else gevent.sleep(0)
+
+stalls.SAMPLE_SECONDS, stalls.RESOLUTION_SECONDS = 0.0001, 1e9
+sys.setswitchinterval(1e-6)
+gc.set_threshold(5, 100_000, 100_000)
+monitor = stalls.StallMonitor()
+monitor.start()
+monitor._on_stall(0, 0.05)
+while time.process_time() < 1.5:
+    gevent.joinall([gevent.spawn(descend, 3 * depth) for depth in range(20)])
+assert monitor._sample[1]
+"""
+
+
+def test_sampling_while_greenlets_come_and_go_does_not_crash() -> None:
+    subprocess.run([sys.executable, "-c", SWITCHING_PROGRAM], check=True)
