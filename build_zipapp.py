@@ -69,6 +69,7 @@ ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
 UNWANTED_TREES = (
     "bin",
     "cffi",  # cryptography needs only the compiled backend, which is outside this directory
+    "falcon/asgi",
     "falcon/bench",
     "falcon/testing",
     "gevent/libuv",  # needs cffi; anchor runs on libev
@@ -86,6 +87,7 @@ UNWANTED_TREES = (
 # … gevent's unused alternative backends, wcwidth's optional extension and its tables for rare
 # characters, and all of packaging that Gunicorn does not need to compare versions, …
 UNWANTED_FILES = (
+    "falcon/cyutil/reader.*",  # speeds up multipart forms, which anchor does not read
     "gevent/libev/_corecffi*",
     "gevent/resolver/cares*",
     "obstore/fsspec.py",
