@@ -119,8 +119,9 @@ class UnaryGateway:
         if weight := self._load.meter.sample(request_bytes + response_bytes):
             self._load.record(weight, None, name, request, response_bytes)
 
-    def auth_error_response(self, error: Exception, token: bytes | None) -> Response:
-        """Convert an authentication or authorization error to a response."""
+    def auth_error_response(self, path: str, error: Exception, token: bytes | None) -> Response:
+        """Count a call that was denied, and convert its error to a response."""
+        self.count(PATHS[path].name if path in PATHS else "")
         if isinstance(error, NodeError):
             error = GatewayError(denial_to_etcd_error(error, token), encode_error)
         return self._error_response(error)

@@ -363,7 +363,8 @@ class Dispatcher:
             authorizer.authorize(token, connection.user, action=action)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             if target.startswith(GATEWAY_PREFIX):
-                return self._gateway.auth_error_response(error, token)
+                path = target[len(GATEWAY_PREFIX) :].decode()
+                return self._gateway.auth_error_response(path, error, token)
             return self._key_values.error_response(error)
         return None
 

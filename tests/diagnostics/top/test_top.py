@@ -266,14 +266,16 @@ def test_a_user_sees_only_what_it_may_read(secure, certificates):
     send(node, "PUT", "/kv/r/mine/k", b"secret value", as_ann)
     send(node, "PUT", "/kv/r/theirs/k", b"12", as_ann, status=403)
     send(node, "PUT", "/kv/r/anonymous", b"1", {"Authorization": "Bearer wrong"}, status=401)
+    put = pb.PutRequest(key=b"r/mine/anonymous").SerializeToString()
     with grpc_channel(node, certificates) as (channel, _), pytest.raises(grpc.RpcError):
-        put = pb.PutRequest(key=b"r/mine/anonymous").SerializeToString()
         channel.unary_unary("/etcdserverpb.KV/Put")(put, timeout=60)
+    body = json.dumps({"key": b64("r/mine/anonymous")}).encode()
+    send(node, "POST", "/v3/kv/put", body, {"Authorization": "wrong"}, status=401)
     listing = send(node, "GET", "/kv?prefix=r/")
     expected = {"r/mine/k": (0, 1, 0, 12), "r/theirs/k": (0, 1, 0, 2)}
     everything = await_keys(node, "r/", expected | {"r/*": (1, 0, len(listing), 0)})
     clients = {(row["user"], row["api"]) for row in everything["clients"]["by_requests"]}
-    assert {("ann", "http"), (None, "grpc")} <= clients
+    assert {("ann", "http"), (None, "grpc"), (None, "etcd-json")} <= clients
     assert not any(secret in json.dumps(everything) for secret in (token, "secret value"))
     load = top(secure.nodes[1], token=token)
     assert (load["restricted"], load["total"], load["clients"]) == (True, None, None)

@@ -200,7 +200,7 @@ AUTHORIZATION = (
         "etcd-rejection-in-wrong-format",
         "etcd clients get a rejection in a format that they cannot parse",
         "api/server/dispatch.py",
-        "return self._gateway.auth_error_response(error, token)",
+        "return self._gateway.auth_error_response(path, error, token)",
         "pass",
         Tested(
             "tests/api/auth/test_connections.py"
