@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from anchor.fsm.listing import ListQuery
     from anchor.fsm.store import StateStore
+    from anchor.fsm.transaction import KeyRange
 
 MAX_VALUE_BYTES = 1024
 """Longer values of queue entries are omitted from the listing; clients can read the key."""
@@ -66,15 +67,12 @@ class Lock(NamedTuple):
 def list_locks(store: StateStore, query: ListQuery) -> Iterator[Lock | None]:
     """Yield the locks whose names match the query, in order.
 
-    The prefix ``NAME/`` matches the lock NAME too: it covers all its keys, and is what its users
-    may read.
-
     None is yielded after each store access, so that the caller can yield to its event loop. The
     cost is a few µs per session with attached keys, regardless of how many it has.
     """
     queues: dict[bytes, dict[bytes, int]] = {}
     for name, key, limit in _first_keys(store):
-        if (name + b"/").startswith(query.prefix) and name > query.after:
+        if name.startswith(query.prefix) and name > query.after and _is_within(name, query.within):
             queues.setdefault(name, {})[key] = limit
         yield None
     for name in sorted(queues):
@@ -83,6 +81,13 @@ def list_locks(store: StateStore, query: ListQuery) -> Iterator[Lock | None]:
             queue.append(_queue_entry(store, key, limit))
             yield None
         yield Lock(name, sorted(queue, key=attrgetter("token")))
+
+
+def _is_within(name: bytes, key_ranges: tuple[KeyRange, ...] | None) -> bool:
+    """Return whether one range has all keys of a lock, which lie from ``NAME/`` to ``NAME0``."""
+    return key_ranges is None or any(
+        start <= name + b"/" and (end is None or name + b"0" <= end) for start, end in key_ranges
+    )
 
 
 def _first_keys(store: StateStore) -> Iterator[tuple[bytes, bytes, int]]:

@@ -1,4 +1,4 @@
-"""``GET /sessions`` on the real state machine."""
+"""``GET /sessions`` and the readable locks, on the real state machine."""
 
 from __future__ import annotations
 
@@ -60,3 +60,16 @@ def test_an_invalid_parameter_is_named(app, query):
     problem = listed(app, "admin", f"?{query}")
     assert problem["code"] == "bad_request"
     assert query.partition("=")[0] in problem["detail"]
+
+
+def test_a_user_lists_the_locks_whose_keys_it_may_read(app):
+    for name in ("app", "app/x", "apple"):
+        session = open_session(app, "admin")
+        app.request("admin", "PUT", f"/kv/{name}/{session[:16]}?session={session}")
+    for query, names in {
+        "readable=true": ["app", "app/x"],
+        "readable=true&prefix=apple": [],
+        "prefix=app/": ["app/x"],
+    }.items():
+        locks = app.request("reader", "GET", f"/locks?{query}").json["locks"]
+        assert [lock["name"] for lock in locks] == names

@@ -39,11 +39,17 @@ def test_listing_locks_reads_one_key_per_session() -> None:
     assert len(found) == 3 + 2 + 1  # sessions, queue entries, locks
 
 
-def test_the_prefix_of_a_locks_keys_lists_that_lock() -> None:
+def test_a_prefix_selects_names_and_ranges_must_have_all_keys_of_a_lock() -> None:
     driver = Driver(has_revisions=True)
     for name in (b"a", b"a/b", b"ab"):
         number = driver.open()
         lifetime = Lifetime(session=session_id(number, TOKEN))
         driver.apply_write(Write(b"%b/%016x" % (name, number), b"", lifetime=lifetime))
-    locks = filter(None, list_locks(driver.store, ListQuery(b"a/")))
-    assert [lock.name for lock in locks] == [b"a", b"a/b"]
+    for query, names in {
+        ListQuery(b"a/"): [b"a/b"],
+        ListQuery(within=((b"a/", b"a0"),)): [b"a", b"a/b"],
+        ListQuery(within=((b"a/", b"a/c"), (b"ab/", None))): [b"a/b", b"ab"],
+        ListQuery(within=((b"a/0", b"a/b"),)): [],
+        ListQuery(within=()): [],
+    }.items():
+        assert [lock.name for lock in filter(None, list_locks(driver.store, query))] == names

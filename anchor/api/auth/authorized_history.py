@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from anchor.api.auth.authorizer import Authorizer
     from anchor.fsm import KeyRange, ListQuery
     from anchor.node.reads.history import HistoryPage, HistoryRequest
-    from anchor.node.reads.listing import KeyPage
 
     _Ranges = tuple[KeyRange, ...]
 
@@ -36,9 +35,7 @@ def read_history(
     return page._replace(restricted=allowed != request.key_ranges)
 
 
-def read_keys(
-    authorizer: Authorizer, query: ListQuery, read: Callable[[ListQuery], KeyPage]
-) -> KeyPage:
+def read_keys(authorizer: Authorizer, query: ListQuery, read: Callable[[ListQuery], _T]) -> _T:
     """Call ``read``, and again if permissions have changed meanwhile; raises NodeError."""
     narrow = query.within is not None
     requested = (prefix_range(query.prefix),) if query.within is None else query.within

@@ -381,9 +381,9 @@ class AuthorizedStore(BlockingCalls):
     def locks(
         self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
-        return self._read_authorized(
-            prefix_range(query.prefix),
-            lambda: self._store.locks(query, limit, consistency, timeout_seconds),
+        read = self._store.locks
+        return read_keys(
+            self._authorizer, query, lambda each: read(each, limit, consistency, timeout_seconds)
         )
 
     def entries(

@@ -6,12 +6,13 @@ import json
 from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_to_text
-from anchor.api.http.query import parse_query
+from anchor.api.http.query import parse_choice, parse_query
 from anchor.api.http.responses import Response, send
 from anchor.api.kv.collection import raw_query, request_consistency
 from anchor.api.kv.listing import page_response, parse_limit
 from anchor.api.kv.ttl import describe_current_expiry
 from anchor.fsm import ListQuery
+from anchor.security.permissions import prefix_range
 
 if TYPE_CHECKING:
     import falcon
@@ -36,8 +37,10 @@ class LocksResource:
         resp.set_header("X-Consistency", consistency.value)
 
     def _list(self, query: bytes, consistency: Consistency) -> Response:
-        parameters = parse_query(query, ("prefix", "after", "limit"))
+        parameters = parse_query(query, ("prefix", "after", "limit", "readable"))
         names = ListQuery(parameters.get("prefix", b""), parameters.get("after", b""))
+        if parse_choice(parameters, "readable", b"false", b"true"):
+            names = names._replace(within=(prefix_range(names.prefix),))
         page = self._store.locks(names, parse_limit(parameters), consistency, self._timeout)
         locks = [self._describe_lock(lock) for lock in page.locks]
         return page_response("locks", json.dumps(locks, ensure_ascii=False), page)

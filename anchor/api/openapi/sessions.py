@@ -113,6 +113,7 @@ PATHS = {
             (
                 query("prefix", text("Selects the names that begin with these bytes."), "jobs/"),
                 query("after", text("Starts after this name: the previous page's `next`.")),
+                common.READABLE,
                 common.LIMIT,
                 common.CONSISTENCY,
             ),

@@ -31,7 +31,7 @@ export function showLocks(root, context, signal) {
   async function load(roundSignal) {
     const [prefix, after] = [parameter("prefix"), parameter("after")];
     const query = { prefix: parseSpelling(prefix), after: parseSpelling(after) };
-    const page = await loadLocks(context.user, { ...query, signal: roundSignal });
+    const page = await loadLocks({ ...query, signal: roundSignal });
     const entries = page.locks.flatMap((lock) => shownEntries(lock, MAX_ENTRIES));
     sessions = await describeSessions(entries.map((each) => each.session), sessions, roundSignal);
     return { ...page, prefix, after };

@@ -2,7 +2,7 @@
 
 import { getJson, requestJson } from "../../lib/api.js";
 import { percentEncode } from "../../lib/bytes.js";
-import { bytesOf, fromBytes, fromJson, keyFields } from "../../lib/keys.js";
+import { bytesOf, fromJson, keyFields } from "../../lib/keys.js";
 import { deadlineAfter } from "./parts.js";
 
 const LOCKS_PER_PAGE = 50;
@@ -12,24 +12,16 @@ const MAX_SESSIONS = 1000;
  * Return a page of the locks that the user may see, and the name that the next page follows.
  * Names and keys are byte strings.
  */
-export async function loadLocks(user, { prefix, after, signal }) {
-  const locks = [];
-  const limit = LOCKS_PER_PAGE + 1;
-  for (const readable of readablePrefixes(user, prefix)) {
-    const query = { prefix: bytesOf(readable), after: after ? bytesOf(after) : null, limit };
-    locks.push(...(await getJson("/locks", { query, signal })).locks.map(toLock));
-  }
-  locks.sort((left, right) => (left.name < right.name ? -1 : 1));
+export async function loadLocks({ prefix, after, signal }) {
+  const query = {
+    prefix: bytesOf(prefix),
+    after: after ? bytesOf(after) : null,
+    limit: LOCKS_PER_PAGE + 1,
+    readable: "true",
+  };
+  const locks = (await getJson("/locks", { query, signal })).locks.map(toLock);
   const next = locks.length > LOCKS_PER_PAGE ? locks[LOCKS_PER_PAGE - 1].name : null;
   return { locks: locks.slice(0, LOCKS_PER_PAGE), next };
-}
-
-/** Return the disjoint prefixes below `wanted` that the user may read. */
-function readablePrefixes(user, wanted) {
-  if (user.mayReadPrefix(bytesOf(wanted))) return [wanted];
-  const granted = user.readable.filter((each) => each.isPrefix).map((each) => each.bytes);
-  const below = [...new Set(granted.map(fromBytes))].filter((prefix) => prefix.startsWith(wanted));
-  return below.filter((prefix) => !below.some((each) => each < prefix && prefix.startsWith(each)));
 }
 
 function toLock({ name, name_encoding, holders, waiting }) {
