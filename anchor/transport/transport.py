@@ -192,6 +192,11 @@ class Transport:
         peer = self._peers.get(member_id)
         return peer.link.min_rtt_seconds if peer is not None and peer.link.has_rtt_estimate else 0.0
 
+    def start_rtt_burst(self, member_id: str) -> None:
+        """Measure the round-trip time several times, in the background."""
+        if peer := self._peers.get(member_id):
+            peer.link.start_rtt_burst()
+
     def election_timeout_ms(self, member_id: str) -> int:
         """Return the member's election timeout, or 0 if it has not reported one."""
         peer = self._peers.get(member_id)

@@ -2,7 +2,7 @@
 
 All connections share the link. Each direction has one FIFO queue, which blocks senders when full.
 ``python -m tests.transport.relay PORT BYTES_PER_SECOND DELAY_SECONDS`` prints its own port and
-relays to ``PORT`` until stdin is closed.
+relays to ``PORT`` until stdin is closed. Each line of stdin sets a new delay, and is echoed.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Direction:
     def __init__(self, bytes_per_second: float, delay_seconds: float, queue_bytes: int) -> None:
         self.bytes_per_second = bytes_per_second
         self.passed_bytes = 0
-        self._delay_seconds = delay_seconds
+        self.delay_seconds = delay_seconds
         self._waiting: Queue[tuple[socket.socket, bytes]] = Queue(queue_bytes // PACKET_BYTES)
         self._in_flight: Queue[tuple[float, socket.socket, bytes]] = Queue()
         self.greenlets = [gevent.spawn(self._transmit), gevent.spawn(self._deliver)]
@@ -58,7 +58,7 @@ class Direction:
             if ahead_seconds > _MIN_SLEEP_SECONDS:  # shorter sleeps are not possible
                 gevent.sleep(ahead_seconds)
             self.passed_bytes += len(packet)
-            self._in_flight.put((free_at + self._delay_seconds, target, packet))
+            self._in_flight.put((free_at + self.delay_seconds, target, packet))
 
     def _deliver(self) -> None:
         while True:
@@ -129,7 +129,9 @@ def main() -> None:
     port, bytes_per_second, delay_seconds = sys.argv[1:]
     with relay_to(int(port), float(bytes_per_second), float(delay_seconds)) as relay:
         print(relay.port, flush=True)
-        gevent.get_hub().threadpool.apply(sys.stdin.read)
+        while line := gevent.get_hub().threadpool.apply(sys.stdin.readline):
+            relay.upstream.delay_seconds = relay.downstream.delay_seconds = float(line)
+            print(line, end="", flush=True)
 
 
 if __name__ == "__main__":

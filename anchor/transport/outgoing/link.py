@@ -41,6 +41,7 @@ _REJECTED_BACKOFF_SECONDS = 0.25  # a member that rejects the stream is up and m
 _RTT_MAX_AGE_SECONDS = 10.0  # how long a round-trip sample is reported
 _RTT_PROBE_SECONDS = 10.0  # interval and timeout of the probes that measure round-trip time
 _INITIAL_RTT_PROBE_SECONDS = 1.0  # the interval until there are enough samples
+_BURST_SECONDS, _BURST_RTT_PROBE_SECONDS = 1.5, 0.1  # the length and the interval of a burst
 _MIN_RTT_SAMPLES = 3
 _MAX_RTT_SAMPLES = 8  # the smallest sample is the base round-trip time; the others include queueing
 _RECONNECT_AFTER_FAILURES = 2  # consecutive failures after which all connections are replaced
@@ -72,7 +73,7 @@ class Link:
         self._source_host = ""  # the source host of the member's own connections
         self._round_trip_seconds = 0.0  # of the last successful ping
         self._rtt_samples: deque[float] = deque(maxlen=_MAX_RTT_SAMPLES)
-        self._next_rtt_probe = 0.0
+        self._next_rtt_probe = self._burst_until = 0.0
         self.election_timeout_ms = 0  # the member's setting; 0 if it has not reported one
         self._was_connected = False
         self.on_lost: list[Callable[[], None]] = []  # callbacks that cancel streams
@@ -333,6 +334,10 @@ class Link:
                 lambda result: self._on_rtt_probe_result(result, time.monotonic() - now),
             )
 
+    def start_rtt_burst(self) -> None:
+        """Take several samples soon, in case all the present ones include a delay that is over."""
+        self._next_rtt_probe, self._burst_until = 0.0, time.monotonic() + _BURST_SECONDS
+
     def _on_rtt_probe_result(self, result: bytes | CallFailed, seconds: float) -> None:
         if not self._closed:
             self._record_identification(result, seconds)
@@ -360,6 +365,8 @@ class Link:
         interval_seconds = (
             _RTT_PROBE_SECONDS if self.has_rtt_estimate else _INITIAL_RTT_PROBE_SECONDS
         )
+        if time.monotonic() < self._burst_until:
+            interval_seconds = _BURST_RTT_PROBE_SECONDS
         self._next_rtt_probe = time.monotonic() + interval_seconds
         self.election_timeout_ms = identity.election_timeout_ms
         return ""

@@ -197,15 +197,33 @@ def test_an_exceeded_quota_and_a_pinned_protocol(tmp_path):
         wait_for(node, "versions", "pass", "protocol 5")
 
 
-def test_a_distant_voter_and_settings_that_differ(tmp_path):
+@contextmanager
+def distant_pair(tmp_path):
+    """Yield a cluster that is not started yet, and the process of the slow link to node2."""
     cluster = Cluster(tmp_path, 2)
-    near, far = cluster.nodes
+    far = cluster.nodes[1]
     relay = [sys.executable, "-m", "tests.transport.relay", str(far.port), "1000000", "0.105"]
     with (
         subprocess.Popen(relay, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as link,
         managed(cluster),
     ):
         far._flags += ("--advertise", f"127.0.0.1:{int(link.stdout.readline())}")
+        yield cluster, link
+
+
+def test_a_delay_that_is_over_causes_no_warning_about_round_trips(tmp_path):
+    with distant_pair(tmp_path) as (cluster, link):
+        cluster.start()
+        wait_for(cluster.nodes[0], "round_trips", "warn")
+        link.stdin.write(b"0\n")
+        link.stdin.flush()
+        link.stdout.readline()
+        assert "round_trips" not in failing(cluster.nodes[0])
+
+
+def test_a_distant_voter_and_settings_that_differ(tmp_path):
+    with distant_pair(tmp_path) as (cluster, _):
+        near, far = cluster.nodes
         far._flags += ("--history", "1h", "--remove-dead-after", "36h")
         cluster.start()
         assert "--history is " in wait_for(near, "settings", "warn", "--history")["message"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any
 
+from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
 from anchor.security.names import CA_KEY_FILE
 from anchor.settings import NEWEST_PROTOCOL
 
@@ -63,11 +64,7 @@ class Reporter:
             "fsync_seconds": fsync_seconds,
             "disk_stalls": node.replica.disk_stalls,
             "election_timeout_ms": settings.election_timeout_ms,
-            "min_round_trip_seconds": {
-                member_id: seconds
-                for member_id in configuration.members
-                if (seconds := self._transport.min_rtt_seconds(member_id))
-            },
+            "min_round_trip_seconds": self._round_trips(),
             "is_pinned": settings.stay_at_protocol < NEWEST_PROTOCOL,
             "host": settings.host,
             "is_permissive": settings.is_permissive,
@@ -77,6 +74,21 @@ class Reporter:
             "received_at": received_at,
             "responded_at": time.time(),
         }
+
+    def _round_trips(self) -> dict[str, float]:
+        """Return the estimates. One that looks too long is measured again for the next report.
+
+        Its samples may all be from a moment when a process was busy, such as the start.
+        """
+        estimates = {
+            member_id: seconds
+            for member_id in self._node.raft.configuration.members
+            if (seconds := self._transport.min_rtt_seconds(member_id))
+        }
+        for member_id, seconds in estimates.items():
+            if ADVISED_ROUND_TRIPS * seconds * 1000 > self._settings.election_timeout_ms:
+                self._transport.start_rtt_burst(member_id)
+        return estimates
 
     def _fsync_seconds(self) -> float | None:
         from anchor.node.diagnostics.doctor.disk_probe import DiskProbe  # noqa: PLC0415 - rare

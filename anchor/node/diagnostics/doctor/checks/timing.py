@@ -45,7 +45,7 @@ def longer_timeout(cluster: Cluster, advice: str, needed_ms: float = 0) -> Fix:
     timeout = format_duration(longest_ms) if longest_ms >= needed_ms else advised_timeout(needed_ms)
     deployment = deployment_of(cluster, member_id)
     return Fix(
-        f"{advice} with --election-timeout {timeout}. {deployment.restart_advice}",
+        f"{advice} --election-timeout {timeout}. {deployment.restart_advice}",
         deployment.restart({"election-timeout": timeout}),
     )
 
@@ -64,10 +64,8 @@ def check_round_trips(cluster: Cluster) -> list[Finding]:
         f"a round trip from {link[0]} to {link[1]} takes {duration}, too long for an election "
         f"timeout of {timeout}"
     )
-    fix = longer_timeout(
-        cluster, "Restart the members in turn", ADVISED_ROUND_TRIPS * round_trip_ms
-    )
-    return [Finding(result, message, link, fix)]
+    fix = longer_timeout(cluster, "All members need", ADVISED_ROUND_TRIPS * round_trip_ms)
+    return [Finding(result, message, link, fix, is_provisional=True)]
 
 
 def check_clocks(cluster: Cluster) -> list[Finding]:
