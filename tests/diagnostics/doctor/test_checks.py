@@ -202,6 +202,15 @@ def test_any_node_of_a_local_cluster_gives_the_command_for_the_whole_cluster():
     ] == [(7001 + number, 8001 + number, f"/data/{name}") for number, name in enumerate(IDS)]
 
 
+def test_a_lost_node_of_a_local_cluster_returns_with_the_whole_cluster():
+    found = problems({"node2": "unreachable", "node3": "unreachable"}, launches("local_cluster"))
+    fixes = [finding.fix for name, finding in found if name != "tls"]
+    assert all(fix.advice.endswith("Stop the local cluster, and start it again") for fix in fixes)
+    [command] = {fix.command for fix in fixes}
+    assert command.startswith("anchor.pyz --cluster 3 --port 7001 --dir /data --")
+    assert len(plans_of(command)[0].nodes) == 3
+
+
 def test_another_host_is_started_with_its_own_names_and_only_on_its_data():
     cluster = Cluster("node1", reports_with({"node3": "unreachable"}, launches("process")))
     command = deployment_of(cluster).start("node3")

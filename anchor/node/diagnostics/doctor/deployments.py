@@ -11,7 +11,7 @@ import shlex
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
-from anchor.settings import LOCK_FILE, is_wildcard, split_address
+from anchor.settings import HTTP_PORT_OFFSET, LOCK_FILE, is_wildcard, split_address
 from anchor.system.loopback import is_loopback
 
 if TYPE_CHECKING:
@@ -86,6 +86,10 @@ class Process:
         """Return the first step to TLS, given the directory of all nodes' certificates."""
         return self.restart({"secure": f"{certificates}/{self._id}", "secure-mode": "permissive"})
 
+    def start_advice(self, member_id: str) -> str:
+        """Return the sentence that introduces ``start``."""
+        return f"If {member_id} is not running, start it on its host"
+
     def start(self, member_id: str) -> str:
         """Return the command for a member that sent no report, assuming that it is set up alike.
 
@@ -149,7 +153,24 @@ class LocalCluster(Process):
             options[name] = str(PurePosixPath(options[name]).parent)
         for name in options.keys() & {"port", "http-port"}:
             options[name] = str(int(options[name]) + 1 - int(self._id.removeprefix("node")))
+        defaults = {
+            "http-port": str(int(options["port"]) + HTTP_PORT_OFFSET),
+            "host": "127.0.0.1",
+            "log-format": "text",
+        }
+        options = {name: value for name, value in options.items() if value != defaults.get(name)}
         return with_flags(self._program, {**options, **(changes or {})})
+
+    def start_advice(self, member_id: str) -> str:
+        return self.restart_advice if self._includes(member_id) else super().start_advice(member_id)
+
+    def start(self, member_id: str) -> str:
+        """Restart all nodes, since one that runs on its own would block the next ``--cluster``."""
+        return self.restart() if self._includes(member_id) else super().start(member_id)
+
+    def _includes(self, member_id: str) -> bool:
+        size = int(self._options["bootstrap-expect"])
+        return member_id in {f"node{number + 1}" for number in range(size)}
 
     def move_data(self) -> str:
         parent = self._directory.parent
@@ -213,6 +234,9 @@ class Pod(Process):
 
     def enable_tls(self, _certificates: str) -> str:
         return _CHART_MANUAL
+
+    def start_advice(self, member_id: str) -> str:
+        return f"Restart the pod {member_id}"
 
     def start(self, member_id: str) -> str:
         return f"kubectl delete pod {word(member_id)}"

@@ -32,20 +32,20 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
     share = f"{len(cluster.voters) - len(down)} of {counted(len(cluster.voters), 'voter')}"
     if cluster.spare_voters < 0:
         advice = (
-            f"Restore the network, or start {listed(down)}. Only if their disks are lost, recover "
-            f"as 'help backups' describes. On the host of {down[0]}, run"
+            f"Check the network to {listed(down)}. Only if disks are lost, recover as "
+            "'help backups' describes. "
         )
-        fix = Fix(advice, deployment_of(cluster).start(down[0]))
+        fix = _start(cluster, down[0], advice)
         message = f"{node_id} reaches only {share}, which is no quorum"
         return [Finding(Result.FAIL, message, down, fix)]
     if cluster.leader_id is None:
-        advice = "Fix the other findings first. If elections time out, restart the members in turn"
+        advice = "Fix the other findings first. If elections time out, all members need"
         message = f"there is no leader, although {node_id} reaches {share}"
         return [
             Finding(Result.FAIL, message, (), longer_timeout(cluster, advice), is_provisional=True)
         ]
     if flapping := [i for i, document in cluster.documents.items() if document["is_flapping"]]:
-        advice = "Give the members more CPU time and faster disks, or restart them in turn"
+        advice = "Give the members more CPU time and faster disks, or else"
         message = f"the leader changes often; {cluster.leader_id} leads for now"
         return [Finding(Result.WARN, message, flapping, longer_timeout(cluster, advice))]
     return passed(f"{cluster.leader_id} leads, and {node_id} reaches {share}")
@@ -60,16 +60,16 @@ def check_members(cluster: Cluster) -> list[Finding]:
         is_alive = member_id in cluster.alive
         if is_alive:
             message = f"{member_id} is connected, but sent no report: {report.detail}"
-            advice = f"Read the log of {member_id}. If it hangs, stop it, and run on its host"
+            advice = f"Read the log of {member_id}. If it hangs, stop it. "
         else:
             address = cluster.members[member_id]["address"]
             reason = report.detail.removeprefix(f"{address}: ")
             message = f"{cluster.node_id} cannot reach {member_id} at {address}: {reason}"
             advice = (
                 f"If {member_id} is gone for good, use 'member remove {member_id}'. Otherwise "
-                "check the network, and start it on its host"
+                "check the network. "
             )
-        fix = Fix(advice, deployment_of(cluster).start(member_id))
+        fix = _start(cluster, member_id, advice)
         silent_ms = cluster.members[member_id].get("last_contact_ms") or 0  # none if it is new
         may_return = is_alive or silent_ms < BRIEF_SILENCE_MS
         problems.append(Finding(Result.WARN, message, [member_id], fix, may_return))
@@ -89,7 +89,7 @@ def check_spare_members(cluster: Cluster) -> list[Finding]:
     message = "the cluster stops if one more voter fails"
     if down:
         message = message if spare == 0 else "too many voters have failed already"
-        fix = Fix(f"Start {down[0]} on its host", deployment_of(cluster).start(down[0]))
+        fix = _start(cluster, down[0])
     elif learners:
         command = client_command(cluster, "member", "promote", learners[0])
         fix = Fix(f"Make the learner {learners[0]} a voter", command)
@@ -98,6 +98,11 @@ def check_spare_members(cluster: Cluster) -> list[Finding]:
     if not down:
         message = f"with {counted(len(cluster.voters), 'voter')}, any failure stops the cluster"
     return [Finding(Result.WARN, message, down, fix)]
+
+
+def _start(cluster: Cluster, member_id: str, preamble: str = "") -> Fix:
+    deployment = deployment_of(cluster)
+    return Fix(preamble + deployment.start_advice(member_id), deployment.start(member_id))
 
 
 def _new_voter(cluster: Cluster) -> Fix:
