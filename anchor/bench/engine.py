@@ -125,6 +125,11 @@ class Benchmark:
         self._renew_at = time.monotonic() + _RENEW_SECONDS
         _spawn(self._run)
 
+    @property
+    def has_started(self) -> bool:
+        """Whether the session is open, so that there may be keys to clean up."""
+        return bool(self._session)
+
     def stop(self) -> None:
         """Send no more requests, and go on to the cleanup. A signal handler may call this."""
         self._is_stopped = True

@@ -4,12 +4,13 @@ import json
 import os
 import signal
 import subprocess
+import threading
 from contextlib import closing, contextmanager
 
 import pytest
 
 from tests.cli.processes import COMMAND, environment, run
-from tests.client.fakes import FakeNode, problem
+from tests.client.fakes import Act, FakeNode, problem
 from tests.cluster.forking import can_fork, fork_with_pipes
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import eventually, running_cluster
@@ -65,8 +66,8 @@ def streaming(node, fields, token=None, accept="application/x-ndjson"):
 
 
 @contextmanager
-def writing(node, *arguments, **variables):
-    """Yield the process of a long test, once it has written a key."""
+def running(*arguments, **variables):
+    """Yield the process of a long test."""
     command = [*COMMAND, "bench", "--json", "--max-bytes=1GiB", "--clients=2", *arguments]
     variables = {
         name: value for name, value in os.environ.items() if name[:7] != "ANCHOR_"
@@ -78,10 +79,17 @@ def writing(node, *arguments, **variables):
         process = subprocess.Popen(command, env=environment(**variables), **pipes)
     with process:
         try:
-            eventually("the test writes", lambda: bench_keys(node))
             yield process
         finally:
             process.kill()
+
+
+@contextmanager
+def writing(node, *arguments, **variables):
+    """Yield the process of a long test, once it has written a key."""
+    with running(*arguments, **variables) as process:
+        eventually("the test writes", lambda: bench_keys(node))
+        yield process
 
 
 def test_the_reported_writes_are_those_that_the_node_applied(node, options):
@@ -210,6 +218,23 @@ def test_an_interrupted_command_cleans_up_and_prints_what_it_has(node, options, 
     assert (process.returncode, b"interrupted" in errors) == (128 + number, True)
     assert json.loads(output)["cleaned_up"]
     assert is_clean(node)
+
+
+def test_a_command_that_waits_for_its_session_ends_at_the_first_signal():
+    is_waiting = threading.Event()
+
+    def script(request):
+        if request.target != "/sessions":
+            return problem(404, "not_found")
+        is_waiting.set()
+        return Act.HANG
+
+    with FakeNode(script) as fake, running("--timeout=10m", "--endpoints", fake.endpoint) as process:
+        assert is_waiting.wait(60)
+        process.send_signal(signal.SIGINT)
+        _, errors = process.communicate(timeout=60)
+    assert process.returncode in {-signal.SIGINT, 128 + signal.SIGINT}
+    assert b"Traceback" not in errors
 
 
 @pytest.mark.system

@@ -109,6 +109,8 @@ def _stopping_on_signals(benchmark: Benchmark) -> Iterator[list[int]]:
         received.append(number)
         benchmark.stop()
         restore()
+        if not benchmark.has_started:  # it may be waiting for a leader
+            signal.raise_signal(number)
 
     for number, handler in previous.items():
         if handler != signal.SIG_IGN:  # as under nohup
