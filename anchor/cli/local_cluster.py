@@ -321,6 +321,9 @@ class Supervisor:
         endpoints = ",".join(node.http_address for node in nodes)
         program = program_name(sys.argv[0])
         seconds = time.monotonic() - self._started
+        console = (
+            [] if nodes[0].no_ui else [f"anchor: The console is at {self._scheme}://{first}/ui/"]
+        )
         for line in (
             f"anchor: {len(nodes)} nodes are ready after {seconds:.1f} s; {leader} is leader. Try:",
             f"  {curl} -X POST {self._scheme}://{first}/kv/mykey -d 'myvalue'",
@@ -328,6 +331,8 @@ class Supervisor:
             f"  {program} put mykey myvalue --endpoints {first}",
             f"  {program} get mykey --endpoints {last}",
             f"  {program} status --endpoints {endpoints}",
+            f"  {program} doctor --endpoints {endpoints}",
+            *console,
             f"anchor: Ctrl-C stops them; the same command resumes from {self.plan.directory}/.",
         ):
             self._printer.print_line(line.encode(errors="backslashreplace"))

@@ -139,6 +139,7 @@ def test_nodes_start_become_ready_and_stop_on_sigint(tmp_path: Path) -> None:
         cluster.wait_for("3 nodes are ready")
         cluster.wait_for(f"curl -X POST http://127.0.0.1:{cluster.http_port}/kv/mykey -d 'myvalue'")
         cluster.wait_for("status --endpoints 127.0.0.1:")
+        cluster.wait_for(f"The console is at http://127.0.0.1:{cluster.http_port}/ui/")
         pids = cluster.pids()
         assert len(pids) == 3
         cluster.process.send_signal(signal.SIGINT)

@@ -229,7 +229,10 @@ def test_a_command_that_waits_for_its_session_ends_at_the_first_signal():
         is_waiting.set()
         return Act.HANG
 
-    with FakeNode(script) as fake, running("--timeout=10m", "--endpoints", fake.endpoint) as process:
+    with (
+        FakeNode(script) as fake,
+        running("--timeout=10m", "--endpoints", fake.endpoint) as process,
+    ):
         assert is_waiting.wait(60)
         process.send_signal(signal.SIGINT)
         _, errors = process.communicate(timeout=60)
