@@ -129,6 +129,8 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("GET", "/status", "", {}, {*STATE}),
     ("GET", "/cluster", "", {}, {*STATE}),
     ("GET", "/doctor", "", {}, {*STATE}),
+    ("GET", "/slow", "", {}, {*STATE}),
+    ("POST", "/bench", '{"prefix":"app/","dry_run":true}', {}, {*SENDERS}),
     ("GET", "/whoami", "", {}, {*KNOWN, None}),
     ("GET", "/events", "", {}, {*STATE}),
     ("GET", "/metrics", "", {}, {*STATE}),

@@ -74,6 +74,7 @@ KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
 AUTHORIZED_ELSEWHERE = {
     "keys_of_session",  # by the session's keys
     "known_count",  # see below
+    "measure_usage",  # counts only the keys that the caller may read
     "replaced_at",  # see below
     "sessions_from",  # by owner
     "watches",  # has its own wrapper
