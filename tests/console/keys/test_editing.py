@@ -141,6 +141,26 @@ def test_a_conflict_is_shown_and_overwritten_only_on_request(tabs, node):
     assert value_of(node, "race/k") is None
 
 
+def test_unsaved_edits_outlast_navigation(tabs, node):
+    would_ask = "!dispatchEvent(new Event('beforeunload', {cancelable: true}))"
+    put(node, "unsaved/k", "old")
+    page = tabs.open(node, "locks")
+    start_editing(page, "unsaved/k")
+    assert not page.evaluate(would_ask)
+    page.go_back()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+
+    start_editing(page, "unsaved/k")
+    editor(page).fill("new")
+    assert page.evaluate(would_ask)
+    page.go_back()
+    expect(page).to_have_title("Locks and sessions · anchor")
+    submit(page, "Save")
+    assert value_of(node, "unsaved/k") == b"new"
+    expect(page.locator("dialog")).to_have_count(0)
+    assert not page.evaluate(would_ask)
+
+
 def test_a_write_whose_response_was_lost_can_be_repeated(tabs, node):
     def lose_response(route):
         route.fetch()

@@ -6,6 +6,8 @@ import { sentence } from "../lib/format.js";
 import { button } from "./controls.js";
 import { notice } from "./display.js";
 
+const unsavedChecks = new WeakMap(); // by dialog
+
 /** An error in the user's input. A dialog shows its message. */
 export class InputError extends Error {}
 
@@ -20,8 +22,10 @@ export class InputError extends Error {}
  * @param {boolean} [options.wide]
  * @param {function(): Promise} [options.action] Runs on confirmation. The dialog stays open if it
  *     returns false, or if it throws an ApiError or an InputError, which the dialog then shows.
+ * @param {function(): boolean} [options.isUnsaved] Whether the dialog has something that exists
+ *     nowhere else. It then outlasts the Back button, and the browser asks before it leaves.
  */
-export function dialog({ title, body, confirmLabel, danger, wide, action }) {
+export function dialog({ title, body, confirmLabel, danger, wide, action, isUnsaved }) {
   const failure = h(".dialog-failure");
   const cancel = button(confirmLabel ? "Cancel" : "Close", {
     autofocus: Boolean(danger),
@@ -59,8 +63,12 @@ export function dialog({ title, body, confirmLabel, danger, wide, action }) {
   );
   document.body.append(element);
   element.showModal();
+  const onUnload = (event) => isUnsaved() && event.preventDefault();
+  if (isUnsaved) addEventListener("beforeunload", onUnload);
+  unsavedChecks.set(element, isUnsaved);
   return new Promise((resolve) => {
     element.addEventListener("close", () => {
+      removeEventListener("beforeunload", onUnload);
       element.remove();
       resolve(isConfirmed);
     });
@@ -72,7 +80,9 @@ export function confirm(options) {
   return dialog({ danger: true, ...options });
 }
 
-/** Close all dialogs as if they were cancelled, because their view is gone. */
-export function closeDialogs() {
-  for (const element of document.querySelectorAll("dialog[open]")) element.close();
+/** Close the dialogs as if they were cancelled, because their view is gone. */
+export function closeDialogs({ keepUnsaved = false } = {}) {
+  for (const element of document.querySelectorAll("dialog[open]")) {
+    if (!(keepUnsaved && unsavedChecks.get(element)?.())) element.close();
+  }
 }

@@ -30,7 +30,7 @@ export class Router {
   constructor(main, user, signal, onNavigate) {
     [this.#main, this.#user, this.#signal, this.#onNavigate] = [main, user, signal, onNavigate];
     addEventListener("hashchange", () => this.#navigate(), { signal });
-    signal.addEventListener("abort", closeDialogs);
+    signal.addEventListener("abort", () => closeDialogs());
     this.#navigate();
   }
 
@@ -40,7 +40,7 @@ export class Router {
     }
     const { name, params } = currentRoute();
     const previous = this.#mounted;
-    closeDialogs();
+    closeDialogs({ keepUnsaved: true });
     if (previous?.name === name && previous.listener) {
       previous.listener(params);
       return;

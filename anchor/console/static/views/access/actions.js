@@ -149,5 +149,5 @@ function showToken({ user, id, token }) {
     h(".access-token", command(token, "Copy the token")),
     h("p.muted.small", "Its ID is ", h("code", id), ". Clients send it as a bearer token."),
   ];
-  dialog({ title: `Token for ${user}`, body });
+  dialog({ title: `Token for ${user}`, body, isUnsaved: () => true });
 }

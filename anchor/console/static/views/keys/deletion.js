@@ -54,7 +54,7 @@ export async function confirmPrefixDeletion(prefix, { signal, wrote }) {
   const { items, next } = page;
   if (next !== null) {
     const text = `It has more than ${plural(items.length, "key")}. Use the command line:`;
-    const body = [h("p", text), command(`./anchor.pyz del --prefix -- ${shellWord(prefix)}`)];
+    const body = [h("p", text), command(`anchor.pyz del --prefix -- ${shellWord(prefix)}`)];
     dialog({ title: "This prefix is too large to delete here", body });
     return;
   }

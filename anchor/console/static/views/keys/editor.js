@@ -5,6 +5,7 @@ import { InputError, dialog } from "../../components/dialog.js";
 import { diffView } from "../../components/diff.js";
 import { notice } from "../../components/display.js";
 import { toast } from "../../components/toast.js";
+import { explainFailure, messageField } from "../../components/writing.js";
 import { h } from "../../lib/dom.js";
 import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { isSame } from "../../lib/values.js";
@@ -12,7 +13,6 @@ import { expiryField } from "./expiry-field.js";
 import { describeEnds } from "./expiry.js";
 import { writeKey } from "./requests.js";
 import { valueField } from "./value-field.js";
-import { explainFailure, messageField } from "../../components/writing.js";
 
 /** Edit the `entry` of a `key`. If it `isNew`, the key is only the initial text of its field. */
 export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
@@ -75,6 +75,7 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
     confirmLabel: isNew ? "Create" : "Save",
     wide: true,
     action: save,
+    isUnsaved: () => isDirty,
   });
   name.setSelectionRange(name.value.length, name.value.length);
   const form = conflict.closest("form");

@@ -61,6 +61,7 @@ export function mount(root, context) {
   }
 
   function wrote(key, { reveal = false } = {}) {
+    if (signal.aborted) return; // the editor can outlast the view
     if (reveal) select({ name: key, isPrefix: false });
     for (const { part } of [browser, pane]) part.reload();
     if (reveal) browser.part.reveal(selection);
