@@ -18,6 +18,8 @@ import time
 from contextlib import closing, redirect_stdout
 from pathlib import Path
 
+from playwright.sync_api import expect
+
 from tests.console import demo
 from tests.console.chromium import running_browser
 from tests.console.clusters import cluster_with_tokens
@@ -48,6 +50,7 @@ def capture(browser, node, state, arguments):
             for selector in arguments.click if state == "full" else ():
                 page.locator(selector).first.click(timeout=10_000)
             page.wait_for_timeout(1000 * (arguments.wait if state == "full" else 1.5))
+            expect(page.locator(".loading, .keys-pending").first).not_to_be_in_viewport()
             for look, (theme, size) in LOOKS.items():
                 page.emulate_media(color_scheme=theme)
                 page.set_viewport_size(size)

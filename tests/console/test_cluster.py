@@ -57,7 +57,7 @@ def test_it_shows_health_members_load_and_findings(tabs, cluster):
     findings = json.loads(node.request("GET", "/doctor")[2])["findings"]
     backup = next(each for each in findings if "backup" in each["check"])
     shown = region(page, "Checks").locator(f"[data-check={backup['check']}]")
-    expect(shown).to_contain_text("Warning")
+    expect(shown).to_contain_text("Warning: Backups: ")
     expect(shown.locator("code")).to_have_text(backup["command"])
     page.wait_for_event("requestfinished", lambda request: request.url.endswith("/cluster"))
     expect(chart).to_be_focused()

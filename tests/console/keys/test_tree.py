@@ -18,7 +18,7 @@ from tests.console.keys.store import (
     shown_value,
     token_with,
 )
-from tests.console.tabs import MARKUP, assert_fits
+from tests.console.tabs import DESKTOP, MARKUP, assert_fits
 
 
 def test_the_tree_and_the_value_follow_the_store(tabs, cluster):
@@ -96,6 +96,8 @@ def test_values_are_shown_as_json_text_or_hex(tabs, cluster):
     press(page, "Show more")
     expect(shown_value(page)).to_contain_text("004040")
     assert_fits(page)
+    page.set_viewport_size(DESKTOP)
+    expect(shown_value(page)).to_contain_text("@ABCDEFGHIJKLMNO")
     with page.expect_download() as download:
         press(page, "Download the value")
     assert download.value.path().read_bytes() == binary

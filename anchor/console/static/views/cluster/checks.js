@@ -8,6 +8,7 @@ import { h, patch } from "../../lib/dom.js";
 import { plural, sentence } from "../../lib/format.js";
 
 const INTERVAL_MS = 15_000;
+const NAMES = { tls: "TLS" }; // the others follow from the name of the check
 const RESULTS = {
   fail: { tone: "bad", label: "Failure", count: (number) => plural(number, "failure") },
   warn: { tone: "warn", label: "Warning", count: (number) => plural(number, "warning") },
@@ -43,13 +44,15 @@ export function checksCard(signal) {
 }
 
 function finding({ check, message, advice, command: fix }, { tone, label }) {
+  const words = NAMES[check] ?? check[0].toUpperCase() + check.slice(1).replaceAll("_", " ");
+  const name = h("strong", `${words}:`);
   return h(
     "li.finding",
     { "data-check": check },
     toneIcon(tone),
     h(
       "div",
-      h("p", h("span.visually-hidden", `${label}: `), sentence(message)),
+      h("p", h("span.visually-hidden", `${label}: `), name, " ", sentence(message)),
       advice && h("p.muted", fix ? `${advice}:` : sentence(advice)),
       fix && command(fix),
     ),

@@ -34,7 +34,7 @@ function figures(cluster, sample) {
     stat("Reads per second", formatCount(sample.reads)),
     stat("Writes per second", formatCount(sample.writes)),
     stat("Write latency, p99", formatMs(sample.writeP99)),
-    stat("Revision", formatCount(largest((status) => status.revision))),
+    stat("Revision", statuses.length ? largest((status) => status.revision) : "–"),
     stat("Size on disk", formatBytes(largest((status) => status.disk.directory_bytes ?? 0) || NaN)),
     stat("Sessions", formatCount(largest((status) => status.sessions))),
   ];

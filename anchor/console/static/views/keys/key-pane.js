@@ -19,7 +19,7 @@ import { valueView } from "./value.js";
 /** Show a key in `container`. Return `changed(keys)` and `reload()`, which keep it up to date. */
 export function showKey(container, key, context) {
   const { user, signal, select } = context;
-  const [top, value] = [h("div"), valueView(key)];
+  const [top, value] = [h("div"), valueView(key, signal)];
   const mayWrite = user.mayWrite(bytesOf(key)) && user.mayRead(bytesOf(key));
   let entry; // null if the key does not exist
   let change = null;

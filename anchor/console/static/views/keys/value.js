@@ -9,9 +9,10 @@ const FIRST_CHARACTERS = 32 << 10; // only these are highlighted
 const CHARACTERS_PER_HEX_BYTE = 5;
 const GROWTH = 4;
 const DOWNLOAD_MS = 60_000;
+const NARROW = matchMedia("(max-width: 1100px)"); // has room for 8 bytes per line, not 16
 
 /** Return an `element`, and `show(bytes)` to fill it. The chosen format survives new values. */
-export function valueView(key) {
+export function valueView(key, signal) {
   const toolbar = h(".keys-toolbar");
   const content = h("pre", { "aria-label": "Value", role: "group" });
   const more = button("Show more", { small: true, onclick: () => draw(GROWTH) });
@@ -41,6 +42,7 @@ export function valueView(key) {
     more.hidden = !isCut;
   }
 
+  NARROW.addEventListener("change", () => bytes && draw(), { signal });
   return {
     element: h(".keys-value", toolbar, h(".keys-content", { tabindex: 0 }, content, more)),
     show(value) {
@@ -55,7 +57,7 @@ export function valueView(key) {
 const RENDERERS = {
   text: ({ text }, limit) => [text.slice(0, limit), text.length > limit],
   binary({ bytes }, limit) {
-    const width = matchMedia("(max-width: 1100px)").matches ? 8 : 16;
+    const width = NARROW.matches ? 8 : 16;
     const count = width * Math.ceil(limit / CHARACTERS_PER_HEX_BYTE / width);
     return [hexDump(bytes.subarray(0, count), width).join(""), bytes.length > count];
   },

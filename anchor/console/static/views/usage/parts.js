@@ -60,6 +60,7 @@ export function keyLink(row) {
   const target = isPrefix || row.truncated ? prefixHref : keyHref;
   const suffix = row.truncated ? "…" : isPrefix && "*";
   const link = { href: target(row[name], row[`${name}_encoding`]) };
+  if (isPrefix && !row[name]) return h("a", link, "All keys");
   return h("a.mono", link, wrapped(spell(bytesIn(row, name))), suffix && h("span.muted", suffix));
 }
 
