@@ -1,0 +1,71 @@
+"""The ``witness`` field of ``/status``, and the sentence that explains why a stale node waits."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from anchor.raft import Raft
+
+PENDING = "pending"
+"""The state of a witness that was requested, but is not in the configuration yet."""
+
+
+def witness_status(
+    raft: Raft, pending_location: str = "", pending_error: str = ""
+) -> dict[str, object] | None:
+    """Return this node's view of the witness, or None if the cluster has and expects none."""
+    configuration = raft.configuration
+    if (witness := configuration.witness) is None:
+        return _pending_status(pending_location, pending_error) if pending_location else None
+    record, holders = raft.witness.record, holders_of(raft)
+    return {
+        "location": witness.location,
+        "id": witness.id,
+        "votes": configuration.witness_votes,
+        "state": raft.witness.state.value,
+        "error": raft.witness.error or None,
+        "degraded": bool(holders),
+        "holders": holders,
+        "waiting_for": list(raft.witness.awaited),
+        "version": None if record is None else record.version,
+        "term": None if record is None else record.term,
+    }
+
+
+def _pending_status(location: str, error: str) -> dict[str, object]:
+    return {
+        "location": location,
+        "id": None,
+        "votes": False,
+        "state": PENDING,
+        "error": error or None,
+        "degraded": False,
+        "holders": [],
+        "waiting_for": [],
+        "version": None,
+        "term": None,
+    }
+
+
+def holders_of(raft: Raft) -> list[str]:
+    """Return the members that alone are known to have all writes; none unless degraded."""
+    if raft.configuration.witness is None:
+        return []
+    record = raft.witness.record
+    return sorted(raft.sole_holders or (() if record is None else record.holder_ids))
+
+
+def waiting_reason(raft: Raft) -> str:
+    """Return why this node cannot be elected although it reaches the witness, or ""."""
+    if raft.configuration.witness is None or not (awaited := raft.witness.awaited):
+        return ""
+    verb = "has" if len(awaited) == 1 else "have"
+    return f"waiting for {name_nodes(awaited, 'or')}, which {verb} writes that this node lacks"
+
+
+def name_nodes(member_ids: Sequence[str], conjunction: str = "and") -> str:
+    """Return "node a" or "nodes a and b"."""
+    return f"node{'s' * (len(member_ids) > 1)} {f' {conjunction} '.join(member_ids)}"
