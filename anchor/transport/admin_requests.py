@@ -7,6 +7,7 @@ Operators send them, and so does a member whose address has changed. The class n
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import StrEnum
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +63,28 @@ class PlanMove:
     address: str
 
 
-AdminOperation = Promote | Transfer | Replace | Move | PlanMove
+class WitnessAction(StrEnum):
+    """What to do with the witness. The values are part of the wire format."""
+
+    SET = "set"
+    RESET = "reset"
+    REMOVE = "remove"
+    RESUME = "resume"  # add a pending witness, unless an operator has decided otherwise since
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeWitness:
+    """Change the witness. ``force`` allows overwriting the record of another cluster.
+
+    ``location`` is the new one for ``SET``, and otherwise the one that is pending on the sender.
+    """
+
+    action: WitnessAction
+    location: str = ""
+    force: bool = False
+
+
+AdminOperation = Promote | Transfer | Replace | Move | PlanMove | ChangeWitness
 
 
 @dataclass(frozen=True, slots=True)

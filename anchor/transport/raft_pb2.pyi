@@ -209,7 +209,7 @@ class JoinRequest(_message.Message):
     def __init__(self, header: _Optional[_Union[Header, _Mapping]] = ..., id: _Optional[str] = ..., address: _Optional[str] = ..., http_address: _Optional[str] = ..., incarnation: _Optional[int] = ..., voter: _Optional[bool] = ..., forwarded: _Optional[bool] = ..., replace: _Optional[bool] = ..., order: _Optional[bytes] = ..., replace_lost: _Optional[bool] = ...) -> None: ...
 
 class OrderRequest(_message.Message):
-    __slots__ = ("header", "forwarded", "promote", "transfer", "replace", "move", "plan_move")
+    __slots__ = ("header", "forwarded", "promote", "transfer", "replace", "move", "plan_move", "change_witness")
     class Promote(_message.Message):
         __slots__ = ("id",)
         ID_FIELD_NUMBER: _ClassVar[int]
@@ -256,6 +256,15 @@ class OrderRequest(_message.Message):
         id: str
         address: str
         def __init__(self, id: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
+    class ChangeWitness(_message.Message):
+        __slots__ = ("action", "location", "force")
+        ACTION_FIELD_NUMBER: _ClassVar[int]
+        LOCATION_FIELD_NUMBER: _ClassVar[int]
+        FORCE_FIELD_NUMBER: _ClassVar[int]
+        action: str
+        location: str
+        force: bool
+        def __init__(self, action: _Optional[str] = ..., location: _Optional[str] = ..., force: _Optional[bool] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     FORWARDED_FIELD_NUMBER: _ClassVar[int]
     PROMOTE_FIELD_NUMBER: _ClassVar[int]
@@ -263,6 +272,7 @@ class OrderRequest(_message.Message):
     REPLACE_FIELD_NUMBER: _ClassVar[int]
     MOVE_FIELD_NUMBER: _ClassVar[int]
     PLAN_MOVE_FIELD_NUMBER: _ClassVar[int]
+    CHANGE_WITNESS_FIELD_NUMBER: _ClassVar[int]
     header: Header
     forwarded: bool
     promote: OrderRequest.Promote
@@ -270,7 +280,8 @@ class OrderRequest(_message.Message):
     replace: OrderRequest.Replace
     move: OrderRequest.Move
     plan_move: OrderRequest.PlanMove
-    def __init__(self, header: _Optional[_Union[Header, _Mapping]] = ..., forwarded: _Optional[bool] = ..., promote: _Optional[_Union[OrderRequest.Promote, _Mapping]] = ..., transfer: _Optional[_Union[OrderRequest.Transfer, _Mapping]] = ..., replace: _Optional[_Union[OrderRequest.Replace, _Mapping]] = ..., move: _Optional[_Union[OrderRequest.Move, _Mapping]] = ..., plan_move: _Optional[_Union[OrderRequest.PlanMove, _Mapping]] = ...) -> None: ...
+    change_witness: OrderRequest.ChangeWitness
+    def __init__(self, header: _Optional[_Union[Header, _Mapping]] = ..., forwarded: _Optional[bool] = ..., promote: _Optional[_Union[OrderRequest.Promote, _Mapping]] = ..., transfer: _Optional[_Union[OrderRequest.Transfer, _Mapping]] = ..., replace: _Optional[_Union[OrderRequest.Replace, _Mapping]] = ..., move: _Optional[_Union[OrderRequest.Move, _Mapping]] = ..., plan_move: _Optional[_Union[OrderRequest.PlanMove, _Mapping]] = ..., change_witness: _Optional[_Union[OrderRequest.ChangeWitness, _Mapping]] = ...) -> None: ...
 
 class OrderResponse(_message.Message):
     __slots__ = ("error_code", "error_detail")

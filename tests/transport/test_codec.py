@@ -202,6 +202,7 @@ OPERATIONS: list[admin_requests.AdminOperation] = [
         *OPERATIONS,
         admin_requests.Move("n1", INCARNATION, "a:1", "h:1"),
         admin_requests.PlanMove("n1", "a:2"),
+        admin_requests.ChangeWitness(admin_requests.WitnessAction.SET, "/mnt/w", force=True),
     ],
 )
 @pytest.mark.parametrize("forwarded", [False, True])

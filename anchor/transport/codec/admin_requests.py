@@ -14,12 +14,14 @@ from anchor.transport import raft_pb2
 from anchor.transport.admin_requests import (
     AdminRequest,
     AdminResponse,
+    ChangeWitness,
     Move,
     PlanMove,
     Promote,
     Replace,
     TargetMember,
     Transfer,
+    WitnessAction,
 )
 from anchor.transport.codec.header import Header, Malformed, parse
 
@@ -52,6 +54,9 @@ def encode_admin_request(header: Header, request: AdminRequest) -> bytes:
             )
         case PlanMove(member_id, address):
             wire.plan_move.CopyFrom(_Wire.PlanMove(id=member_id, address=address))
+        case ChangeWitness(action, location, force):
+            change = _Wire.ChangeWitness(action=action.value, location=location, force=force)
+            wire.change_witness.CopyFrom(change)
     return wire.SerializeToString()
 
 
@@ -76,6 +81,9 @@ def _decode_operation(request: raft_pb2.OrderRequest) -> AdminOperation:
             return Move(move.id, move.incarnation, move.address, move.http_address)
         case "plan_move":
             return PlanMove(request.plan_move.id, request.plan_move.address)
+        case "change_witness" if request.change_witness.action in list(WitnessAction):
+            change = request.change_witness
+            return ChangeWitness(WitnessAction(change.action), change.location, change.force)
     raise Malformed("unknown admin operation")
 
 
