@@ -143,31 +143,14 @@ class S3Location:
         return True
 
     def _connect(self, idle_seconds: float) -> S3Store:
-        config = self._config
-        bucket, _, prefix = self._address.removeprefix(S3_SCHEME).partition("/")
-        settings: Any = {"region": config.region, **config.credentials}
-        options: Any = {
-            "allow_http": config.endpoint.startswith("http:"),
+        timeouts = {
             "connect_timeout": timedelta(seconds=CONNECT_SECONDS),
             "read_timeout": timedelta(seconds=idle_seconds),
             "timeout": timedelta(days=1),  # a download may take long while it makes progress
         }
-        if config.endpoint:
-            settings["endpoint"] = config.endpoint
-        if options["allow_http"] and config.credentials:
-            # No request uses TLS, so the machine need not have CA certificates.
-            options["allow_invalid_certificates"] = True
-        if config.ca_bundle:
-            options["root_certificate"] = config.ca_bundle
-        retries: Any = {"max_retries": RETRIES, "retry_timeout": timedelta(seconds=idle_seconds)}
+        retries = {"max_retries": RETRIES, "retry_timeout": timedelta(seconds=idle_seconds)}
         with self._translated():
-            return S3Store(
-                bucket,
-                prefix=prefix or None,
-                config=settings,
-                client_options=options,
-                retry_config=retries,
-            )
+            return connect(self._config, self._address.removeprefix(S3_SCHEME), timeouts, retries)
 
     @contextmanager
     def _translated(self, name: str = "") -> Iterator[None]:
@@ -178,3 +161,20 @@ class S3Location:
             if problem is Problem.DOWN and self._config.endpoint:
                 reason += f" ({self._config.endpoint})"
             raise LocationError(problem, f"{self}/{name}".rstrip("/"), reason) from None
+
+
+def connect(config: S3Config, path: str, timeouts: dict[str, timedelta], retries: Any) -> S3Store:  # noqa: ANN401 - obstore has no runtime type
+    """Return a client for ``BUCKET`` or ``BUCKET/PREFIX``. Raises obstore's errors."""
+    bucket, _, prefix = path.partition("/")
+    settings: Any = {"region": config.region, **config.credentials}
+    options: Any = {"allow_http": config.endpoint.startswith("http:"), **timeouts}
+    if config.endpoint:
+        settings["endpoint"] = config.endpoint
+    if options["allow_http"] and config.credentials:
+        # No request uses TLS, so the machine need not have CA certificates.
+        options["allow_invalid_certificates"] = True
+    if config.ca_bundle:
+        options["root_certificate"] = config.ca_bundle
+    return S3Store(
+        bucket, prefix=prefix or None, config=settings, client_options=options, retry_config=retries
+    )

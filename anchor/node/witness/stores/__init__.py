@@ -1,0 +1,40 @@
+"""Keeps the witness record in a shared directory, in S3, or in another anchor cluster.
+
+The caller's duties, in order:
+
+1. Call ``open_store`` with a location from ``parse_location``. This does not access it yet.
+2. Call ``probe`` before the first ``create``. It raises :class:`UnsafeStorageError` if the storage
+   does not enforce conditional writes.
+3. Call ``read`` and ``swap``. Never write the same data twice, because a tag may be its hash.
+4. Call ``close``.
+
+Every call blocks only the calling greenlet, has a timeout, and raises :class:`WitnessError`. A
+write that raises may still take effect.
+
+================  =================================================================================
+``store.py``      the node's side: sends each call to a child process
+``worker.py``     that process
+``interface.py``  the operations and errors of all backends
+``directory.py``  the backend for a directory; ``mounts.py`` recognizes a missing mount
+``s3.py``         the backend for S3
+``cluster.py``    the backend for another anchor cluster
+``probing.py``    tests a backend's conditional writes
+================  =================================================================================
+"""
+
+from __future__ import annotations
+
+from anchor.node.witness.stores.interface import Stored, UnsafeStorageError, WitnessError
+from anchor.node.witness.stores.store import WitnessStore, open_store, probe
+from anchor.security.witness_location import WitnessCredentials, parse_location
+
+__all__ = [
+    "Stored",
+    "UnsafeStorageError",
+    "WitnessCredentials",
+    "WitnessError",
+    "WitnessStore",
+    "open_store",
+    "parse_location",
+    "probe",
+]

@@ -1,0 +1,198 @@
+"""A record that is a key in another anchor cluster.
+
+``Client`` is not used, because it takes credentials from the environment and the default directory,
+which belong to this cluster, and sends them to the members that it discovers. These requests go
+only to the hosts of the location, and follow no redirect.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import re
+import time
+from contextlib import closing
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from anchor.client.connections import NotSent, Request, describe_error
+from anchor.client.core.credentials import Credentials
+from anchor.client.errors import BadCredentials
+from anchor.client.sync_io import connect
+from anchor.node.witness.stores.interface import (
+    MAX_RECORD_BYTES,
+    Stored,
+    UnsafeStorageError,
+    WitnessError,
+)
+from anchor.security.witness_location import origins_of
+
+if TYPE_CHECKING:
+    from anchor.security.witness_location import WitnessCredentials
+
+
+class _Response(NamedTuple):
+    origin: str
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        try:
+            fields = json.loads(self.body)
+        except (ValueError, RecursionError):
+            return {}
+        return fields if isinstance(fields, dict) else {}
+
+
+class _UnavailableError(WitnessError):
+    """One host failed, and another may succeed."""
+
+
+class ClusterBackend:
+    """A :class:`~anchor.node.witness.stores.interface.Backend` at ``https://HOST:PORT,…/KEY``."""
+
+    def __init__(
+        self, location: str, credentials: WitnessCredentials, cluster_id: str, seconds: float
+    ) -> None:
+        self._location, self._files = location, credentials
+        self._cluster_id, self._seconds = cluster_id, seconds
+        self._origins = origins_of(location)
+        self._path = "/kv/" + location.split("/", 3)[3]
+        self._first = 0  # the host that is tried first
+        names = ("ca", "cert", "key", "token_file")
+        self._identified = Credentials({name: getattr(credentials, name) for name in names})
+        self._anonymous = Credentials({"ca": credentials.ca})
+
+    def sibling(self, suffix: str) -> ClusterBackend:
+        sibling = ClusterBackend(
+            self._location + suffix, self._files, self._cluster_id, self._seconds
+        )
+        sibling._first = self._first
+        return sibling
+
+    def prepare(self) -> None:
+        """Check that all hosts that respond are in one cluster, and that it is not this one."""
+        cluster_ids, failures = set(), []
+        for origin in self._origins:
+            try:
+                seconds = self._seconds / len(self._origins)
+                response = self._exchange(origin, Request("GET", "/status"), seconds)
+            except _UnavailableError as error:
+                failures.append(error)
+                continue
+            match = re.search(rb'"cluster_id": ?"(\w*)"', response.body)  # it may be cut short
+            if response.status != 200 or match is None:
+                raise self._error(response, "read /status (the permission 'state')")
+            cluster_ids.add(match[1].decode())
+        if not cluster_ids:
+            raise failures[0]
+        cluster_ids.discard("")  # from a node that has not joined yet
+        if self._cluster_id in cluster_ids:
+            raise UnsafeStorageError("a cluster cannot be its own witness; use another cluster")
+        if len(cluster_ids) > 1:
+            raise UnsafeStorageError("the hosts belong to different clusters; list only one's")
+
+    def read(self) -> Stored | None:
+        response = self._send(Request("GET", f"{self._path}?consistency=linearizable"))
+        if response.status == 200 and _is_from_anchor(response) and "ETag" in response.headers:
+            return Stored(response.body, response.headers["ETag"])
+        if _is_missing_key(response):
+            return None
+        raise self._error(response, "read the key")
+
+    def create(self, data: bytes) -> bool:
+        return self._put(data, {"If-None-Match": "*"})
+
+    def swap(self, tag: str, data: bytes) -> bool:
+        return bool(tag) and self._put(data, {"If-Match": tag})
+
+    def delete(self) -> None:
+        response = self._send(Request("DELETE", self._path))
+        if not (_is_success(response) or _is_missing_key(response)):
+            raise self._error(response, "write the keys that start with this key")
+
+    def _put(self, data: bytes, condition: dict[str, str]) -> bool:
+        response = self._send(Request("PUT", self._path, data, condition))
+        if _is_success(response):
+            return True
+        if response.status == 412:
+            return False
+        raise self._error(response, "write the keys that start with this key")
+
+    def _send(self, request: Request) -> _Response:
+        """Try the hosts in turn. A conditional write that is sent twice is applied at most once."""
+        deadline, count = time.monotonic() + self._seconds, len(self._origins)
+        first, failures = self._first, []
+        for tried in range(count):
+            self._first = index = (first + tried) % count
+            seconds = (deadline - time.monotonic()) / min(2, count - tried)
+            try:
+                return self._exchange(self._origins[index], request, seconds)
+            except _UnavailableError as error:
+                failures.append(str(error))
+        self._first = (first + 1) % count  # the first host gets the most time
+        raise WitnessError("; ".join(sorted(failures)))
+
+    def _exchange(self, origin: str, request: Request, seconds: float) -> _Response:
+        deadline = time.monotonic() + seconds
+        credentials = self._identified if origin in self._files.origins else self._anonymous
+        try:
+            with closing(connect(origin, seconds, credentials)) as connection:
+                connection.send_request(request, deadline)
+                with connection.getresponse() as raw:
+                    body = raw.read(MAX_RECORD_BYTES)
+                    if raw.length and len(body) < MAX_RECORD_BYTES:
+                        raise _UnavailableError(f"{origin} sent an incomplete response")
+                    response = _Response(origin, raw.status, raw.headers, body)
+        except BadCredentials as error:
+            raise WitnessError(str(error)) from None
+        except NotSent as error:
+            raise _UnavailableError(
+                str(error).replace("--ca or ANCHOR_CA", "--witness-ca")
+            ) from None
+        except TimeoutError:
+            raise _UnavailableError(f"{origin} did not respond in time") from None
+        except OSError as error:
+            raise _UnavailableError(f"{origin}: {describe_error(error)}") from None
+        except (http.client.HTTPException, ValueError):
+            raise _UnavailableError(f"{origin} sent no valid HTTP response") from None
+        if response.status >= 500 or response.status == 429:
+            raise _UnavailableError(_describe(response))
+        return response
+
+    def _error(self, response: _Response, action: str) -> WitnessError:
+        origin, files = response.origin, self._files
+        if response.status == 403 and response.fields.get("error") == "forbidden":
+            return WitnessError(f"{origin} does not allow this user to {action}; grant that")
+        if response.status != 401:
+            return WitnessError(_describe(response))
+        if not (files.token_file or files.cert):
+            hint = "set --witness-token-file or --witness-cert"
+        elif origin not in files.origins:
+            hint = "add it to --witness-hosts, so that this node sends them there"
+        else:
+            hint = f"it rejected {files.token_file or files.cert}"
+        return WitnessError(f"{origin} requires valid credentials; {hint}")
+
+
+def _is_from_anchor(response: _Response) -> bool:
+    return "X-Raft-Term" in response.headers
+
+
+def _is_success(response: _Response) -> bool:
+    return response.status in {200, 201, 204} and _is_from_anchor(response)
+
+
+def _is_missing_key(response: _Response) -> bool:
+    return response.status == 404 and _is_from_anchor(response)
+
+
+def _describe(response: _Response) -> str:
+    """Quote only the status and anchor's error code, because the server could be any."""
+    code = response.fields.get("error")
+    if isinstance(code, str) and re.fullmatch(r"[a-z_]{1,40}", code):
+        return f"{response.origin} responds with the error {response.status} {code}"
+    if 300 <= response.status < 400:
+        return f"{response.origin} redirects the request; use the address of a node"
+    return f"{response.origin} responds with the status {response.status}, and not as anchor does"

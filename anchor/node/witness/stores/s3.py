@@ -1,0 +1,106 @@
+"""A record in S3-compatible storage, written with ``If-None-Match`` and ``If-Match``."""
+
+from __future__ import annotations
+
+import os
+from contextlib import contextmanager
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
+
+from anchor.node.witness.stores.interface import (
+    MAX_RECORD_BYTES,
+    Stored,
+    UnsafeStorageError,
+    WitnessError,
+)
+from anchor.security.s3_config import S3Config
+from anchor.settings import S3_SCHEME
+from anchor.storage.locations import Problem, s3_errors
+from anchor.storage.locations.s3 import connect
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_NOT_IMPLEMENTED = 501
+_NOT_S3 = "the response is not from an S3 server; check AWS_ENDPOINT_URL"
+
+
+class S3Backend:
+    """A :class:`~anchor.node.witness.stores.interface.Backend` at ``s3://BUCKET/KEY``."""
+
+    def __init__(self, location: str, seconds: float) -> None:
+        self._location, self._seconds = location, seconds
+        bucket, _, self._key = location.removeprefix(S3_SCHEME).partition("/")
+        try:
+            self._config = S3Config.from_environment(os.environ)
+        except ValueError as error:
+            raise WitnessError(str(error)) from None
+        timeout = timedelta(seconds=seconds)
+        # The one retry replaces an idle connection that the server has closed.
+        retries = {"max_retries": 1, "retry_timeout": timeout / 2}
+        with self._translated():
+            self._store = connect(self._config, bucket, {"timeout": timeout}, retries)
+
+    def sibling(self, suffix: str) -> S3Backend:
+        return S3Backend(self._location + suffix, self._seconds)
+
+    def prepare(self) -> None:
+        """Do nothing, because the bucket must exist."""
+
+    def read(self) -> Stored | None:
+        with self._translated():
+            try:
+                result = self._store.get(self._key)
+            except FileNotFoundError as error:
+                if _is_missing_key(error):
+                    return None
+                raise
+            if not (tag := result.meta["e_tag"]):
+                raise UnsafeStorageError("the server sends no ETag; check AWS_ENDPOINT_URL")
+            first_chunk = next(iter(result.stream(MAX_RECORD_BYTES)), b"")
+            return Stored(bytes(first_chunk)[:MAX_RECORD_BYTES], tag)
+
+    def create(self, data: bytes) -> bool:
+        return self._put(data, "create")
+
+    def swap(self, tag: str, data: bytes) -> bool:
+        return bool(tag) and self._put(data, {"e_tag": tag})
+
+    def delete(self) -> None:
+        with self._translated():
+            self._store.delete(self._key)
+
+    def _put(self, data: bytes, mode: Any) -> bool:  # noqa: ANN401 - obstore has no runtime type
+        with self._translated():
+            try:
+                self._store.put(self._key, data, mode=mode, use_multipart=False)
+            except (AlreadyExistsError, PreconditionError) as error:
+                # obstore reports every 404 as a failed condition.
+                if s3_errors.http_status(error) == 404 and not _is_missing_key(error):
+                    raise
+                return False
+            return True
+
+    @contextmanager
+    def _translated(self) -> Iterator[None]:
+        try:
+            yield
+        except (BaseError, OSError, ValueError) as error:
+            status = s3_errors.http_status(error)
+            if status == _NOT_IMPLEMENTED:
+                raise UnsafeStorageError(
+                    "the storage does not implement conditional writes; use other storage"
+                ) from None
+            problem, reason = s3_errors.classify(error)
+            if status == 404 and "NoSuchBucket" not in str(error):
+                reason = _NOT_S3
+            if problem is Problem.DOWN and self._config.endpoint:
+                reason += f" ({self._config.endpoint})"
+            raise WitnessError(reason) from None
+
+
+def _is_missing_key(error: Exception) -> bool:
+    """A missing bucket and a proxy without a route respond with 404 too."""
+    return "<Code>NoSuchKey</Code>" in str(error)
