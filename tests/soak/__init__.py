@@ -43,4 +43,5 @@ the contradiction. ``test_faults.py`` is a short version that tests each fault, 
 workloads between the faults (``pacing.py``).
 
 ``--profile heavy`` runs large values, large reads and bursts instead: see :mod:`.heavy`.
+``--witness`` runs two nodes and a witness: see :mod:`.witness`.
 """

@@ -3,10 +3,11 @@
     python -m tests.soak --faults kill=500,power=100,partition=200,pause=200,disk=50 --clusters 2
     python -m tests.soak --restore-points 100 --minutes 20
     python -m tests.soak --profile heavy --hours 1
+    python -m tests.soak --witness all --hours 1
 
 The run ends when the time is up or all requested faults have been injected. Ctrl-C ends it after
-the current round. See :mod:`tests.soak` for the workloads and checks, and :mod:`tests.soak.heavy`
-for the heavy profile.
+the current round. See :mod:`tests.soak` for the workloads and checks, :mod:`tests.soak.heavy` for
+the heavy profile, and :mod:`tests.soak.witness` for two nodes and a witness.
 """
 
 from __future__ import annotations
@@ -24,11 +25,16 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from tests.soak.faults.catalog import BY_NAME, KINDS, possible_lanes
 from tests.soak.faults.schedule import FaultSchedule, split_counts
 from tests.soak.heavy import profile as heavy
 from tests.soak.heavy.steps import STEPS
+from tests.soak.pacing import slow_down
 from tests.soak.runner import Totals, soak
+from tests.soak.witness import runner as witness
+from tests.soak.witness.storages import STORAGES
 
 
 def main() -> int:
@@ -41,22 +47,19 @@ def main() -> int:
     seconds = arguments.hours * 3600 if arguments.minutes is None else arguments.minutes * 60
     if arguments.profile == "heavy":
         return heavy.main(directory, arguments.seed, seconds, arguments.steps)
+    if arguments.pause:
+        slow_down(pytest.MonkeyPatch(), arguments.pause)
+    for fault in BY_NAME.values():
+        if (reason := fault.kind.unavailable_reason()) is not None:
+            print(f"skipped: {fault.name}: {reason}", flush=True)
+    if arguments.witness:
+        return soak_pairs(directory, arguments, seconds)
     wanted = arguments.faults and without_impossible(arguments.faults)
     schedules = [
         FaultSchedule(counts, seconds, f"{arguments.seed}/{number}")
         for number, counts in enumerate(split_counts(wanted, arguments.clusters))
     ]
-
-    def stop(*_: object) -> None:
-        print("stopping after the current round", flush=True)
-        for schedule in schedules:
-            schedule.stop()
-
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, stop)
-    for fault in BY_NAME.values():
-        if (reason := fault.kind.unavailable_reason()) is not None:
-            print(f"skipped: {fault.name}: {reason}", flush=True)
+    stop_on_signal(schedules)
     began = time.monotonic()
     results = [Totals() for _ in schedules]
     # The names also seed the clients' random choices.
@@ -70,6 +73,40 @@ def main() -> int:
     for thread in threads:
         thread.join()
     return report(results, arguments.faults, time.monotonic() - began, directory)
+
+
+def soak_pairs(directory: Path, arguments: argparse.Namespace, seconds: float) -> int:
+    """Give each requested kind of witness an equal share of the time, one after another."""
+    kinds = list(STORAGES) if arguments.witness == "all" else [arguments.witness]
+    began, results, schedules = time.monotonic(), [], []
+    stopped = stop_on_signal(schedules)
+    for kind in kinds:
+        if stopped.is_set():
+            break
+        name = f"s{arguments.seed}{kind}"
+        schedules.append(FaultSchedule(None, seconds / len(kinds), name))
+        results.append(Totals())
+        try:
+            witness.soak(name, directory / name, kind, schedules[-1], results[-1])
+        except (Exception, pytest.fail.Exception):  # noqa: BLE001 - the other kinds still run
+            traceback.print_exc()
+            results[-1].failures += 1
+    return report(results, None, time.monotonic() - began, directory)
+
+
+def stop_on_signal(schedules: list[FaultSchedule]) -> threading.Event:
+    """Make SIGINT and SIGTERM stop the schedules and set the returned event."""
+    stopped = threading.Event()
+
+    def stop(*_: object) -> None:
+        print("stopping after the current round", flush=True)
+        stopped.set()
+        for schedule in schedules:
+            schedule.stop()
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, stop)
+    return stopped
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -105,16 +142,33 @@ def parse_arguments() -> argparse.Namespace:
         metavar="N",
         help="back up continuously, and compare each cluster with its archive at N random points",
     )
+    parser.add_argument(
+        "--witness",
+        choices=(*STORAGES, "all"),
+        help="run two nodes with this kind of witness; all divides the time among the kinds",
+    )
+    parser.add_argument(
+        "--pause",
+        type=float,
+        metavar="SECONDS",
+        help="a client's pause between operations; 0.1 leaves most of a core to other programs",
+    )
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**6))
     parser.add_argument("--directory", type=Path, help="where to keep evidence of failures")
     arguments = parser.parse_args()
-    if arguments.profile == "heavy" and (
+    is_heavy = arguments.profile == "heavy"
+    if (is_heavy or arguments.witness) and (
         arguments.faults
         or arguments.restore_points
         or arguments.clusters != 1
         or arguments.nodes != 3
     ):
-        parser.error("the heavy profile takes no --faults, --restore-points, --clusters or --nodes")
+        mode = "the heavy profile" if is_heavy else "--witness"
+        parser.error(f"{mode} takes no --faults, --restore-points, --clusters or --nodes")
+    if is_heavy and (arguments.witness or arguments.pause):
+        parser.error("the heavy profile takes no --witness or --pause")
+    if arguments.witness == "all" and arguments.minutes is None and arguments.hours == math.inf:
+        parser.error("--witness all needs --hours or --minutes")
     return arguments
 
 

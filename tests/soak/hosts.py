@@ -40,6 +40,7 @@ class Host(NodeProcess):
 
     receives_ctrl_c = False  # the current round must finish first
     disk_mib = DISK_MIB
+    shims = SHIMS
 
     def __init__(
         self,
@@ -65,7 +66,7 @@ class Host(NodeProcess):
 
     def start(self, **environment: str) -> None:
         """Start the node with the host's shims preloaded."""
-        libraries = [self.directory.with_name(f"{name}.so") for name in SHIMS]
+        libraries = [self.directory.with_name(f"{name}.so") for name in self.shims]
         host = {
             "LD_PRELOAD": ":".join(map(str, libraries)),
             "OWN_ADDRESS": self.host,

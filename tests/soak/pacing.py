@@ -30,15 +30,20 @@ BURST_SECONDS = 0.3  # longer than a slow pause, so that every client takes part
 MAX_SERVICE_PAUSE_SECONDS = 0.5
 
 
+def slow_down(monkeypatch: pytest.MonkeyPatch, pause_seconds: float | property) -> None:
+    """Slow all workloads. Clients pause this long between operations."""
+    monkeypatch.setattr(Client, "pause_seconds", pause_seconds)
+    monkeypatch.setattr(Service, "max_pause_seconds", MAX_SERVICE_PAUSE_SECONDS)
+    monkeypatch.setattr(watcher_group, "RESTLESS", RESTLESS._replace(grows_chunks=True))
+
+
 class Pace:
     """Slows all workloads until the test ends, except around the faults that it has wrapped."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self._bursts: set[object] = set()
         self._fast_until = 0.0
-        monkeypatch.setattr(Client, "pause_seconds", property(lambda _: self._pause_seconds()))
-        monkeypatch.setattr(Service, "max_pause_seconds", MAX_SERVICE_PAUSE_SECONDS)
-        monkeypatch.setattr(watcher_group, "RESTLESS", RESTLESS._replace(grows_chunks=True))
+        slow_down(monkeypatch, property(lambda _: self._pause_seconds()))
 
     def with_bursts(self, fault: Fault, *, throughout: bool = False) -> Fault:
         """Return the fault with the full rate as it begins and ends, or for its whole duration."""

@@ -37,8 +37,12 @@ def store_configuration(addresses: list[str]) -> str:
 class Database:
     """PostgreSQL and its Patroni. ``ttl`` is Patroni's leader TTL in seconds, at least 20."""
 
-    def __init__(self, name: str, directory: Path, programs: Programs, ttl: int) -> None:
+    def __init__(
+        self, name: str, directory: Path, programs: Programs, ttl: int, host: str = "127.0.0.1"
+    ) -> None:
         self.name = name
+        self.host = host
+        self.environment: dict[str, str] = {}  # additional variables for both programs
         self.port, self.rest_port = free_ports(2)
         self._log_path = directory / f"{name}.log"
         self._programs = programs
@@ -46,17 +50,17 @@ class Database:
         self._ttl = ttl
         self._patroni: subprocess.Popen[bytes] | None = None
 
-    def configure(self, addresses: list[str]) -> None:
-        """Write Patroni's configuration for a store at these addresses."""
+    def configure(self, store: str) -> None:
+        """Write Patroni's configuration, with this YAML text for its store."""
         configuration = self._directory / "configuration"
         configuration.mkdir(parents=True)
         (configuration / "patroni.yml").write_text(json.dumps(self._settings()))  # JSON is YAML
-        (configuration / "store.yml").write_text(store_configuration(addresses))
+        (configuration / "store.yml").write_text(store)
         if not os.geteuid():
             os.chown(self._directory, int(NOBODY), int(NOBODY))
 
     def _settings(self) -> dict[str, object]:
-        address, rest_address = f"127.0.0.1:{self.port}", f"127.0.0.1:{self.rest_port}"
+        address, rest_address = f"{self.host}:{self.port}", f"{self.host}:{self.rest_port}"
         # No power loss is simulated, so fsync is unnecessary.
         parameters = {"fsync": "off", "jit": "off", "unix_socket_directories": ""}
         return {
@@ -85,7 +89,7 @@ class Database:
                     "replication": {"username": "replicator"},
                 },
                 "pg_hba": [
-                    f"host {database} all 127.0.0.1/32 trust" for database in ("all", "replication")
+                    f"host {database} all 127.0.0.0/8 trust" for database in ("all", "replication")
                 ],
             },
         }
@@ -98,6 +102,7 @@ class Database:
                 stdout=log,
                 stderr=log,
                 directory=self._directory,
+                environment=self.environment,
             )
 
     def kill(self) -> None:
@@ -125,13 +130,17 @@ class Database:
         printed = self._log_path.read_text(errors="replace") if self._log_path.exists() else ""
         return printed[-8000:]
 
+    def query(self, statement: str) -> list[str]:
+        """Run a statement and return its rows."""
+        return self._programs.query(self.host, self.port, statement)
+
     # --- Patroni's REST API ---
 
     def request(
         self, method: str, path: str, body: dict[str, str] | None = None
     ) -> tuple[int, str]:
         """Send a request. The status is 0 if Patroni is unreachable."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.rest_port, timeout=60)
+        connection = http.client.HTTPConnection(self.host, self.rest_port, timeout=60)
         try:
             connection.request(method, path, json.dumps(body) if body else None)
             response = connection.getresponse()

@@ -51,6 +51,7 @@ class Programs:
         stdout: IO[bytes],
         stderr: IO[bytes] | None = None,
         directory: Path | None = None,
+        environment: dict[str, str] | None = None,
     ) -> subprocess.Popen[bytes]:
         """Start a Python that has Patroni and PostgreSQL's libraries.
 
@@ -64,15 +65,15 @@ class Programs:
         return subprocess.Popen(
             [*setpriv, str(self._python), *arguments],
             cwd=directory,
-            env=self._environment,
+            env=self._environment | (environment or {}),
             stdin=subprocess.DEVNULL,
             stdout=stdout,
             stderr=stderr,
         )
 
-    def query(self, port: int, statement: str) -> list[str]:
+    def query(self, host: str, port: int, statement: str) -> list[str]:
         """Run a statement and return its rows."""
-        address = ["--host=127.0.0.1", f"--port={port}", "--username=postgres", "postgres"]
+        address = [f"--host={host}", f"--port={port}", "--username=postgres", "postgres"]
         result = subprocess.run(
             [self.postgresql / "psql", "--no-align", "--tuples-only", "-c", statement, *address],
             env=self._environment,

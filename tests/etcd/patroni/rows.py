@@ -26,15 +26,23 @@ class Row(NamedTuple):
 
 
 class Writer:
-    """A process that inserts rows into one database whenever that is the primary."""
+    """A process that inserts rows into one database whenever that is the primary.
 
-    def __init__(self, database: Database, directory: Path, programs: Programs) -> None:
+    With ``commit="local"`` it does not wait for the standby. Its rows may then be lost, but they
+    reveal a primary that has no standby and so could not acknowledge any other row.
+    """
+
+    def __init__(
+        self, database: Database, directory: Path, programs: Programs, commit: str = "on"
+    ) -> None:
         self.database = database
         self.rows: list[Row] = []
-        path = directory / f"{database.name}.rows"
+        self._name = f"{database.name}-{commit}"
+        path = directory / f"{self._name}.rows"
+        arguments = [self._name, database.host, str(database.port), commit]
         with path.open("wb") as output:
             self._process = programs.start(
-                [str(Path(__file__).with_name("writer.py")), database.name, str(database.port)],
+                [str(Path(__file__).with_name("writer.py")), *arguments],
                 stdout=output,
             )
         self._path, self._offset = path, 0
@@ -48,7 +56,7 @@ class Writer:
                     self._offset += len(line)
                     began, ended, timeline, number = line.split()
                     times = float(began), float(ended)
-                    self.rows.append(Row(*times, int(timeline), self.database.name, int(number)))
+                    self.rows.append(Row(*times, int(timeline), self._name, int(number)))
         return self.rows
 
     def stop(self) -> None:
@@ -58,7 +66,14 @@ class Writer:
 
 
 def find_violations(rows: Iterable[Row], found: set[tuple[str, int]]) -> list[str]:
-    """Return the violations, given the acknowledged rows and those ``found`` at the end.
+    """Return the violations, given the acknowledged rows and those ``found`` at the end."""
+    rows = list(rows)
+    lost = [row for row in rows if (row.writer, row.number) not in found]
+    return [f"lost, though it was acknowledged: {row}" for row in lost] + find_two_primaries(rows)
+
+
+def find_two_primaries(rows: Iterable[Row]) -> list[str]:
+    """Return the overlaps of primaries, given the rows of one writer for each database.
 
     Each primary has its own timeline. No write may start on a timeline after a write on a later one
     was acknowledged.
@@ -67,8 +82,6 @@ def find_violations(rows: Iterable[Row], found: set[tuple[str, int]]) -> list[st
     timelines: dict[int, list[Row]] = {}
     for row in sorted(rows, key=lambda row: row.began):
         timelines.setdefault(row.timeline, []).append(row)
-        if (row.writer, row.number) not in found:
-            faults.append(f"lost, though it was acknowledged: {row}")
     for earlier, later in pairwise(sorted(timelines)):
         last, first = timelines[earlier][-1], min(timelines[later], key=lambda row: row.ended)
         if last.began > first.ended:

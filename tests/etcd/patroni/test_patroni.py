@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.benchmarks.harness.stores import Anchor
+from tests.cluster.harness.network import unavailable_reason
 from tests.debian import require_packages
 from tests.etcd.patroni.programs import POSTGRESQL, Programs
 from tests.etcd.patroni.rounds import running_databases
 from tests.etcd.patroni.rows import Row, find_violations
+from tests.etcd.patroni.two_hosts import Roles, running_hosts
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -27,6 +29,17 @@ def test_postgresql_fails_over_only_when_needed_and_loses_no_rows(tmp_path: Path
         databases.restart_store_leader(kills=True)
         databases.switch_over()
         assert not databases.faults(rounds=1)
+
+
+@pytest.mark.long
+def test_two_hosts_and_a_witness_survive_the_loss_of_both_leaders(tmp_path: Path) -> None:
+    require_packages("bookworm", *POSTGRESQL)
+    if reason := unavailable_reason():
+        pytest.skip(reason)
+    with running_hosts(tmp_path, Programs(), TTL) as hosts:
+        outcome = hosts.fail("loss", Roles(is_primary=True, is_raft_leader=True), returns=False)
+        assert (outcome.victim, outcome.primary) == ("db1", "db2")
+        assert not hosts.violations()
 
 
 def test_checker_detects_lost_rows_and_two_primaries() -> None:

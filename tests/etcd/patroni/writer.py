@@ -17,10 +17,11 @@ INSERT = """INSERT INTO rows (writer, number) VALUES (%s, %s)
 RETURNING left(pg_walfile_name(pg_current_wal_lsn()), 8)"""
 
 
-def main(writer: str, port: str) -> None:
+def main(writer: str, host: str, port: str, synchronous_commit: str) -> None:
     """Write until killed."""
     numbers = itertools.count(1)
-    address = f"host=127.0.0.1 port={port} user=postgres dbname=postgres connect_timeout=2"
+    address = f"host={host} port={port} user=postgres dbname=postgres connect_timeout=2"
+    address += f" options=-csynchronous_commit={synchronous_commit}"
     while True:
         try:
             with psycopg.connect(address, autocommit=True) as connection:

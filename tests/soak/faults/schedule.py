@@ -18,6 +18,7 @@ DEFAULT_WEIGHTS = {
     "kill": 10, "front": 6, "power": 3, "pause": 4, "disk": 2, "member": 1,
     "partition": 6, "transfer": 1, "clock": 1,
     "holder-stop": 2, "holder-kill": 1, "holder-cut": 1,
+    "witness-access": 12, "witness-restart": 1, "witness-change": 2,
 }  # fmt: skip
 
 
