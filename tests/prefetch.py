@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import seaweedfs
+from tests import minio, seaweedfs
 from tests.benchmarks.comparison import client
 from tests.console import chromium
 from tests.etcd import servers
@@ -32,6 +32,7 @@ STEPS = {
     **{f"Python {each}": partial(find_python, each) for each in BUILT},
     "Patroni": Programs,
     "SeaweedFS": seaweedfs.program,
+    "MinIO": minio.program,
     "age": age_program,
     "Chromium": chromium.unpack,
     "the base image": python_slim,

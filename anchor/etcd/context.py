@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from hashlib import blake2b
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
@@ -11,17 +10,13 @@ from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.store import ensure_revisions
 from anchor.replica.errors import NodeError
+from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from anchor.etcd.store import Store
 
 
 @lru_cache(maxsize=256)
-def numeric_id(name: str) -> int:
-    """Return the nonzero 64-bit ID that represents a member or cluster name in etcd's API."""
-    return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "big") or 1
-
-
 class ServiceContext:
     """Shared by all services. ``timeout_seconds`` is the timeout of one request."""
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Any, cast
 
-from anchor.etcd.context import numeric_id
 from anchor.etcd.errors import Code
 from anchor.node.monitoring.catalog import METRICS, PREFIX, Metric
 from anchor.node.monitoring.metrics import Family
+from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping

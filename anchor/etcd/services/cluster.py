@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import numeric_id
 from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.etcd.context import numeric_id
 from anchor.storage.disk_space import BALLAST_FILE, MINIMUM_BYTES
+from anchor.system.numeric_id import numeric_id
 from tests.cluster.crash import FLAGS, CrashCampaign
 from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually, running_cluster
 from tests.cluster.shims import compile_shim

@@ -11,8 +11,10 @@ import http.client
 import json
 import re
 import time
+from base64 import b64encode
 from contextlib import closing
 from typing import TYPE_CHECKING, Any, NamedTuple
+from urllib.parse import unquote_to_bytes
 
 from anchor.client.connections import NotSent, Request, describe_error
 from anchor.client.core.credentials import Credentials
@@ -25,6 +27,7 @@ from anchor.node.witness.stores.interface import (
     WitnessError,
 )
 from anchor.security.witness_location import origins_of
+from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from anchor.security.witness_location import WitnessCredentials
@@ -73,22 +76,24 @@ class ClusterBackend:
 
     def prepare(self) -> None:
         """Check that all hosts that respond are in one cluster, and that it is not this one."""
+        # Unlike /status, etcd's API names the cluster to a user who may only read the key.
+        key = b64encode(unquote_to_bytes(self._path.removeprefix("/kv/"))).decode()
+        body = json.dumps({"key": key, "count_only": True}).encode()
+        request = Request("POST", "/v3/kv/range", body, {"Content-Type": "application/json"})
         cluster_ids, failures = set(), []
         for origin in self._origins:
             try:
-                seconds = self._seconds / len(self._origins)
-                response = self._exchange(origin, Request("GET", "/status"), seconds)
+                response = self._exchange(origin, request, self._seconds / len(self._origins))
             except _UnavailableError as error:
                 failures.append(error)
                 continue
-            match = re.search(rb'"cluster_id": ?"(\w*)"', response.body)  # it may be cut short
-            if response.status != 200 or match is None:
-                raise self._error(response, "read /status (the permission 'state')")
-            cluster_ids.add(match[1].decode())
+            header = response.fields.get("header")
+            if not isinstance(header, dict) or "cluster_id" not in header:
+                raise self._error(response)
+            cluster_ids.add(str(header["cluster_id"]))
         if not cluster_ids:
             raise failures[0]
-        cluster_ids.discard("")  # from a node that has not joined yet
-        if self._cluster_id in cluster_ids:
+        if str(numeric_id(self._cluster_id)) in cluster_ids:
             raise UnsafeStorageError("a cluster cannot be its own witness; use another cluster")
         if len(cluster_ids) > 1:
             raise UnsafeStorageError("the hosts belong to different clusters; list only one's")
@@ -99,7 +104,7 @@ class ClusterBackend:
             return Stored(response.body, response.headers["ETag"])
         if _is_missing_key(response):
             return None
-        raise self._error(response, "read the key")
+        raise self._error(response)
 
     def create(self, data: bytes) -> bool:
         return self._put(data, {"If-None-Match": "*"})
@@ -110,7 +115,7 @@ class ClusterBackend:
     def delete(self) -> None:
         response = self._send(Request("DELETE", self._path))
         if not (_is_success(response) or _is_missing_key(response)):
-            raise self._error(response, "write the keys that start with this key")
+            raise self._error(response)
 
     def _put(self, data: bytes, condition: dict[str, str]) -> bool:
         response = self._send(Request("PUT", self._path, data, condition))
@@ -118,7 +123,7 @@ class ClusterBackend:
             return True
         if response.status == 412:
             return False
-        raise self._error(response, "write the keys that start with this key")
+        raise self._error(response)
 
     def _send(self, request: Request) -> _Response:
         """Try the hosts in turn. A conditional write that is sent twice is applied at most once."""
@@ -161,10 +166,11 @@ class ClusterBackend:
             raise _UnavailableError(_describe(response))
         return response
 
-    def _error(self, response: _Response, action: str) -> WitnessError:
+    def _error(self, response: _Response) -> WitnessError:
         origin, files = response.origin, self._files
-        if response.status == 403 and response.fields.get("error") == "forbidden":
-            return WitnessError(f"{origin} does not allow this user to {action}; grant that")
+        if response.status == 403 and response.fields:
+            hint = "grant read and write permission for the key as a prefix"
+            return WitnessError(f"{origin} denies access; {hint}")
         if response.status != 401:
             return WitnessError(_describe(response))
         if not (files.token_file or files.cert):

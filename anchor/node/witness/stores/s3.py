@@ -66,7 +66,8 @@ class S3Backend:
         return self._put(data, "create")
 
     def swap(self, tag: str, data: bytes) -> bool:
-        return bool(tag) and self._put(data, {"e_tag": tag})
+        # MinIO ignores If-Match if the object is missing, and would recreate a deleted record.
+        return bool(tag) and self.read() is not None and self._put(data, {"e_tag": tag})
 
     def delete(self) -> None:
         with self._translated():

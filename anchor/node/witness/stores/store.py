@@ -28,7 +28,7 @@ START_SECONDS = 30.0
 MAX_BLOCKED_PROCESSES = 4  # that were killed, but are still blocked in the kernel
 
 _GRACE_SECONDS = 1.0  # lets the child report its own timeout, which says more
-_killed: list[ChildProcess] = []  # shared by all stores, so that opening another evades no bound
+_killed: dict[ChildProcess, str] = {}  # with their locations; a store may be opened many times
 
 
 class WitnessStore:
@@ -91,8 +91,11 @@ class WitnessStore:
         if self._child is not None and not self._child.wait_for_exit(0):
             return self._child
         self._kill()
-        _killed[:] = [child for child in _killed if not child.wait_for_exit(0)]
-        if len(_killed) >= MAX_BLOCKED_PROCESSES and not _killed[-1].wait_for_exit(_GRACE_SECONDS):
+        for child in list(_killed):
+            if child.wait_for_exit(0):
+                _killed.pop(child, None)
+        alive = [child for child, location in _killed.items() if location == self.location]
+        if len(alive) >= MAX_BLOCKED_PROCESSES and not alive[-1].wait_for_exit(_GRACE_SECONDS):
             raise WitnessError("the storage does not respond; check the mount")
         try:
             worker = Path(__file__).with_name("worker.py")
@@ -105,7 +108,7 @@ class WitnessStore:
     def _kill(self) -> None:
         if self._child is not None:
             self._child.terminate(signal.SIGKILL)
-            _killed.append(self._child)
+            _killed[self._child] = self.location
             self._child = None
 
 
