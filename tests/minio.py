@@ -28,6 +28,8 @@ _START_SECONDS = 120
 
 @dataclass(frozen=True)
 class Server:
+    """A running server."""
+
     endpoint: str
     pid: int
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
@@ -16,7 +15,6 @@ if TYPE_CHECKING:
     from anchor.etcd.store import Store
 
 
-@lru_cache(maxsize=256)
 class ServiceContext:
     """Shared by all services. ``timeout_seconds`` is the timeout of one request."""
 
