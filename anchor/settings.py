@@ -153,6 +153,12 @@ class Settings:
     backup_every_ms: int = 21_600_000
     backup_keep: int = 28
     backup_then: tuple[str, ...] = ()
+    witness: str = ""  # the location that a cluster gets if it never had a witness
+    witness_ca: Path | None = None
+    witness_cert: Path | None = None
+    witness_key: Path | None = None
+    witness_token_file: Path | None = None
+    witness_hosts: tuple[str, ...] = ()
     log_level: str = "info"
     log_format: str = "auto"
     learner: bool = False

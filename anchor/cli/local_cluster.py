@@ -115,6 +115,14 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         flags["backup-recipient"] = ",".join(node.backup_recipients)
     if node.backup_then:
         flags["backup-then"] = shlex.join(node.backup_then)
+    witness_flags = {
+        "witness-ca": node.witness_ca,
+        "witness-token-file": node.witness_token_file,
+        "witness-cert": node.witness_cert,
+        "witness-key": node.witness_key,
+        "witness-hosts": ",".join(node.witness_hosts),
+    }
+    flags |= {name: value for name, value in witness_flags.items() if value}
     if node.credentials is not None:
         flags["secure"] = node.credentials.certificate.parent
     if peers:

@@ -14,7 +14,7 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.cli.config.value_types import printable
-from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, join_address
+from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, S3_SCHEME, join_address
 from anchor.system import listening
 
 if TYPE_CHECKING:
@@ -167,15 +167,32 @@ def load_credentials(settings: Settings) -> Credentials | None:
         raise StartError(str(error)) from None
 
 
-def check_backup_location(settings: Settings, environ: Mapping[str, str]) -> None:
+def check_s3_variables(settings: Settings, environ: Mapping[str, str]) -> None:
     """Check the variables that configure S3. The storage itself may be down, and is not asked."""
-    if isinstance(settings.backup_to, str):
-        from anchor.security.s3_config import S3Config  # noqa: PLC0415 - rarely needed
+    for flag, location in (("--backup-to", settings.backup_to), ("--witness", settings.witness)):
+        if isinstance(location, str) and location.startswith(S3_SCHEME):
+            from anchor.security.s3_config import S3Config  # noqa: PLC0415 - rarely needed
 
+            try:
+                S3Config.from_environment(environ)
+            except ValueError as error:
+                raise StartError(f"{flag} {location}: {printable(str(error))}") from None
+
+
+def check_witness_files(settings: Settings) -> None:
+    """Check that the credentials for a witness in another cluster are readable."""
+    for flag, path in (
+        ("--witness-ca", settings.witness_ca),
+        ("--witness-token-file", settings.witness_token_file),
+        ("--witness-cert", settings.witness_cert),
+        ("--witness-key", settings.witness_key),
+    ):
         try:
-            S3Config.from_environment(environ)
-        except ValueError as error:
-            raise StartError(f"--backup-to {settings.backup_to}: {printable(str(error))}") from None
+            if path is not None:
+                path.open("rb").close()
+        except OSError as error:
+            reason = f"cannot read the file: {error.strerror}"
+            raise StartError(f"{flag} {printable(str(path))}: {reason}") from None
 
 
 def check_workers(count: int | None, platform: str = sys.platform) -> None:
@@ -210,7 +227,8 @@ def check_cluster(plan: RunCluster) -> None:
             flag = "--port" if port == node.port else "--http-port"
             _collect_errors(errors, check_port_free, node.host, port, flag, retry_seconds)
     _collect_errors(errors, check_directory, plan.directory)
-    _collect_errors(errors, check_backup_location, plan.nodes[0], os.environ)
+    _collect_errors(errors, check_s3_variables, plan.nodes[0], os.environ)
+    _collect_errors(errors, check_witness_files, plan.nodes[0])
     size = len(plan.nodes)
     extra = [n for n in range(size + 1, 10) if (plan.directory / f"node{n}").is_dir()]
     if extra:

@@ -10,7 +10,7 @@ import re
 from dataclasses import dataclass
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
-from anchor.settings import S3_SCHEME, join_address, split_address
+from anchor.settings import S3_SCHEME, Settings, join_address, split_address
 
 MAX_LOCATION_BYTES = 900  # S3 allows keys of 1024 bytes, and the probe adds a suffix
 MAX_HOSTS = 9
@@ -32,6 +32,24 @@ class WitnessCredentials:
     key: str = ""
     token_file: str = ""
     origins: tuple[str, ...] = ()  # each is https://HOST:PORT
+
+    @classmethod
+    def from_settings(cls, settings: Settings) -> WitnessCredentials:
+        """Collect them from the node's flags."""
+        paths = (
+            settings.witness_ca,
+            settings.witness_cert,
+            settings.witness_key,
+            settings.witness_token_file,
+        )
+        ca, cert, key, token_file = (str(path.absolute()) if path else "" for path in paths)
+        listed = (f"https://{host.lower()}" for host in settings.witness_hosts)
+        return cls(ca, cert, key, token_file, (*origins_of(settings.witness), *listed))
+
+    @property
+    def files(self) -> dict[str, str]:
+        """The paths, by the names of the client's arguments."""
+        return {"ca": self.ca, "cert": self.cert, "key": self.key, "token_file": self.token_file}
 
 
 def parse_location(text: str) -> str:

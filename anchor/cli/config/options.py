@@ -60,7 +60,7 @@ class Option:
 
 _NODE, _NETWORK, _SECURITY = "Node", "Network", "Security"
 _TIMING, _BACKUPS, _OTHER = "Timeouts and limits", "Backups", "Logging and configuration"
-_CLIENT = "Client options"
+_WITNESS, _CLIENT = "Witness", "Client options"
 
 NODE_OPTIONS: tuple[Option, ...] = (
     Option("id", "NAME", value_types.node_id, _NODE, "this node's ID, unique in its cluster"),
@@ -184,6 +184,17 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number of backups to keep (default 28)", "number"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
            "command to run after each backup, with its path or URL as the last argument"),
+    Option("witness-ca", "FILE", value_types.directory, _WITNESS,
+           "CA certificate for verifying a witness in another cluster"),
+    Option("witness-token-file", "FILE", value_types.directory, _WITNESS,
+           "file with a token for that cluster"),
+    Option("witness-cert", "FILE", value_types.directory, _WITNESS,
+           "client certificate for that cluster, instead of a token"),
+    Option("witness-key", "FILE", value_types.directory, _WITNESS,
+           "private key for --witness-cert"),
+    Option("witness-hosts", "HOST:PORT,...", value_types.addresses, _WITNESS,
+           "servers that may receive that token or certificate, besides those in --witness",
+           "list"),
     Option("log-level", "LEVEL", value_types.one_of("debug", "info", "warning", "error"), _OTHER,
            "debug, info, warning or error (default info)"),
     Option("log-format", "FORMAT", value_types.one_of("auto", "text", "json"), _OTHER,

@@ -48,6 +48,11 @@ COMMON_SETTINGS = {
     "backup-every": "backup_every_ms",
     "backup-keep": "backup_keep",
     "backup-then": "backup_then",
+    "witness-ca": "witness_ca",
+    "witness-token-file": "witness_token_file",
+    "witness-cert": "witness_cert",
+    "witness-key": "witness_key",
+    "witness-hosts": "witness_hosts",
     "log-level": "log_level",
     "log-format": "log_format",
 }
@@ -72,11 +77,27 @@ def _common_settings(sources: Sources) -> dict[str, Any]:
         is_used = name in sources.given and sources.get(name) is not False
         if is_used and sources.is_unset("backup-to") and sources.all_read:
             sources.add_problem(f"{sources.label(name)}: requires --backup-to LOCATION")
+    _check_witness_credentials(sources)
     values = {setting: sources.get(option) for option, setting in COMMON_SETTINGS.items()}
     return {
         "host": sources.get("host", "127.0.0.1"),
         **{setting: value for setting, value in values.items() if value is not None},
     }
+
+
+def _check_witness_credentials(sources: Sources) -> None:
+    """Reject credentials that would never be sent."""
+    if not sources.all_read:
+        return
+    if "witness-key" in sources.given and sources.is_unset("witness-cert"):
+        sources.add_problem(f"{sources.label('witness-key')}: requires --witness-cert")
+    has_host = sources.get("witness", "").startswith("https://")
+    for name in ("witness-token-file", "witness-cert"):
+        if name in sources.given and not has_host and sources.is_unset("witness-hosts"):
+            sources.add_problem(
+                f"{sources.label(name)}: requires --witness https://HOST:PORT/KEY or "
+                "--witness-hosts, which name the servers that may receive it"
+            )
 
 
 def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:

@@ -19,7 +19,8 @@ from anchor.cli.systemd import aws_file, host, settings_file
 from anchor.cli.systemd.paths import AWS_FILE, CACHE, NAME, PROGRAM, STATE, UNIT, is_hidden
 from anchor.cli.systemd.unit import quoted, unit
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
-from anchor.settings import LOCK_FILE
+from anchor.security.witness_location import WitnessCredentials
+from anchor.settings import LOCK_FILE, S3_SCHEME
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
@@ -117,7 +118,7 @@ def _read_text(path: Path) -> str:
 
 def _aws_text(settings: Settings) -> str:
     """Return the new content of the file with the variables for S3, or "" if S3 is not used."""
-    if not isinstance(settings.backup_to, str):
+    if not (isinstance(settings.backup_to, str) or settings.witness.startswith(S3_SCHEME)):
         return ""
     return aws_file.updated(_read_text(AWS_FILE), os.environ)
 
@@ -126,8 +127,9 @@ def _check(plan: RunInstall, *, is_stopped: bool) -> None:
     """Raise StartError for anything that would keep the service from starting."""
     settings = plan.settings
     preflight.load_credentials(settings)
+    preflight.check_witness_files(settings)
     try:
-        preflight.check_backup_location(settings, aws_file.variables_in(_aws_text(settings)))
+        preflight.check_s3_variables(settings, aws_file.variables_in(_aws_text(settings)))
     except StartError as error:
         hint = f"Put the variables in {AWS_FILE}, or pass them with sudo --preserve-env"
         raise StartError(f"{error}. {hint}") from None
@@ -148,6 +150,8 @@ def _external_tls_files(plan: RunInstall) -> list[Path]:
     credentials = plan.settings.credentials
     copied = [plan.secure / name for name in (CA_FILE, *NODE_FILES)] if plan.secure else []
     paths = [path for path in (credentials.paths if credentials else ()) if path not in copied]
+    witness_files = WitnessCredentials.from_settings(plan.settings).files.values()
+    paths += map(Path, filter(None, witness_files))
     ca_bundle = aws_file.variables_in(_aws_text(plan.settings)).get(aws_file.CA_VARIABLE)
     return [*paths, Path(ca_bundle)] if ca_bundle else paths
 

@@ -34,7 +34,7 @@ Restart=on-failure
 RestartSec=3
 LimitNOFILE=65536
 SyslogIdentifier=anchor
-# The AWS_* variables for backups in S3. Only root should be able to read the file.
+# The AWS_* variables for backups or a witness in S3. Only root should be able to read the file.
 EnvironmentFile=-/etc/anchor/aws.env
 
 # The data is in /var/lib/anchor; anchor.pyz unpacks to /var/cache/anchor.

@@ -63,8 +63,7 @@ class ClusterBackend:
         self._origins = origins_of(location)
         self._path = "/kv/" + location.split("/", 3)[3]
         self._first = 0  # the host that is tried first
-        names = ("ca", "cert", "key", "token_file")
-        self._identified = Credentials({name: getattr(credentials, name) for name in names})
+        self._identified = Credentials(credentials.files)
         self._anonymous = Credentials({"ca": credentials.ca})
 
     def sibling(self, suffix: str) -> ClusterBackend:
