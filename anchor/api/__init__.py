@@ -92,6 +92,9 @@ The routes
 ``POST /members/{member_id}/promote``      200 ``OK`` once the change has taken effect
 ``GET``, ``HEAD /leader``                  200, JSON; 503 while there is no leader
 ``POST /leader``                           200, JSON, once another member leads
+``GET``, ``HEAD /witness``                 200, JSON: every member's view of the witness
+``PUT``, ``DELETE /witness``               200 ``OK`` once the change has taken effect
+``POST /witness/reset``                    200 ``OK`` once the change has taken effect
 ``GET``, ``HEAD /status``                  200, JSON
 ``GET``, ``HEAD /cluster``                 200, JSON: the status of every member
 ``GET``, ``HEAD /doctor``                  200, JSON: the findings of all checks

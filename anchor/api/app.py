@@ -32,6 +32,7 @@ from anchor.api.admin.membership import (
 from anchor.api.admin.metrics import MetricsResource
 from anchor.api.admin.users import TokenResource, UserResource, UsersResource, UserTokensResource
 from anchor.api.admin.whoami import WhoAmIResource
+from anchor.api.admin.witness import WitnessResetResource, WitnessResource
 from anchor.api.auth.audit import AuditLog
 from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.console import add_console
@@ -203,6 +204,8 @@ def _add_membership_routes(app: App, store: Store, limits: Limits) -> None:
     app.add_route("/members", MembersResource(store, limits))
     app.add_route("/members/{member_id}/promote", PromoteResource(store, limits))
     app.add_route("/leader", LeaderResource(store, limits))
+    app.add_route("/witness", WitnessResource(store, limits))
+    app.add_route("/witness/reset", WitnessResetResource(store, limits))
 
 
 def _add_user_routes(app: App, user_admin: UserAdmin, limits: Limits) -> None:

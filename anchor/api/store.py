@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from anchor.security.access_policy import AccessRecords
     from anchor.storage.backup.file_format import BackupHeader
     from anchor.transport import TargetMember
+    from anchor.transport.admin_requests import WitnessAction
 
 
 class Backup(Protocol):
@@ -181,6 +182,11 @@ class Store(EtcdStore, Protocol):
     @property
     def membership(self) -> Membership:
         """The cluster's members and leader."""
+
+    def change_witness(
+        self, action: WitnessAction, location: str, *, force: bool, timeout_seconds: float
+    ) -> None:
+        """Set, reset or remove the witness, and wait until that has taken effect."""
 
     @property
     def inspection(self) -> Inspection:

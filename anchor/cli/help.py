@@ -38,6 +38,7 @@ _SWITCH_HELP = {
     "--values": "also show how each value changed",
     "--dry-run": "show what would be done, and change nothing",
     "--all": "all keys, instead of those with PREFIX",
+    "--force": "overwrite the record of another cluster",
     "--allow-empty-values": "accept an etcd export in which all values are empty",
     "--state": "permission to read status, events and metrics",
     "--compact": "permission to compact the history",

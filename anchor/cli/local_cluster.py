@@ -116,6 +116,7 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
     if node.backup_then:
         flags["backup-then"] = shlex.join(node.backup_then)
     witness_flags = {
+        "witness": node.witness,
         "witness-ca": node.witness_ca,
         "witness-token-file": node.witness_token_file,
         "witness-cert": node.witness_cert,
@@ -151,6 +152,7 @@ class _Ready:
     """All nodes are voters and agree on the leader."""
 
     leader: str
+    has_witness: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,6 +180,7 @@ class Supervisor:
     _color: bool = False
     _started: float = field(default_factory=time.monotonic)
     _ready: bool = False
+    _has_witness: bool = False
     _stopped_at: float = 0.0
     _stop_deadline: float | None = None
     _failed: bool = False
@@ -241,8 +244,8 @@ class Supervisor:
                 self._kill(f"killed the nodes that did not stop within {STOP_SECONDS:.0f} s")
             case _ChildExited(child):
                 self._on_child_exit(child)
-            case _Ready(leader) if self._stop_deadline is None:
-                self._ready = True
+            case _Ready(leader, has_witness) if self._stop_deadline is None:
+                self._ready, self._has_witness = True, has_witness
                 self._print_examples(leader)
             case _SlowStart(reason) if self._stop_deadline is None:
                 self._print(f"not ready yet: {reason}")
@@ -282,8 +285,8 @@ class Supervisor:
             self._failed = True
             self._print(f"{child.name} {describe_exit(code)}; no nodes are left")
         else:
-            majority = len(self._children) // 2 + 1
-            consequence = "the others keep running" if running >= majority else "quorum is lost"
+            has_quorum = 2 * running + self._has_witness > len(self._children)
+            consequence = "the others keep running" if has_quorum else "quorum is lost"
             self._print(f"{child.name} {describe_exit(code)}; {consequence}")
 
     # ----------------------------------------------------------------- readiness
@@ -299,8 +302,8 @@ class Supervisor:
                 statuses = {node.node_id: _fetch_status(client, node) for node in nodes}
                 reason = not_ready_reason(statuses)
                 if not reason:
-                    leaders = {str(status["leader_id"]) for status in statuses.values() if status}
-                    self._events.put(_Ready(leaders.pop()))
+                    status = statuses[nodes[0].node_id] or {}
+                    self._events.put(_Ready(str(status["leader_id"]), "witness" in status))
                     return
                 if time.monotonic() > warn_at:
                     self._events.put(_SlowStart(reason))
@@ -340,6 +343,7 @@ class Supervisor:
             f"  {program} get mykey --endpoints {last}",
             f"  {program} status --endpoints {endpoints}",
             f"  {program} doctor --endpoints {endpoints}",
+            *([f"  {program} witness status --endpoints {endpoints}"] * self._has_witness),
             *console,
             f"anchor: Ctrl-C stops them; the same command resumes from {self.plan.directory}/.",
         ):
@@ -390,6 +394,8 @@ def not_ready_reason(statuses: Mapping[str, dict[str, Any] | None]) -> str:
         absent = set(statuses) - _voters(name, status)
         if absent:
             return f"{name} does not count {', '.join(sorted(absent))} as a voting member"
+        if (witness := status.get("witness")) and witness["state"] in {"pending", "unknown"}:
+            return f"{name} is waiting for the witness: {witness['error'] or witness['location']}"
     return ""
 
 

@@ -11,6 +11,7 @@ import os
 import socket
 import sys
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.config.value_types import printable
@@ -19,7 +20,6 @@ from anchor.system import listening
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
-    from pathlib import Path
 
     from anchor.cli.parse.actions import RunCluster
     from anchor.security.credentials import Credentials
@@ -195,6 +195,21 @@ def check_witness_files(settings: Settings) -> None:
             raise StartError(f"{flag} {printable(str(path))}: {reason}") from None
 
 
+def witness_directory(settings: Settings) -> Path | None:
+    """Return the location of the witness if that is a directory."""
+    return Path(settings.witness) if settings.witness.startswith("/") else None
+
+
+def _create_witness_directory(settings: Settings) -> None:
+    """Create it for a local cluster, whose nodes share every directory."""
+    if (directory := witness_directory(settings)) is not None:
+        try:
+            directory.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            problem = f"cannot create the directory: {error.strerror}"
+            raise StartError(f"--witness {directory}: {problem}. Choose another.") from None
+
+
 def check_workers(count: int | None, platform: str = sys.platform) -> None:
     """Check that the platform can pass connections between processes, if workers are requested."""
     if count and platform != "linux":
@@ -229,6 +244,7 @@ def check_cluster(plan: RunCluster) -> None:
     _collect_errors(errors, check_directory, plan.directory)
     _collect_errors(errors, check_s3_variables, plan.nodes[0], os.environ)
     _collect_errors(errors, check_witness_files, plan.nodes[0])
+    _collect_errors(errors, _create_witness_directory, plan.nodes[0])
     size = len(plan.nodes)
     extra = [n for n in range(size + 1, 10) if (plan.directory / f"node{n}").is_dir()]
     if extra:

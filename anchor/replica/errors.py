@@ -224,6 +224,11 @@ NOT_A_MEMBER = "not_a_member"
 NOT_A_VOTER = "not_a_voter"
 TRANSFER_IN_PROGRESS = "transfer_in_progress"
 TRANSFER_FAILED = "transfer_failed"
+NO_WITNESS = "no_witness"
+WITNESS_CONFLICT = "witness_conflict"
+WITNESS_NOT_SHARED = "witness_not_shared"
+WITNESS_UNREACHABLE = "witness_unreachable"
+WITNESS_UNSAFE = "witness_unsafe"
 
 _STATUSES = {
     UNREACHABLE: 422,
@@ -231,6 +236,10 @@ _STATUSES = {
     UNSUPPORTED_PROTOCOL: 422,
     NOT_A_VOTER: 422,
     NOT_A_MEMBER: 404,
+    NO_WITNESS: 404,
+    WITNESS_NOT_SHARED: 422,
+    WITNESS_UNREACHABLE: 422,
+    WITNESS_UNSAFE: 422,
     TRANSFER_FAILED: 503,
     "bad_request": 400,
 }

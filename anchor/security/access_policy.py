@@ -87,6 +87,12 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
     "/members": {"GET": Requirement.AUTHENTICATED, "POST": Requirement.ADMINISTRATION},
     "/leader": {"GET": Requirement.AUTHENTICATED, "POST": Requirement.ADMINISTRATION},
     "/members/{member_id}/promote": {"POST": Requirement.ADMINISTRATION},
+    "/witness": {
+        "GET": Requirement.STATE,
+        "PUT": Requirement.ADMINISTRATION,
+        "DELETE": Requirement.ADMINISTRATION,
+    },
+    "/witness/reset": {"POST": Requirement.ADMINISTRATION},
     "/snapshot": {"GET": Requirement.ADMINISTRATION},
     "/sessions": dict.fromkeys(("GET", "POST"), Requirement.AUTHENTICATED),
     "/sessions/{session}": {"DELETE": Requirement.AUTHENTICATED},

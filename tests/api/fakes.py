@@ -459,6 +459,11 @@ class FakeStore:
     def transfer_leadership(self, member_id: str, timeout_seconds: float) -> None:
         self._enter("transfer", member_id, timeout_seconds)
 
+    def change_witness(
+        self, action: str, location: str, *, force: bool, timeout_seconds: float
+    ) -> None:
+        self._enter("witness", action, location, force, timeout_seconds)
+
     def add_member(
         self,
         member_id: str,

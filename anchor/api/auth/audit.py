@@ -30,6 +30,8 @@ MAX_DENIAL_GROUPS = 32
 _MAX_DETAIL_CHARACTERS = 300  # of the description of a request
 _CONTROL_CHARACTERS = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _TOKEN = re.compile(rf"{TOKEN_PREFIX}[\w-]+")
+# The credentials and the query of a URL, which a rejected location of a witness may have.
+_URL_SECRETS = re.compile(r'(://)[^\s"]*@|(://[^\s"?]*\?)[^\s"]*')
 
 
 class _DenialGroup(NamedTuple):
@@ -109,4 +111,5 @@ def _sanitize(text: str) -> str:
     escaped = _CONTROL_CHARACTERS.sub(
         lambda match: f"\\x{ord(match[0]):02x}", text[: 2 * _MAX_DETAIL_CHARACTERS]
     )
-    return _TOKEN.sub(f"{TOKEN_PREFIX}…", escaped)[:_MAX_DETAIL_CHARACTERS]
+    redacted = _URL_SECRETS.sub(r"\1\2…", escaped)
+    return _TOKEN.sub(f"{TOKEN_PREFIX}…", redacted)[:_MAX_DETAIL_CHARACTERS]

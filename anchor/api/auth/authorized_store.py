@@ -507,6 +507,7 @@ class AuthorizedStore(BlockingCalls):
     # ----------------------------------------------------------------- authorized per route
 
     membership = delegate("_store")
+    change_witness = delegate("_store")
     events = delegate("_store")
     inspection = delegate("_store")
     load_meter = delegate("_store")

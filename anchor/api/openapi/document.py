@@ -14,6 +14,7 @@ from anchor.api.openapi import (
     status,
     transactions,
     users,
+    witness,
 )
 from anchor.api.openapi.builders import Json, problem
 from anchor.security.access_policy import Requirement, route_requirement
@@ -29,6 +30,7 @@ _AREAS = {
     "diagnostics": (diagnostics, "Find what uses space, causes load or is slow."),
     "bench": (bench, "A short load test."),
     "membership": (membership, "Members, the leader and backups."),
+    "witness": (witness, "The tiebreaker for an even number of voters."),
     "users": (users, "Users, tokens and permissions, for a node that runs with `--secure`."),
 }
 _INTRODUCTION = """\

@@ -108,6 +108,7 @@ _STATUS = {
     "version": text(),
     "uptime_seconds": number(),
     "certificate_days_left?": number("Only with `--secure`."),
+    "witness?": ref("Witness"),
 }
 _MEMBER = {
     "id": text(),

@@ -31,6 +31,8 @@ HANDLERS = {
     "members": "members.members", "member add": "members.add", "member remove": "members.remove",
     "member promote": "members.promote",
     "leader": "leader.leader", "leader transfer": "leader.transfer",
+    "witness status": "witness.status", "witness set": "witness.set_location",
+    "witness reset": "witness.reset", "witness remove": "witness.remove",
     "token new": "users.new_token", "token list": "users.tokens",
     "token revoke": "users.revoke_token",
     "user list": "users.users", "user show": "users.show", "user remove": "users.remove",
@@ -38,6 +40,7 @@ HANDLERS = {
 }  # fmt: skip
 _WRITTEN_BY = {"put": "the key", "del": "the key", "txn": "the keys", "import": "those keys"}
 _WRITTEN_BY |= {"edit": "the key", "undo": "with --dry-run", "revert": "with --dry-run"}
+_WRITTEN_BY |= dict.fromkeys(("witness set", "witness reset", "witness remove"), "the witness")
 
 
 def load_handler(subcommand: str) -> Callable[[Client, RunSubcommand], int]:

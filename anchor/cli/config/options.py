@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.cli.config import backup_types, value_types
+from anchor.cli.config import backup_types, value_types, witness_types
 from anchor.cli.config.value_types import missing_unit_warning
 from anchor.settings import (
     MAX_VALUE_BYTES_LIMIT,
@@ -184,6 +184,9 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number of backups to keep (default 28)", "number"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
            "command to run after each backup, with its path or URL as the last argument"),
+    Option("witness", "LOCATION", witness_types.location, _WITNESS,
+           "give a new cluster a tiebreaker, so that two nodes tolerate a failure: a shared "
+           "directory, s3://BUCKET/KEY, or https://HOST:PORT/KEY in another cluster"),
     Option("witness-ca", "FILE", value_types.directory, _WITNESS,
            "CA certificate for verifying a witness in another cluster"),
     Option("witness-token-file", "FILE", value_types.directory, _WITNESS,

@@ -248,6 +248,28 @@ SUBCOMMANDS = {
         "Without ID, picks the voter with the most up-to-date log. Returns once that node is the "
         "leader.",
     ),
+    "witness status": Subcommand(
+        "witness status", (0, 0), "show each member's view of the witness",
+        "Needs no leader. Exits with 1 if a member is down or cannot use the witness, or if the "
+        "cluster is degraded, and with 3 if there is no witness (see 'help witness').",
+    ),
+    "witness set": Subcommand(
+        "witness set LOCATION", (1, 1), "add or replace the witness",
+        "LOCATION is the absolute path of a directory that all nodes share, s3://BUCKET/KEY, or "
+        "https://HOST:PORT/KEY in another cluster. Every voter must be up, and tests the storage "
+        "with its own credentials. Safe to retry.",
+        ("--force",),
+    ),
+    "witness reset": Subcommand(
+        "witness reset", (0, 0), "give the witness a new record",
+        "Use it when the record is missing, damaged, rolled back or another cluster's. Every voter "
+        "must be up. Safe to retry.",
+        ("--force",),
+    ),
+    "witness remove": Subcommand(
+        "witness remove", (0, 0), "remove the witness",
+        "Fails unless a majority of the voters is up. Deletes the record. Safe to retry.",
+    ),
     "token new": Subcommand(
         "token new NAME", (1, 1), "create an authentication token for a user",
         "Prints only the token, which cannot be retrieved later. A new user is created with the "
@@ -296,6 +318,6 @@ OFFLINE_SUBCOMMANDS = {
 }  # fmt: skip
 SHELLS = ("bash", "zsh", "fish")
 
-WITH_JSON = ("log", "diff", *DIAGNOSTICS, "status", "members", "leader")
+WITH_JSON = ("log", "diff", *DIAGNOSTICS, "witness status", "status", "members", "leader")
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
 WITH_CONSISTENCY = {"bench", "get", "ls", "log", "diff", "export", "du"}

@@ -81,6 +81,7 @@ class RunSubcommand:
     prefix: str | None = None  # for ``export`` and ``undo``, whose operand is no key
     is_dry_run: bool = False
     is_confirmed: bool = False
+    is_forced: bool = False
     revisions: tuple[int, int] = (0, 0)  # the first and the last for ``undo``
     allow_empty_values: bool = False
     revision: int | None = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.config import value_types
+from anchor.cli.config import value_types, witness_types
 from anchor.cli.config.loader import Flags, read_flags, unknown_variables
 from anchor.cli.config.options import (
     INFO_OPTIONS,
@@ -85,7 +85,7 @@ def parse(
     fields = diagnostic_fields(subcommand, flags) | option_fields(sources, flags)
     if "since" in points:
         del fields["since"]
-    if subcommand.startswith("member "):
+    if subcommand.startswith(("member ", "witness ")) and subcommand != "witness status":
         fields.setdefault("timeout_ms", MEMBERSHIP_TIMEOUT_MS)
     has_prefix = subcommand in _WITH_PREFIX and "--exact" not in flags.switches
     prefixes = operands if as_prefix or has_prefix else (fields.get("prefix", ""),)
@@ -97,6 +97,7 @@ def parse(
         as_prefix=as_prefix,
         is_dry_run="--dry-run" in flags.switches,
         is_confirmed="--yes" in flags.switches,
+        is_forced="--force" in flags.switches,
         revisions=parse_revisions(operands) if subcommand == "undo" else (0, 0),
         allow_empty_values="--allow-empty-values" in flags.switches,
         is_exact="--exact" in flags.switches,
@@ -199,6 +200,10 @@ def _operand_errors(subcommand: str, operands: Sequence[str], *, as_prefix: bool
         return []
     if subcommand in _REQUIRE_COMMAND:
         return [f"{subcommand}: the name is empty"] if operands[:1] == ("",) else []
+    if subcommand == "witness set":
+        return [
+            f"{subcommand}: {error}" for error in map(witness_types.error_in, operands) if error
+        ]
     if not subcommand.startswith(("member ", "leader ")):
         return []
     errors = []

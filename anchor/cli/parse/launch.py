@@ -73,7 +73,7 @@ def _as_text(options: Mapping[str, object]) -> dict[str, str | bool]:
     return {
         name: _format(name, value)
         for name, value in values
-        if value is not None and value is not False and value != ()
+        if value is not None and value is not False and value not in ((), "")
     }
 
 

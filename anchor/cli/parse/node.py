@@ -48,6 +48,7 @@ COMMON_SETTINGS = {
     "backup-every": "backup_every_ms",
     "backup-keep": "backup_keep",
     "backup-then": "backup_then",
+    "witness": "witness",
     "witness-ca": "witness_ca",
     "witness-token-file": "witness_token_file",
     "witness-cert": "witness_cert",

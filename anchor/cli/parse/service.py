@@ -71,6 +71,8 @@ def parse(
     if "log-format" not in sources.given:
         changes["log-format"] = "text"  # people read it with journalctl
     changes.pop("replace", None)  # applies to one start only
+    if node.settings.witness:
+        changes["witness"] = node.settings.witness  # with an absolute path
     secure = sources.get("secure")
     if secure is not None:
         changes["secure"] = str(CERTIFICATE_DIRECTORY)

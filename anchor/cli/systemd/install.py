@@ -82,7 +82,9 @@ def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str,
     before = settings_file.HEADER if plan.file is None else _read_text(plan.file)
     after = settings_file.apply_changes(before, plan.changes)
     command = f"{quoted(python)} {PROGRAM} --config {SETTINGS_FILE}"
-    text = unit(command, _external_directories(settings), (settings.port, settings.http_port))
+    # Other hosts use the witness's directory too, so unlike the rest it keeps its owner.
+    writes_to = [*_external_directories(settings), preflight.witness_directory(settings)]
+    text = unit(command, [*filter(None, writes_to)], (settings.port, settings.http_port))
     has_changed, variables = False, _aws_text(settings)
     if variables and _write_if_changed(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):
         has_changed = True
@@ -134,11 +136,17 @@ def _check(plan: RunInstall, *, is_stopped: bool) -> None:
         hint = f"Put the variables in {AWS_FILE}, or pass them with sudo --preserve-env"
         raise StartError(f"{error}. {hint}") from None
     paths = [("--dir", settings.directory), ("--backup-to", settings.backup_to)]
+    paths.append(("--witness", witness := preflight.witness_directory(settings)))
     for flag, path in (*paths, *(("TLS file", file) for file in _external_tls_files(plan))):
         if isinstance(path, Path) and is_hidden(path.resolve()):
             raise StartError(
                 f"{flag} {path}: the service cannot access this path; use one under {STATE}"
             )
+    if witness is not None and not witness.is_dir():  # the service may not write to its parent
+        raise StartError(
+            f"--witness {witness}: is not a directory; create it on the shared storage, and let "
+            f"the user {NAME} of every node write to it"
+        )
     _check_directory(settings.directory)
     if is_stopped:  # otherwise the service itself may hold the ports, even while restarting
         preflight.check_port_free(settings.host, settings.port, "--port")

@@ -1,1 +1,17 @@
-"""The witness: a record in shared storage that breaks ties between two halves of the voters."""
+"""The node's side of the witness, a record in shared storage that breaks ties between voters.
+
+:mod:`anchor.raft` decides what is read and written. This package performs that I/O, and lets
+operators choose the location. A node creates its ``WitnessService`` only when it first needs one.
+
+===============  ===================================================================================
+``service.py``   the entry point; adds the witness of ``--witness``, and resumes interrupted changes
+``driver.py``    performs the core's reads and swaps in the background
+``memory.py``    keeps the newest record seen in the data directory, to detect a rollback
+``reporter.py``  emits an event when the state changes
+``status.py``    the ``witness`` field of ``/status``
+``changes.py``   as leader, adds, replaces, resets and removes the witness
+``vetting.py``   checks that every voter can use a location
+``slot.py``      keeps a store open between calls
+``stores/``      the kinds of storage
+===============  ===================================================================================
+"""

@@ -6,6 +6,7 @@ sent, so no phase or check of schemathesis can avoid it.
 - A request goes to the node and nowhere else, without a proxy.
 - The membership routes make the node dial the addresses in the body. Each is replaced with a
   loopback port that the test has bound and on which nothing listens.
+- A node accesses the location of a witness, so each is replaced with one that it rejects.
 - A long poll waits for a millisecond, and an endless stream is closed after its headers.
 - A load test is only planned.
 - The administrator, whose token the requests carry, is neither changed nor deleted.
@@ -45,6 +46,8 @@ class Confinement:
         request.url = _DURATION.sub("1ms", request.url)
         if path in {"/join", "/members"} and request.body:
             request.prepare_body(self._with_owned_addresses(request.body), None)
+        if path.startswith("/witness") and request.body:
+            request.prepare_body(_without_location(request.body), None)
         if path == "/bench" and request.method == "POST":
             request.prepare_body(_as_dry_run(request.body), None)
         response = self._send(adapter, request, **{**options, "proxies": {}, "stream": True})
@@ -71,6 +74,16 @@ class Confinement:
         if not _ADDRESS.fullmatch(value):
             return "(no address)"
         return self._addresses[zlib.crc32(value.encode()) % len(self._addresses)]
+
+
+def _without_location(body):
+    try:
+        fields = json.loads(body)
+    except ValueError:
+        return b"not JSON"
+    if isinstance(fields, dict) and isinstance(fields.get("location"), str):
+        fields["location"] = "(no location)"
+    return json.dumps(fields).encode()
 
 
 def _as_dry_run(body):

@@ -1,0 +1,171 @@
+"""Connects the parts of the witness to a node, and adds a witness that is pending.
+
+A witness is *pending* if ``--witness`` names one and the cluster never had any, or if a replacement
+or reset was interrupted. Every node that knows of it keeps asking the leader to add it. So it does
+not matter which node has the option, and each can report why the witness is still missing.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import TYPE_CHECKING
+
+import gevent
+from gevent.pool import Group
+
+from anchor.node.membership.coordinator import call_leader
+from anchor.node.membership.membership import FORWARDED_TIMEOUT_SHARE
+from anchor.node.witness.changes import WitnessChanges, pending_location
+from anchor.node.witness.driver import WitnessDriver
+from anchor.node.witness.memory import Seen, WitnessMemory
+from anchor.node.witness.reporter import WitnessReporter
+from anchor.node.witness.slot import StoreSlot
+from anchor.node.witness.status import PENDING, witness_status
+from anchor.node.witness.vetting import Vetting
+from anchor.replica.errors import (
+    CHANGE_IN_PROGRESS,
+    WITNESS_CONFLICT,
+    WITNESS_NOT_SHARED,
+    WITNESS_UNSAFE,
+    NodeError,
+    NoLeader,
+)
+from anchor.system import aligned_timers
+from anchor.transport import AdminRequest, AdminResponse
+from anchor.transport.admin_requests import ChangeWitness, WitnessAction
+
+if TYPE_CHECKING:
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.diagnostics.inspection import Inspection
+    from anchor.node.membership.coordinator import ChangeCoordinator
+    from anchor.node.work_loop import WorkLoop
+
+POLL_SECONDS = 0.2
+ATTEMPT_SECONDS = 30.0
+MAX_RETRY_SECONDS = 10.0
+_REFUSALS = {WITNESS_CONFLICT, WITNESS_NOT_SHARED, WITNESS_UNSAFE}  # an operator must act
+_TRANSIENT = {CHANGE_IN_PROGRESS, NoLeader.code}
+
+
+class WitnessService:
+    """Everything that a node does about a witness. Creating it starts its background tasks."""
+
+    def __init__(
+        self,
+        loop: WorkLoop,
+        deps: NodeDependencies,
+        coordinator: ChangeCoordinator,
+        inspection: Inspection,
+    ) -> None:
+        self._deps = deps
+        self._raft = deps.raft
+        self._coordinator = coordinator
+        self._memory = WitnessMemory(deps.directory.path, deps.events)
+        if self._memory.seen is not None:
+            seen = self._memory.seen
+            self._raft.witness.remember(seen.record, is_rolled_back=seen.is_rolled_back)
+        self._reporter = WitnessReporter(deps.raft, deps.events, deps.witness_location)
+        # A change has a store of its own, so that its probe does not delay a failover.
+        self._slots = (for_core, for_changes) = StoreSlot(deps), StoreSlot(deps)
+        self.driver = WitnessDriver(loop, for_core, self._observe)
+        self.vetting = Vetting(deps.raft, inspection, for_changes)
+        self._changes = WitnessChanges(
+            coordinator, self.vetting, for_changes, lambda: deps.directory.identity.cluster_id
+        )
+        self._pending_error = ""
+        self._tasks = Group()
+        for task in (self._memory.run, self._watch, self._add_pending):
+            self._tasks.spawn(loop.guard, task)
+
+    def stop(self) -> None:
+        """End the background tasks."""
+        self.driver.stop()
+        self._tasks.kill(block=False)
+        for slot in self._slots:
+            slot.close()
+
+    def status(self) -> dict[str, object] | None:
+        """Return the ``witness`` field of ``/status``, or None if there is no witness."""
+        return witness_status(self._raft, self._pending, self._pending_error)
+
+    # ----------------------------------------------------------------- changes
+
+    def change(
+        self, action: WitnessAction, location: str, *, force: bool, timeout_seconds: float
+    ) -> None:
+        """Make a change through the leader. Only ``SET`` has a location. Raises a NodeError."""
+        change = ChangeWitness(action, location or self._pending, force)
+        self._submit(change, time.monotonic() + timeout_seconds, forwarded=False)
+
+    def on_request(self, change: ChangeWitness, timeout_seconds: float) -> AdminResponse:
+        """Handle a change that another node has forwarded."""
+        deadline = time.monotonic() + FORWARDED_TIMEOUT_SHARE * timeout_seconds
+        try:
+            self._submit(change, deadline, forwarded=True)
+        except NodeError as error:
+            return AdminResponse(error.code, str(error))
+        return AdminResponse()
+
+    def _submit(self, change: ChangeWitness, deadline: float, *, forwarded: bool) -> None:
+        request, transport = AdminRequest(change, forwarded=True), self._deps.transport
+        self._coordinator.through_leader(
+            lambda: self._changes.execute(change, deadline),
+            lambda leader, seconds: call_leader(
+                leader, lambda: transport.admin_request(leader.address, request, seconds)
+            ),
+            deadline,
+            forwarded=forwarded,
+        )
+
+    # ----------------------------------------------------------------- background tasks
+
+    @property
+    def _pending(self) -> str:
+        return pending_location(self._raft.configuration, self._deps.witness_location)
+
+    def _watch(self) -> None:
+        while True:
+            self._observe()
+            for slot in self._slots:
+                slot.close_if_idle()
+            gevent.sleep(aligned_timers.until(POLL_SECONDS))
+
+    def _observe(self) -> None:
+        core = self._raft.witness
+        if core.record is not None:
+            self._memory.update(Seen(core.record, core.is_rolled_back))
+        self._reporter.poll()
+
+    def _add_pending(self) -> None:
+        """Keep trying to add the pending witness, and report each kind of failure once."""
+        reported: set[tuple[str, str]] = set()
+        pause_seconds = POLL_SECONDS
+        while True:
+            gevent.sleep(aligned_timers.until(pause_seconds))
+            if not (location := self._pending):
+                reported, pause_seconds, self._pending_error = set(), POLL_SECONDS, ""
+            elif self._raft.leader_id is not None and (error := self._try_to_add()) is not None:
+                self._pending_error = str(error)
+                pause_seconds = min(2 * pause_seconds, MAX_RETRY_SECONDS)
+                if error.code not in _TRANSIENT and (location, error.code) not in reported:
+                    reported.add((location, error.code))
+                    self._report_failure(location, error)
+
+    def _try_to_add(self) -> NodeError | None:
+        try:
+            self.change(WitnessAction.RESUME, "", force=False, timeout_seconds=ATTEMPT_SECONDS)
+        except NodeError as error:
+            return error
+        return None
+
+    def _report_failure(self, location: str, error: NodeError) -> None:
+        is_refused = error.code in _REFUSALS
+        verdict = "is refused" if is_refused else "is not added yet"
+        outlook = "use 'witness set LOCATION'" if error.code == WITNESS_UNSAFE else "retrying"
+        message = (
+            f"the witness at {location} {verdict}, so the cluster runs without one: {error}; "
+            f"{outlook}"
+        )
+        level = logging.ERROR if is_refused else logging.WARNING
+        self._deps.events.emit("membership", message, level, witness=PENDING)
