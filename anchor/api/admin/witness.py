@@ -25,7 +25,7 @@ class _Resource:
     def _parse(self, req: falcon.Request, **types: type) -> dict[str, object]:
         return parse_object(read_json_body(req, self._limits.max_json_bytes) or b"{}", types)
 
-    def _change(self, action: WitnessAction, location: str = "", force: object = False) -> None:
+    def _change(self, action: WitnessAction, location: str = "", force: object = None) -> None:
         seconds = self._limits.membership_timeout
         self._store.change_witness(action, location, force=bool(force), timeout_seconds=seconds)
 

@@ -18,13 +18,14 @@ def location(text: str) -> str:
         raise ValueError("the working directory is gone; use an absolute path") from None
 
 
-def error_in(text: str) -> str:
-    """Return what is wrong with a location for other hosts, or "". It must not be relative."""
+def operand_errors(operands: tuple[str, ...]) -> list[str]:
+    """Check the operand of ``witness set``. It is for other hosts, so it must not be relative."""
     try:
-        _parse(text)
+        for text in operands:
+            _parse(text)
     except ValueError as error:
-        return f"invalid location: {error}"
-    return ""
+        return [f"witness set: invalid location: {error}"]
+    return []
 
 
 def _parse(text: str) -> str:

@@ -74,6 +74,7 @@ def parse(
     as_prefix = "--prefix" in flags.switches
     problems += _operand_errors(subcommand, operands[:high], as_prefix=as_prefix)
     problems += _export_errors(operands[:high], sources) if subcommand == "export" else []
+    problems += witness_types.operand_errors(operands[:1]) if subcommand == "witness set" else []
     problems += unquoted_times(arguments, options)
     problems += _history_errors(subcommand, operands, flags)
     problems += undo_errors(subcommand, operands[:high], flags)
@@ -200,10 +201,6 @@ def _operand_errors(subcommand: str, operands: Sequence[str], *, as_prefix: bool
         return []
     if subcommand in _REQUIRE_COMMAND:
         return [f"{subcommand}: the name is empty"] if operands[:1] == ("",) else []
-    if subcommand == "witness set":
-        return [
-            f"{subcommand}: {error}" for error in map(witness_types.error_in, operands) if error
-        ]
     if not subcommand.startswith(("member ", "leader ")):
         return []
     errors = []

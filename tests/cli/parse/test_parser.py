@@ -482,7 +482,10 @@ def test_arguments_after_double_dash_are_operands() -> None:
         ("put a b c", "put: usage: put KEY [VALUE]"),
         ("status x", "status: usage: status"),
         ("del a --consistency stale", "--consistency: applies to reads such as get"),
-        ("get a --json", "--json: applies to log, diff, du, top, slow, doctor, bench, status"),
+        (
+            "get a --json",
+            "--json: applies to log, diff, du, top, slow, doctor, bench, witness status, status",
+        ),
         ("member add n4", "member add: usage: member add ID ADDR"),
         ("member add n4 h", "member add: h: has no port"),
         ("member remove a/b", "member remove: a/b: an ID must have"),
@@ -492,7 +495,7 @@ def test_arguments_after_double_dash_are_operands() -> None:
         ("leader n2", "leader: usage: leader"),
         (
             "leader transfer n2 --json",
-            "--json: applies to log, diff, du, top, slow, doctor, bench, status, members and",
+            "--json: applies to log, diff, du, top, slow, doctor, bench, witness status, status, members and",
         ),
         ("get a --port 3", "--port: is a node option; use --endpoints with get"),
         ("--port 3 status", "--port: is a node option; use --endpoints with status"),
