@@ -73,6 +73,12 @@ Covers(message, other) ==
 IsIn(message, messages) == \E each \in messages : Covers(each, message)
 With(message, messages) == {each \in messages : ~Covers(message, each)} \cup {message}
 
+\* What a server can rely on. A model may override these four to skip the steps that lead to them.
+IsSent(message) == IsIn(message, sent)
+Durable(i) == disk[i][1]
+Granted(i) == server[i].votes
+Matched(i, other) == server[i].match[other]
+
 \* Once a later term is durable, a message of this term can no longer be contradicted.
 IsDurable(stored, message) ==
     \/ stored.term > message.term
@@ -84,7 +90,7 @@ IsDurable(stored, message) ==
 
 Send(i, message) ==
     /\ IsIn(message, pending[i])
-    /\ IsDurable(disk[i][1], message)
+    /\ IsDurable(Durable(i), message)
     /\ sent' = With(message, sent)
     /\ UNCHANGED <<server, disk, pending, leaderLog, committed>>
 
@@ -114,7 +120,7 @@ BecomeCandidate(i) ==
 \* One vote per term, for a log that is at least as up-to-date (section 5.4.1).
 Vote(i, request) ==
     LET own == server[i] IN
-    /\ IsIn(request, sent) /\ request.type = "request vote"
+    /\ IsSent(request) /\ request.type = "request vote"
     /\ request.term = own.term
     /\ own.vote \in {Nil, request.by}
     /\ \/ request.last > LastTerm(own.log)
@@ -125,18 +131,19 @@ Vote(i, request) ==
 
 ReceiveVote(i, voter) ==
     /\ server[i].role = "candidate"
-    /\ IsIn(VoteGranted(voter, server[i].term, i), sent)
+    /\ IsSent(VoteGranted(voter, server[i].term, i))
     /\ server' = [server EXCEPT ![i].votes = @ \cup {voter}]
     /\ UNCHANGED <<disk, pending, sent, leaderLog, committed>>
 
-BecomeLeader(i) ==
+Lead(i) ==
     LET own == server[i] IN
     /\ own.role = "candidate"
-    /\ IsMajority(own.votes, own.log)
     /\ server' = [server EXCEPT
            ![i].role = "leader", ![i].match = [other \in Server |-> 0]]
     /\ leaderLog' = (own.term :> own.log) @@ leaderLog
     /\ UNCHANGED <<disk, pending, sent, committed>>
+
+BecomeLeader(i) == IsMajority(Granted(i), server[i].log) /\ Lead(i)
 
 -----------------------------------------------------------------------------
 (* Log replication (section 5.3).                                           *)
@@ -182,21 +189,23 @@ Accept(i, before, last) ==
 
 ReceiveAck(i, other, index) ==
     /\ server[i].role = "leader"
-    /\ IsIn(Ack(other, server[i].term, index), sent)
+    /\ IsSent(Ack(other, server[i].term, index))
     /\ server' = [server EXCEPT ![i].match[other] = Max({index, @})]
     /\ UNCHANGED <<disk, pending, sent, leaderLog, committed>>
 
-\* A leader commits only entries of its own term by counting (section 5.4.2), and counts
-\* itself only if the entry is durable.
-CommitByCounting(i, index) ==
-    LET own == server[i]
-        others == {other \in Server \ {i} : own.match[other] >= index}
-        self == IF Has(disk[i][1].log, index, own.term) THEN {i} ELSE {}
-    IN
+\* The servers that have a leader's entry. The leader counts only if the entry is durable.
+Having(i, index) ==
+    {other \in Server \ {i} : Matched(i, other) >= index}
+        \cup IF Has(Durable(i).log, index, server[i].term) THEN {i} ELSE {}
+
+\* A leader commits only entries of its own term by counting (section 5.4.2).
+CommitOwn(i, index) ==
+    LET own == server[i] IN
     /\ own.role = "leader"
     /\ Has(own.log, index, own.term)
-    /\ IsMajority(others \cup self, own.log)
     /\ committed' = IF index > Len(committed) THEN SubSeq(own.log, 1, index) ELSE committed
+
+CommitByCounting(i, index) == CommitOwn(i, index) /\ IsMajority(Having(i, index), server[i].log)
 
 \* A follower adopts a commit index from its leader, as far as their logs match.
 CommitFromLeader(i, index) ==
@@ -205,11 +214,14 @@ CommitFromLeader(i, index) ==
     /\ index <= Len(committed)
     /\ UNCHANGED committed
 
-Commit(i, index) ==
+RaiseCommit(i, index) ==
     /\ index > server[i].commit
-    /\ CommitByCounting(i, index) \/ CommitFromLeader(i, index)
     /\ server' = [server EXCEPT ![i].commit = index]
     /\ UNCHANGED <<disk, pending, sent, leaderLog>>
+
+Commit(i, index) ==
+    /\ RaiseCommit(i, index)
+    /\ CommitByCounting(i, index) \/ CommitFromLeader(i, index)
 
 -----------------------------------------------------------------------------
 (* Disks and crashes.                                                       *)

@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
 MODULES = Path(__file__).parent
 CONTEXT_STEPS = 12  # steps shown before the invalid one
-# In a run of a few seconds, Java's optimizing compiler costs more than it saves.
-SHORT_RUN_OPTIONS = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 
 
 class NoCheckerError(LookupError):
@@ -63,30 +61,33 @@ def _run(traces: Sequence[Sequence[Step]], *, verbose: bool = False, workers: in
         (directory / "Trace.cfg").write_text(settings)
         for module in ("Raft.tla", "Trace.tla"):
             (directory / module).write_bytes((MODULES / module).read_bytes())
-        return check("Trace", directory, workers=workers)
+        output = run_tlc("Trace", directory, workers=workers)
+    if "Model checking completed. No error" not in output:
+        raise AssertionError(f"TLC failed:\n{output[-6000:]}")
+    return output
 
 
-def check(module: str, directory: Path, *arguments: str, workers: int = 1) -> str:
+def run_tlc(module: str, directory: Path, *, workers: int = 1, is_short: bool = True) -> str:
     """Run TLC on a module with its configuration, and return the output."""
     java, tlc = programs()
     result = subprocess.run(
         [
             java,
-            *(SHORT_RUN_OPTIONS if workers == 1 else ["-XX:+UseParallelGC"]),
+            "-XX:+UseSerialGC" if workers == 1 else "-XX:+UseParallelGC",
+            # In a run of a few seconds, Java's optimizing compiler costs more than it saves.
+            *(["-XX:TieredStopAtLevel=1"] if is_short and workers == 1 else []),
             "-Xss64m",  # for sequences as long as a trace
             f"-Djava.io.tmpdir={directory}",
             *("-cp", tlc, "tlc2.TLC"),
             *("-workers", str(workers), "-deadlock", "-metadir", directory / "states"),
-            *arguments,
             module,
         ],
         cwd=directory,
-        capture_output=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         text=True,
         check=False,
     )
-    if result.returncode or "Model checking completed. No error" not in result.stdout:
-        raise AssertionError(f"TLC failed:\n{result.stdout[-6000:]}{result.stderr[-2000:]}")
     return result.stdout
 
 
