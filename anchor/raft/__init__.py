@@ -69,6 +69,10 @@ The caller's duties, in order
 13. **Probe a silent leader**, and report the result with ``set_leader_reachable``. If the leader is
     unreachable, the member campaigns after the minimum election timeout instead of a random one.
     This is optional and affects only the failover time.
+14. **Access the witness.** Perform a Ready's ``witness_request`` in the background, and report the
+    result to ``witness.on_read``, ``on_swapped`` or ``on_error``. A swap must be atomic and durable
+    when it reports success. Requests time out in the core, and may still take effect later. Store
+    ``witness.record`` when it changes, and pass it to ``witness.remember`` after a restart.
 
 Messages may be lost, duplicated, reordered and delayed.
 
@@ -85,6 +89,7 @@ Modules
 ``progress.py``       the leader's replication state and flow control for one follower
 ``configuration.py``  members, joint quorums and membership changes
 ``reads.py``          ReadIndex rounds and the leader lease
+``witness/``          a record outside the cluster that breaks ties, so that two voters suffice
 ``peer_acks.py``      what peers have acknowledged, to detect a stale data directory
 ``messages.py``       message types; ``validation.py``: stateless checks of received messages
 ``interface.py``      options, the storage protocol and Ready; ``errors.py``: exceptions
@@ -96,7 +101,7 @@ Ongaro, *Consensus: Bridging Theory and Practice* ("thesis").
 
 from __future__ import annotations
 
-from anchor.raft.configuration import Configuration, Member
+from anchor.raft.configuration import Configuration, Member, Witness
 from anchor.raft.entry import Entry, EntryKind, limit_size
 from anchor.raft.errors import (
     ChangeInProgress,
@@ -114,7 +119,16 @@ from anchor.raft.errors import (
     Unavailable,
     UnknownMember,
 )
-from anchor.raft.interface import HardState, LogStorage, Options, Proposed, ReadState, Ready, Role
+from anchor.raft.interface import (
+    HardState,
+    LogStorage,
+    Options,
+    Proposed,
+    ReadState,
+    Ready,
+    Role,
+    WitnessRequest,
+)
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -130,6 +144,8 @@ from anchor.raft.messages import (
 from anchor.raft.peer_acks import AckedState
 from anchor.raft.progress import Progress, ProgressState
 from anchor.raft.raft import Raft
+from anchor.raft.witness.client import WitnessState
+from anchor.raft.witness.record import WitnessRecord
 
 __all__ = [
     "AckedState",
@@ -171,5 +187,9 @@ __all__ = [
     "TransferInProgress",
     "Unavailable",
     "UnknownMember",
+    "Witness",
+    "WitnessRecord",
+    "WitnessRequest",
+    "WitnessState",
     "limit_size",
 ]

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
 
 FORMAT_VERSION = 1
+WITNESS_PROTOCOL = 5  # the first version whose configurations can have a witness
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +37,17 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
+class Witness:
+    """A record outside the cluster that breaks ties: see :mod:`anchor.raft.witness`.
+
+    ``id`` is chosen at random when the record is created. Raft itself does not use the location.
+    """
+
+    id: str
+    location: str
+
+
+@dataclass(frozen=True, slots=True)
 class Configuration:
     """The members of a cluster, divided into voters and learners.
 
@@ -45,6 +57,9 @@ class Configuration:
 
     ``protocol_version`` is the cluster-wide protocol version. It never decreases, because members
     may already have written data that older versions cannot read.
+
+    ``had_witness`` stays set after a witness is removed. ``next_witness`` is the location of one
+    that the leader has yet to add, during a replacement. Raft itself uses neither.
     """
 
     members: Mapping[str, Member] = field(default_factory=dict)
@@ -52,6 +67,9 @@ class Configuration:
     voters_outgoing: frozenset[str] = frozenset()
     learners: frozenset[str] = frozenset()
     protocol_version: int = 1
+    witness: Witness | None = None
+    had_witness: bool = False
+    next_witness: str = ""
 
     @property
     def is_joint(self) -> bool:
@@ -81,6 +99,25 @@ class Configuration:
             value = min(value, _majority_value(voters, value_of))
         return value
 
+    @property
+    def witness_votes(self) -> bool:
+        """Whether there is a witness, and a voter set of even size in which it has a vote."""
+        return self.witness is not None and any(len(v) % 2 == 0 for v in self._voter_sets())
+
+    def is_quorum_with_witness(self, member_ids: Collection[str]) -> bool:
+        """Return whether these members and the witness, if there is one, are a quorum."""
+        if self.witness is None:
+            return self.is_quorum(member_ids)
+        return all(_is_half(member_ids, voters) for voters in self._voter_sets())
+
+    def quorum_value_with(self, holders: frozenset[str], value_of: Callable[[str], int]) -> int:
+        """Like ``quorum_value``, where the witness has reached what all its holders have."""
+        value = min(map(value_of, holders))
+        for voters in self._voter_sets():
+            if not _is_half(holders, voters):
+                value = min(value, _majority_value(voters, value_of))
+        return value
+
     def _voter_sets(self) -> tuple[frozenset[str], ...]:
         if self.voters_outgoing:
             return (self.voters, self.voters_outgoing)
@@ -89,16 +126,27 @@ class Configuration:
     def next_towards(self, target: Configuration) -> Configuration:
         """Return the next configuration on the way to ``target``.
 
-        If at most one voter changes, that is the target itself, because any two majorities then
-        overlap (thesis §4.1). Otherwise it is the joint configuration (thesis §4.3).
+        If at most one vote changes, that is the target itself, because any two quorums then
+        overlap (thesis §4.1). Otherwise it is the joint configuration (thesis §4.3). With each
+        voter that comes or goes, a witness gains or loses its vote too.
         """
+        target = replace(
+            target,
+            protocol_version=max(self.protocol_version, target.protocol_version),
+            had_witness=self.had_witness or target.had_witness or target.witness is not None,
+        )
         target.validate()
-        newest = max(self.protocol_version, target.protocol_version)
-        target = replace(target, protocol_version=newest)
         if target.is_joint:
             raise InvalidConfiguration("the target must not be a joint configuration")
-        if len(self.voters ^ target.voters) <= 1:
+        is_alone = target.voters == self.voters and None in {target.witness, self.witness}
+        if target.witness != self.witness and not is_alone:
+            raise InvalidConfiguration("a witness must be added or removed in a separate change")
+        if len(self.voters ^ target.voters) <= (0 if self.witness else 1):
             return target
+        for voter in self.voters & target.members.keys():
+            # The new, empty data directory would vote in place of the outgoing one.
+            if not self.has_incarnation(voter, target.members[voter].incarnation):
+                raise InvalidConfiguration(f"{voter} must be removed before it is replaced")
         remaining = target.members.keys() | self.voters
         members = {**self.members, **target.members}
         return replace(
@@ -128,6 +176,8 @@ class Configuration:
             raise InvalidConfiguration("the voters and learners do not match the member list")
         if any(member_id != member.id for member_id, member in self.members.items()):
             raise InvalidConfiguration("a member is listed under another member's ID")
+        if self.witness is not None and self.protocol_version < WITNESS_PROTOCOL:
+            raise InvalidConfiguration(f"a witness needs protocol {WITNESS_PROTOCOL}")
 
     def encode(self) -> bytes:
         """Return the log entry payload: versioned JSON with a deterministic byte order."""
@@ -151,6 +201,12 @@ class Configuration:
         }
         if self.protocol_version > 1:  # protocol 1 does not have this field
             content["protocol_version"] = self.protocol_version
+        if self.witness is not None:
+            content["witness"] = {"id": self.witness.id, "location": self.witness.location}
+        if self.had_witness:
+            content["had_witness"] = True
+        if self.next_witness:
+            content["next_witness"] = self.next_witness
         return json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
 
     @classmethod
@@ -168,6 +224,9 @@ class Configuration:
                 voters_outgoing=_parse_ids(content["voters_outgoing"]),
                 learners=_parse_ids(content["learners"]),
                 protocol_version=_parse_version(content.get("protocol_version", 1)),
+                witness=_parse_witness(content.get("witness")),
+                had_witness=content.get("had_witness") is True,
+                next_witness=_parse_text(content.get("next_witness", "")),
             )
             configuration.validate()
         except (KeyError, TypeError, RecursionError, InvalidConfiguration) as error:
@@ -178,6 +237,23 @@ class Configuration:
 def _majority_value(voters: frozenset[str], value_of: Callable[[str], int]) -> int:
     # In ascending order, the lower median and all values after it form a majority.
     return sorted(map(value_of, voters))[(len(voters) - 1) // 2]
+
+
+def _is_half(member_ids: Collection[str], voters: frozenset[str]) -> bool:
+    return 2 * len(voters.intersection(member_ids)) >= len(voters)
+
+
+def _parse_witness(fields: dict[str, object] | None) -> Witness | None:
+    if fields is None:
+        return None
+    return Witness(_parse_text(fields["id"]), _parse_text(fields["location"]))
+
+
+def _parse_text(text: object) -> str:
+    if type(text) is not str:
+        raise TypeError("a witness's ID and location must be strings")
+    text.encode()  # raises ValueError for a lone surrogate
+    return text
 
 
 def _parse_member(fields: dict[str, object]) -> Member:

@@ -18,6 +18,12 @@ also have started, and the rules for granting votes are the same. A new leader s
 majority that has received nothing from the old one for n ticks, by which time the old leader's
 lease has expired. Members without this feature see only ordinary pre-votes. A refused connection
 must not shorten the n ticks themselves: a firewall can cause one while the leader serves reads.
+
+The witness
+===========
+
+A pre-vote asks the witness, with a read, once its vote would complete a quorum. The election asks
+only if the witness decided the pre-vote, so its outage cannot delay any other election.
 """
 
 from __future__ import annotations
@@ -27,11 +33,13 @@ from typing import TYPE_CHECKING
 from anchor.raft.candidacy import VoteTally
 from anchor.raft.interface import Role
 from anchor.raft.messages import FreeSpace, RequestVote, RequestVoteResponse, TimeoutNow
+from anchor.raft.witness.client import WitnessState
 
 if TYPE_CHECKING:
     import random
 
     from anchor.raft.raft import Raft
+    from anchor.raft.witness.record import WitnessRecord
 
 
 _NEVER = 1 << 40  # ticks
@@ -101,6 +109,10 @@ class Elections:
         core = self._core
         if core.role is Role.LEADER:
             return
+        if core.role is not Role.FOLLOWER and self._tally.needs_witness(core.configuration):
+            core.witness.hurry()
+            if core.role is Role.CANDIDATE and core.witness.state is WitnessState.OK:
+                return  # the witness may be slower than an election timeout, and has its own
         self._elapsed_ticks += 1
         if self._early_attempts:
             if not self._withholding_ticks:
@@ -164,15 +176,17 @@ class Elections:
     def _start_pre_vote(self) -> None:
         core = self._core
         core.become_pre_candidate()
-        self._tally = VoteTally()
+        self._tally = VoteTally(may_ask_witness=core.configuration.witness_votes)
         self._count_vote(core.id, granted=True)
         if core.role is Role.PRE_CANDIDATE:
             self._request_votes(core.term + 1, pre_vote=True)
 
-    def _start_election(self, *, leadership_transfer: bool = False) -> None:
+    def _start_election(
+        self, *, leadership_transfer: bool = False, may_ask_witness: bool = False
+    ) -> None:
         core = self._core
         core.become_candidate()
-        self._tally = VoteTally()
+        self._tally = VoteTally(may_ask_witness=may_ask_witness)
         self.start_timer()
         # The candidate's own vote counts only once it is durable, like any other.
         core.send_after_persist(RequestVoteResponse(core.term, core.id, core.id, vote_granted=True))
@@ -267,6 +281,35 @@ class Elections:
                 core.become_leader()
         elif self._tally.is_lost(core.configuration):
             core.become_follower(core.term, None)
+        elif self._tally.needs_witness(core.configuration):
+            core.witness.hurry()
+
+    def on_witness_read(self, record: WitnessRecord) -> WitnessRecord | None:
+        """Ask the witness for its pre-vote or vote, if needed. Return the record with the vote."""
+        core, tally = self._core, self._tally
+        if core.role is Role.FOLLOWER or not tally.needs_witness(core.configuration):
+            return None
+        is_pre_vote = core.role is Role.PRE_CANDIDATE
+        if not record.grants_vote(
+            core.term + 1 if is_pre_vote else core.term,
+            core.id,
+            (core.log.last_term, core.log.last_index),
+            has_holder_vote=core.witness.has_holder(tally.granted),
+        ):
+            tally.may_ask_witness = False
+            return None
+        if is_pre_vote:
+            self._start_election(may_ask_witness=True)
+            return None
+        return record.with_vote(core.term, core.id)
+
+    def on_witness_written(self, record: WitnessRecord) -> None:
+        """Become the leader if the record has the vote that this election needs."""
+        core = self._core
+        if core.role is Role.CANDIDATE and record.term == core.term:
+            core.become_leader()
+            for member_id in sorted(core.progress.keys() - self._tally.granted):
+                core.expect_response(member_id, 2 * self._options.heartbeat_ticks)
 
     def on_timeout_now(self, message: TimeoutNow) -> None:
         """Start an election without a pre-vote, for a leadership transfer (thesis §3.10)."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Hashable, Sequence
 
+    from anchor.raft.configuration import Witness
     from anchor.raft.entry import Entry
     from anchor.raft.messages import InstallSnapshot, Message, SnapshotMetadata
 
@@ -45,6 +46,8 @@ class Options:
     max_uncommitted_bytes: int = 64 << 20  # proposals beyond this are rejected
     max_committed_bytes: int = 4 << 20  # committed entries per Ready
     max_log_cache_bytes: int = 16 << 20  # durable entries cached in memory
+    witness_timeout_ticks: int = 100  # for one read or swap
+    witness_check_ticks: int = 250  # between reads while all is well
 
     def __post_init__(self) -> None:
         """Raise ValueError if the timeouts are inconsistent."""
@@ -102,6 +105,16 @@ class Proposed:
     last_index: int
 
 
+@dataclass(frozen=True, slots=True)
+class WitnessRequest:
+    """Reads the witness record, or replaces it with ``data`` if it still has the ``tag``."""
+
+    number: int
+    witness: Witness
+    data: bytes | None = None
+    tag: str = ""
+
+
 @dataclass(slots=True)
 class Ready:
     """The work that the caller must do next; see the duties in :mod:`anchor.raft`."""
@@ -115,5 +128,6 @@ class Ready:
     committed: Sequence[Entry] = ()
     reads: list[ReadState] = field(default_factory=list)
     aborted_reads: list[Hashable] = field(default_factory=list)
+    witness_request: WitnessRequest | None = None
     must_persist: bool = False
     role_changed: bool = False  # the role, term or leader differs from the previous Ready

@@ -27,9 +27,10 @@ from anchor.raft.messages import (
 )
 from anchor.raft.progress import Progress, ProgressState
 from anchor.raft.replication import Replicator
+from anchor.raft.witness.holders import Holders
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Sequence
+    from collections.abc import Callable, Hashable, Sequence
 
     from anchor.raft.configuration import Configuration
     from anchor.raft.raft import Raft
@@ -51,7 +52,8 @@ class Leader(Replicator):
         self.transferring_to: str | None = None
         self._transfer_elapsed_ticks = 0
         self._timeout_now_sent = False
-        self._first_index = self._log.last_index + 1  # the index of this term's no-op
+        self.first_index = self._log.last_index + 1  # the index of this term's no-op
+        self.holders = Holders(core, self)
         self.configuration_changed()
 
     # ----------------------------------------------------------------- start and membership
@@ -64,7 +66,7 @@ class Leader(Replicator):
     @property
     def has_committed_in_term(self) -> bool:
         """Whether an entry of this term is committed, so that the commit index is current (§8)."""
-        return self._log.commit_index >= self._first_index
+        return self._log.commit_index >= self.first_index
 
     def configuration_changed(self) -> None:
         """Update the set of replication targets after a configuration change."""
@@ -84,6 +86,7 @@ class Leader(Replicator):
             self._departing[member_id] = (removal_index, self.progress.pop(member_id))
             del self._incarnations[member_id]
         self._update_targets()
+        self.holders.configuration_changed()
 
     def record_acks(self) -> None:
         """Copy the followers' match indexes to ``peer_acks``, which outlives this term."""
@@ -142,6 +145,10 @@ class Leader(Replicator):
             self._quorum_elapsed_ticks = 0
             self._check_quorum()
 
+    def expect_response(self, member_id: str, ticks: int) -> None:
+        """With a witness, continue without a follower that stays silent for ``ticks``."""
+        self.holders.expect_response(member_id, self._rounds.current, ticks)
+
     def _start_round(self) -> None:
         self._rounds.begin(self._core.now_ticks)
         self._schedule_heartbeats()
@@ -158,7 +165,10 @@ class Leader(Replicator):
         active = {
             member_id for member_id, follower in self.progress.items() if follower.recently_active
         }
-        if not self._core.configuration.is_quorum(active | {self._core.id}):
+        active.add(self._core.id)
+        if not (
+            self._core.configuration.is_quorum(active) or self.holders.keep_leading_with(active)
+        ):
             self._core.step_down()
             return
         for _, progress in self._targets:
@@ -202,7 +212,8 @@ class Leader(Replicator):
             full_members.add(core.id)
         if not full_members:
             return
-        if not core.configuration.is_quorum((self.progress.keys() | {core.id}) - full_members):
+        others = (self.progress.keys() | {core.id}) - full_members
+        if not (core.configuration.is_quorum(others) or self.holders.suffice_within(others)):
             raise NoSpace("the disks of too many members are full")
         if core.id in full_members:
             raise NoSpace("the disk is full", is_local=True)
@@ -265,7 +276,7 @@ class Leader(Replicator):
         if not progress.has_space and progress.state is not ProgressState.SNAPSHOT:
             progress.pause_for_space(self._next_epoch())
             # A full follower still accepts this term's no-op (§8), which linearizable reads need.
-            progress.paused = progress.next_index != self._first_index
+            progress.paused = progress.next_index != self.first_index
         elif progress.state is ProgressState.PROBE:
             progress.become_replicate()
         elif progress.state is ProgressState.SNAPSHOT and match_index >= progress.snapshot_index:
@@ -350,12 +361,21 @@ class Leader(Replicator):
 
     def advance_commit(self) -> None:
         """Commit the highest index that is durable on a quorum (§5.3)."""
-        index = self._core.configuration.quorum_value(self._match_index_of)
+        index = self._quorum_value(self.match_index_of)
         # §5.4.2: only entries of the current term are committed by counting replicas (Figure 8).
         if index > self._log.commit_index and self._log.term(index) == self._core.term:
             self._core.commit_to(index)
 
-    def _match_index_of(self, member_id: str) -> int:
+    def _quorum_value(self, value_of: Callable[[str], int]) -> int:
+        """Return the highest value that a majority has reached, or the witness's holders."""
+        configuration = self._core.configuration
+        value = configuration.quorum_value(value_of)
+        if self.holders.in_use:
+            return max(value, configuration.quorum_value_with(self.holders.in_use, value_of))
+        return value
+
+    def match_index_of(self, member_id: str) -> int:
+        """Return the last entry of this log that a member is known to have stored."""
         if member_id == self._core.id:
             return self._log.persisted_index  # the leader also counts only durable entries
         return self.progress[member_id].match_index
@@ -404,7 +424,7 @@ class Leader(Replicator):
     def confirm_reads(self) -> None:
         """Complete the ReadIndex requests whose round a quorum has acknowledged."""
         if self._rounds.has_unconfirmed:
-            round_ = self._core.configuration.quorum_value(self._acked_round_of)
+            round_ = self._quorum_value(self._acked_round_of)
             self._core.complete_reads(self._rounds.confirm(round_))
 
     def _acked_round_of(self, member_id: str) -> int:
@@ -422,6 +442,10 @@ class Leader(Replicator):
             and not self._timeout_now_sent
             and self._rounds.lease_covers(self._core.now_ticks, self._options.lease_ticks)
         )
+
+    def end_lease(self) -> None:
+        """End the lease, until another round is confirmed."""
+        self._rounds.end_lease()
 
     def abort(self) -> list[Hashable]:
         """Return the contexts of the unconfirmed reads, when stepping down."""

@@ -28,12 +28,14 @@ from anchor.raft.messages import (
 )
 from anchor.raft.peer_acks import AckedState, PeerAcks
 from anchor.raft.validation import validate_message
+from anchor.raft.witness.client import WitnessClient
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Hashable, Mapping, Sequence
 
     from anchor.raft.progress import Progress
+    from anchor.raft.witness.record import WitnessRecord
 
 NO_PROGRESS: Mapping[str, Progress] = MappingProxyType({})
 
@@ -77,6 +79,7 @@ class Raft:
         self.rejects_proposals = False  # set by the caller; configuration changes still pass
         self._was_member = False
         self.is_marked_removed = False
+        self.witness = WitnessClient(self)
         self._configurations = self._load_configurations(storage)
         self._cache_configurations()
         self.peer_acks = PeerAcks()
@@ -116,6 +119,7 @@ class Raft:
         self.configuration = history.latest  # the newest in the log, committed or not (§6)
         self.configuration_index = history.latest_index
         self.committed_configuration = history.committed
+        self.witness.configuration_changed(self.configuration.witness)
 
     # ----------------------------------------------------------------- queries
 
@@ -148,6 +152,11 @@ class Raft:
     def transferring_to(self) -> str | None:
         """The target of the leadership transfer in progress, if any."""
         return self._leader.transferring_to if self._leader else None
+
+    @property
+    def sole_holders(self) -> frozenset[str]:
+        """The members that commit without a majority, if this is a degraded leader."""
+        return self._leader.holders.in_use if self._leader else frozenset()
 
     def cluster_supports(self, protocol_version: int) -> bool:
         """Return whether the committed cluster protocol is at least ``protocol_version``."""
@@ -233,6 +242,10 @@ class Raft:
             self._elections.tick()
             if leader is not None:
                 leader.tick()
+            if self.configuration.witness is not None:
+                self.witness.tick()
+                if self._leader is not None:
+                    self._leader.holders.tick()
 
     @property
     def ticks_until_election(self) -> int:
@@ -328,6 +341,15 @@ class Raft:
         """Report that the connection to a member broke, so in-flight messages may be lost."""
         if self._leader is not None:
             self._leader.disconnected(member_id)
+
+    def expect_response(self, member_id: str, ticks: int = 0) -> None:
+        """Report that a member is probably down, so that a witness replaces it after ``ticks``.
+
+        This is always safe, and a response from the member cancels it. Ignored unless this is a
+        leader with a witness.
+        """
+        if self._leader is not None:
+            self._leader.expect_response(member_id, ticks)
 
     def snapshot_sent(self, member_id: str, success: bool) -> None:  # noqa: FBT001 - a single flag
         """Report whether the snapshot transfer to a member completed."""
@@ -430,6 +452,19 @@ class Raft:
         """Record this term's only vote (§5.2)."""
         self.voted_for = candidate
 
+    def on_witness_read(self, record: WitnessRecord) -> WitnessRecord | None:
+        """Return what the current role replaces a trusted witness record with, if anything."""
+        if self._leader is not None:
+            return self._leader.holders.next_record(record)
+        return self._elections.on_witness_read(record)
+
+    def on_witness_written(self, record: WitnessRecord) -> None:
+        """Handle a successful swap. The role may have changed since it was issued."""
+        if self._leader is not None:
+            self._leader.holders.on_written(record)
+        else:
+            self._elections.on_witness_written(record)
+
     def complete_reads(self, reads: Sequence[ReadState]) -> None:
         """Queue reads that a quorum has confirmed for the next Ready."""
         self._confirmed_reads += reads
@@ -505,6 +540,7 @@ class Raft:
             or self._confirmed_reads
             or self._aborted_reads
             or self._snapshot is not None
+            or self.witness.request is not None
             or self.term != hard_state.term
             or self.voted_for != hard_state.voted_for
             or self._reported != (self.role, self.term, self.leader_id)
@@ -521,6 +557,7 @@ class Raft:
             self._hard_state = ready.hard_state = HardState(self.term, self.voted_for)
         ready.entries = self.log.take_unwritten()
         ready.snapshot, self._snapshot = self._snapshot, None
+        ready.witness_request, self.witness.request = self.witness.request, None
         self._take_deferred_messages(ready)
         ready.committed = self.log.take_committed(self.options.max_committed_bytes)
         reported = (self.role, self.term, self.leader_id)

@@ -86,6 +86,10 @@ class ReadRounds:
         start = self._lease_start
         return start is not None and now_ticks < start + lease_ticks
 
+    def end_lease(self) -> None:
+        """End the lease, until another round is confirmed."""
+        self._lease_start = None
+
     def abort(self) -> list[Hashable]:
         """Return the contexts of all unconfirmed reads."""
         return self._deferred + [state.context for _, state in self._waiting]

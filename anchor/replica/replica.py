@@ -44,7 +44,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import StateMachine
-    from anchor.raft import Configuration, Entry, HardState, Message, Proposed, Raft, Ready
+    from anchor.raft import (
+        Configuration,
+        Entry,
+        HardState,
+        Message,
+        Proposed,
+        Raft,
+        Ready,
+        WitnessRequest,
+    )
     from anchor.replica.back_pressure import StorageLoad
     from anchor.replica.batch_policy import BatchPolicy
     from anchor.replica.errors import NodeError
@@ -91,6 +100,9 @@ class ReplicaHost(Protocol):
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
         """Ask the leader for a read index; then call ``read_confirmed`` or ``read_aborted``."""
+
+    def access_witness(self, request: WitnessRequest) -> None:
+        """Start a read or swap, and later report its result to ``raft.witness``."""
 
     def configuration_changed(self, configuration: Configuration) -> None:
         """Handle a new current configuration."""
@@ -406,7 +418,7 @@ class Replica:
         self._dispatch_queued()
         return True
 
-    def _process_ready(self, ready: Ready) -> None:
+    def _process_ready(self, ready: Ready) -> None:  # noqa: C901 - one branch per field
         """Process one Ready, in the order that ``anchor.raft`` prescribes."""
         if ready.snapshot is not None:
             self._apply_postponed()
@@ -427,6 +439,8 @@ class Replica:
         if self.raft.configuration is not self._configuration:
             self._configuration = self.raft.configuration
             self._host.configuration_changed(self._configuration)
+        if ready.witness_request is not None:
+            self._host.access_witness(ready.witness_request)
         if ready.committed:
             self._apply_or_postpone(ready.committed)
         for read in ready.reads:

@@ -52,7 +52,7 @@ MEMBERSHIP = (
         "pitfall 1)",
         "raft/leader.py",
         "if not self.has_committed_in_term:\n            # Otherwise",
-        "if self._first_index < 0:\n            # Otherwise",
+        "if self.first_index < 0:\n            # Otherwise",
         Tested(
             "tests/simulation/scenarios/test_membership.py"
             "::test_new_leader_changes_no_members_before_committing_in_its_term",

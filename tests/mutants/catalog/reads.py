@@ -35,7 +35,7 @@ READS = (
         "a new leader serves reads before committing in its term (thesis §6.4; pitfall 11)",
         "raft/leader.py",
         "if not self.has_committed_in_term:\n            self._rounds.defer",
-        "if self._first_index < 0:\n            self._rounds.defer",
+        "if self.first_index < 0:\n            self._rounds.defer",
         Tested(
             "tests/simulation/scenarios/test_reads.py"
             "::test_new_leader_serves_no_read_before_committing_in_its_term",
