@@ -5,6 +5,8 @@
 from __future__ import annotations
 
 import os
+import shutil
+import tempfile
 from typing import TYPE_CHECKING, Any, Self
 
 from anchor.testing import probe
@@ -28,6 +30,7 @@ class Cluster:
 
     ``flags`` and ``binary`` are those of :class:`Node`. A method that takes nodes accepts each as a
     ``Node``, an ID or an index into ``nodes``, and applies to all nodes if it is given none.
+    ``witness`` adds a witness in a temporary directory, so that half of the nodes may fail.
     """
 
     def __init__(
@@ -36,6 +39,7 @@ class Cluster:
         *,
         flags: Iterable[str | os.PathLike[str]] = (),
         binary: str | os.PathLike[str] | None = None,
+        witness: bool = False,
     ) -> None:
         if size not in range(1, MAX_SIZE + 1):
             raise ValueError(f"size must be a number from 1 to {MAX_SIZE}, not {size!r}")
@@ -44,6 +48,8 @@ class Cluster:
             raise ValueError("a Cluster has no TLS; create a Node with the certificate of each")
         self._owner = os.getpid()
         self._ports = Ports(_HOST)
+        self._witness = tempfile.mkdtemp(prefix="anchor-witness-") if witness else ""
+        flags += [f"--witness={self._witness}"] if witness else []
         try:
             ports = [self._ports.reserve() for _ in range(size)]
             peers = [address_of(_HOST, port) for port in ports] if size > 1 else []
@@ -59,7 +65,7 @@ class Cluster:
                 for number, port in enumerate(ports, 1)
             )
         except BaseException:
-            self._ports.close()
+            self._release()
             raise
         self._clients = Clients([node.url for node in self.nodes])
 
@@ -103,9 +109,11 @@ class Cluster:
             for node, status in statuses.items():
                 # A test may have changed the members, so the leader's own list counts.
                 voters = 1 + sum(peer["role"] != "learner" for peer in status.get("peers", ()))
-                if views.count((node.id, status.get("term"))) > voters // 2:
+                followers = views.count((node.id, status.get("term")))
+                if 2 * followers + status.get("witness", {}).get("degraded", False) > voters:
                     return node
-            if not self._has_quorum(active) and not any(
+            has_witness = any("witness" in each for each in statuses.values())
+            if 2 * len(active) + has_witness <= len(self.nodes) and not any(
                 each.get("role") == "leader" for each in statuses.values()
             ):
                 raise ServerError(
@@ -158,19 +166,33 @@ class Cluster:
         self._clients.close(deletes_sessions=False)
         for node in self.nodes:
             node.close()
+        self._release()
+
+    def _release(self) -> None:
         self._ports.close()
+        if self._witness:
+            shutil.rmtree(self._witness, ignore_errors=True)
 
     def _wait_ready(self, nodes: Sequence[Node]) -> None:
-        if self._has_quorum(self._active()):
+        active = self._active()
+        if len(active) > len(self.nodes) // 2:
             for node in nodes:
                 node.wait_ready()
+        if self._witness and len(active) == len(self.nodes):
+            self._wait_redundant()
+
+    def _wait_redundant(self) -> None:
+        """Wait until any node may fail. A test may have removed the witness."""
+        for _ in probe.attempts(START_SECONDS):
+            statuses = (probe.request(node.url, "GET", "/status").fields for node in self.nodes)
+            views = [each["witness"] for each in statuses if "witness" in each]
+            if all(view["state"] == "ok" and not view["degraded"] for view in views):
+                return
+        raise ServerError(f"the witness is not ready after {START_SECONDS:g} s\n{self.logs()}")
 
     def _active(self) -> list[Node]:
         states = {node: node._request("state") for node in self.nodes}
         return [node for node, state in states.items() if state.pid and not state.is_paused]
-
-    def _has_quorum(self, active: Sequence[Node]) -> bool:
-        return len(active) > len(self.nodes) // 2
 
     def _select(self, names: Sequence[Node | str | int]) -> Sequence[Node]:
         known: dict[object, Node] = {}

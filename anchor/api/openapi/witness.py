@@ -81,7 +81,7 @@ SCHEMAS = {
             "state": choice(
                 "The result of this node's last access. A pending witness is not in use yet.",
                 *("pending", "unknown", "ok", "unreachable"),
-                *("missing", "damaged", "foreign", "rolled_back"),
+                *("missing", "damaged", "foreign", "rolled_back", "fenced"),
             ),
             "error": nullable(text("Why the state is not ok.")),
             "degraded": flag("Whether acknowledged writes may be on the holders only."),

@@ -27,7 +27,8 @@ from anchor.node.membership.probe import probe_members
 from anchor.node.witness.reporter import UNTRUSTED
 from anchor.node.witness.stores import WitnessError
 from anchor.node.witness.vetting import record_in
-from anchor.raft import WITNESS_PROTOCOL, NotLeader, Role, Witness, WitnessRecord
+from anchor.raft import NotLeader, Role, Witness, WitnessRecord
+from anchor.raft.configuration import WITNESS_PROTOCOL
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
     NO_WITNESS,
@@ -57,6 +58,16 @@ def pending_location(configuration: Configuration, flag_location: str) -> str:
     return configuration.next_witness or ("" if configuration.had_witness else flag_location)
 
 
+def check_protocol(configuration: Configuration) -> None:
+    """Raise MembershipError unless all members support a witness."""
+    if configuration.protocol_version < WITNESS_PROTOCOL:
+        raise MembershipError(
+            f"a witness needs protocol {WITNESS_PROTOCOL}, but the cluster uses protocol "
+            f"{configuration.protocol_version}; upgrade all members, without --stay-at-protocol",
+            UNSUPPORTED_PROTOCOL,
+        )
+
+
 class WitnessChanges:
     """Executes one change at a time."""
 
@@ -82,6 +93,7 @@ class WitnessChanges:
         try:
             self._term = self._raft.term
             self._await_committed_configuration(deadline)
+            check_protocol(self._raft.configuration)
             self._execute(change, deadline)
         except WitnessError as error:
             message = f"node {self._raft.id} cannot use the witness: {error}"
@@ -110,12 +122,10 @@ class WitnessChanges:
             case WitnessAction.RESUME if pending:
                 self._install(pending, change, deadline)
             case WitnessAction.REMOVE if current or pending:
-                self._check_protocol()
                 self._commit_removal("", deadline)
                 self._delete_record(current)
 
     def _install(self, location: str, change: ChangeWitness, deadline: float) -> None:
-        self._check_protocol()
         old, new = self._raft.configuration.witness, Witness(secrets.token_hex(16), location)
         is_automatic = change.action is WitnessAction.RESUME
         self._vetting.probe_on_voters(location, deadline, is_automatic=is_automatic)
@@ -251,12 +261,4 @@ class WitnessChanges:
                 f"{', '.join(sorted(configuration.voters - up))}; start or remove the failed "
                 "members first",
                 QUORUM_WOULD_BE_LOST,
-            )
-
-    def _check_protocol(self) -> None:
-        if not self._raft.cluster_supports(WITNESS_PROTOCOL):
-            raise MembershipError(
-                f"a witness needs protocol {WITNESS_PROTOCOL}; upgrade all members, and start them "
-                "without --stay-at-protocol",
-                UNSUPPORTED_PROTOCOL,
             )

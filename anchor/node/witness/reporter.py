@@ -17,6 +17,7 @@ UNTRUSTED = {
     WitnessState.DAMAGED: "is damaged",
     WitnessState.FOREIGN: "belongs to another cluster or witness",
     WitnessState.ROLLED_BACK: "was rolled back",
+    WitnessState.FENCED: "was disabled by 'recover' on another member",
 }
 """The states that only a reset ends, and what they say about the record."""
 
@@ -83,11 +84,13 @@ class WitnessReporter:
             )
             self._emit(message, logging.WARNING, state.value)
         elif state in UNTRUSTED:
-            message = (
-                f"the witness record at {location} {UNTRUSTED[state]}, and is not trusted; "
-                "check the storage, then run 'witness reset' while all voters are up"
+            advice = (
+                "join this node to the recovered cluster with an empty data directory"
+                if state is WitnessState.FENCED
+                else "check the storage, then run 'witness reset' while all voters are up"
             )
-            self._emit(message, logging.ERROR, state.value)
+            message = f"the witness record at {location} {UNTRUSTED[state]}, and is not trusted"
+            self._emit(f"{message}; {advice}", logging.ERROR, state.value)
         elif before is not WitnessState.UNKNOWN:
             self._emit(f"the witness at {location} is available again", logging.INFO, state.value)
 

@@ -16,13 +16,14 @@ from gevent.pool import Group
 
 from anchor.node.membership.coordinator import call_leader
 from anchor.node.membership.membership import FORWARDED_TIMEOUT_SHARE
-from anchor.node.witness.changes import WitnessChanges, pending_location
+from anchor.node.witness.changes import WitnessChanges, check_protocol, pending_location
 from anchor.node.witness.driver import WitnessDriver
 from anchor.node.witness.memory import Seen, WitnessMemory
 from anchor.node.witness.reporter import WitnessReporter
 from anchor.node.witness.slot import StoreSlot
 from anchor.node.witness.status import PENDING, witness_status
 from anchor.node.witness.vetting import Vetting
+from anchor.raft import WitnessState
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
     WITNESS_CONFLICT,
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
     from anchor.node.diagnostics.inspection import Inspection
     from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.node.work_loop import WorkLoop
+    from anchor.raft import Member
 
 POLL_SECONDS = 0.2
 ATTEMPT_SECONDS = 30.0
@@ -62,9 +64,6 @@ class WitnessService:
         self._raft = deps.raft
         self._coordinator = coordinator
         self._memory = WitnessMemory(deps.directory.path, deps.events)
-        if self._memory.seen is not None:
-            seen = self._memory.seen
-            self._raft.witness.remember(seen.record, is_rolled_back=seen.is_rolled_back)
         self._reporter = WitnessReporter(deps.raft, deps.events, deps.witness_location)
         # A change has a store of its own, so that its probe does not delay a failover.
         self._slots = (for_core, for_changes) = StoreSlot(deps), StoreSlot(deps)
@@ -84,6 +83,11 @@ class WitnessService:
         self._tasks.kill(block=False)
         for slot in self._slots:
             slot.close()
+
+    def configuration_changed(self) -> None:
+        """Tell the core what this node has seen: at the start, and if a removal is truncated."""
+        if (seen := self._memory.seen) is not None and self._raft.witness.record is None:
+            self._raft.witness.remember(seen.record, is_rolled_back=seen.is_rolled_back)
 
     def status(self) -> dict[str, object] | None:
         """Return the ``witness`` field of ``/status``, or None if there is no witness."""
@@ -109,13 +113,13 @@ class WitnessService:
 
     def _submit(self, change: ChangeWitness, deadline: float, *, forwarded: bool) -> None:
         request, transport = AdminRequest(change, forwarded=True), self._deps.transport
+
+        def forward(leader: Member, seconds: float) -> None:
+            check_protocol(self._raft.configuration)  # an older leader does not know the request
+            call_leader(leader, lambda: transport.admin_request(leader.address, request, seconds))
+
         self._coordinator.through_leader(
-            lambda: self._changes.execute(change, deadline),
-            lambda leader, seconds: call_leader(
-                leader, lambda: transport.admin_request(leader.address, request, seconds)
-            ),
-            deadline,
-            forwarded=forwarded,
+            lambda: self._changes.execute(change, deadline), forward, deadline, forwarded=forwarded
         )
 
     # ----------------------------------------------------------------- background tasks
@@ -134,7 +138,7 @@ class WitnessService:
     def _observe(self) -> None:
         core = self._raft.witness
         if core.record is not None:
-            self._memory.update(Seen(core.record, core.is_rolled_back))
+            self._memory.update(Seen(core.record, core.state is WitnessState.ROLLED_BACK))
         self._reporter.poll()
 
     def _add_pending(self) -> None:

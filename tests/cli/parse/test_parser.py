@@ -495,7 +495,7 @@ def test_arguments_after_double_dash_are_operands() -> None:
         ("leader n2", "leader: usage: leader"),
         (
             "leader transfer n2 --json",
-            "--json: applies to log, diff, du, top, slow, doctor, bench, witness status, status, members and",
+            "--json: applies to log, diff, du, top, slow, doctor, bench, witness status,",
         ),
         ("get a --port 3", "--port: is a node option; use --endpoints with get"),
         ("--port 3 status", "--port: is a node option; use --endpoints with status"),
