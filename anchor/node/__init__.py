@@ -30,6 +30,7 @@ The files
 ``watch/``           watch fan-out
 ``bootstrap/``       creating or joining a cluster
 ``membership/``      adding, removing and promoting members; leadership transfer
+``witness/``         the tiebreaker for an even number of voters
 ``snapshots/``       taking, sending and receiving snapshots
 ``backups/``         scheduled backups
 ``diskspace/``       the free-space reserve, the quota and space reclamation

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from anchor.fsm import Compact
 from anchor.node.backups.options import BackupOptions
 from anchor.node.sync import Signal
+from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import NEWEST_PROTOCOL
 
 NO_COMPACTION = Compact()
@@ -60,4 +61,6 @@ class NodeDependencies:
     remove_dead_after_seconds: float = 0.0  # 0: never
     max_protocol: int = NEWEST_PROTOCOL
     backups: BackupOptions = NO_BACKUPS
+    witness_location: str = ""  # from ``--witness``
+    witness_credentials: WitnessCredentials = field(default_factory=WitnessCredentials)
     work_signal: Signal = field(default_factory=Signal)  # wakes the loop that runs the replica

@@ -17,6 +17,7 @@ addresses        announces this node's address if the configuration has an outda
 stale directory  asks the peers whether this data directory was rolled back
 backups          starts a scheduled backup when it is due and assigned to this node
 archive          copies committed entries to the backup location, with continuous backup
+witness          accesses and watches the witness, if there is one (``witness/service.py``)
 ===============  ================================================================================
 """
 
@@ -85,8 +86,10 @@ if TYPE_CHECKING:
     from anchor.fsm import Expiry
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.requests.request import OnDone, Request
-    from anchor.raft import Configuration, Entry, Message, Ready
+    from anchor.node.witness.service import WitnessService
+    from anchor.raft import Configuration, Entry, Message, Ready, WitnessRequest
     from anchor.replica.writes import Batch
+    from anchor.transport.admin_requests import WitnessAction
 
 _log = logging.getLogger("anchor.node")
 
@@ -150,6 +153,8 @@ class Node(Queries):
         self.membership = Membership(loop, deps)
         self.inspection = Inspection(deps.raft, deps.transport)
         self.inspection.register("status", lambda _parameters: self.status())
+        self._witness: WitnessService | None = None
+        self.inspection.register("witness", lambda request: self.witness.vetting.report(request))
         self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
         self.snapshots = SnapshotManager(
             deps.directory,
@@ -238,11 +243,34 @@ class Node(Queries):
             self._archiver,
             self.apply_stall,
             self.timeout_advisor,
+            self.witness_status,
         )
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a client request: see :mod:`anchor.node.requests`."""
         self._pipeline.submit(request, on_done)
+
+    # ----------------------------------------------------------------- the witness
+
+    @property
+    def witness(self) -> WitnessService:
+        """Created on first use, so that a cluster without a witness pays nothing for it."""
+        if self._witness is None:
+            from anchor.node.witness.service import WitnessService  # noqa: PLC0415 - see above
+
+            coordinator = self.membership.coordinator
+            self._witness = WitnessService(self.loop, self._deps, coordinator, self.inspection)
+        return self._witness
+
+    def witness_status(self) -> dict[str, object] | None:
+        """The ``witness`` field of the status, or None: see :mod:`anchor.node.witness.status`."""
+        return None if self._witness is None else self._witness.status()
+
+    def change_witness(
+        self, action: WitnessAction, location: str, *, force: bool, timeout_seconds: float
+    ) -> None:
+        """Set, reset or remove the witness, and wait until that is committed."""
+        self.witness.change(action, location, force=force, timeout_seconds=timeout_seconds)
 
     # ----------------------------------------------------------------- life cycle
 
@@ -296,6 +324,8 @@ class Node(Queries):
         self.stats.stalls.stop()
         self._fail_all("the node is stopping; nothing was done")
         gevent.killall(self._greenlets, timeout=1)
+        if self._witness is not None:
+            self._witness.stop()
         self._snapshot_sender.stop()
         self._transport.stop(0.3)
         self._close_readers(timeout_seconds=0.5)
@@ -497,11 +527,16 @@ class Node(Queries):
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
         self.forwarding.forward_read(leader_id, number, lease=lease)
 
+    def access_witness(self, request: WitnessRequest) -> None:
+        self.witness.driver.access(request)
+
     def configuration_changed(self, configuration: Configuration) -> None:
         """Connect the transport to the current members."""
         if (reason := unsupported_protocol_message(configuration)) is not None:
             self.loop.die(reason)
         self.membership.configuration_changed(configuration)
+        if configuration.witness or configuration.next_witness or self._deps.witness_location:
+            self.witness.configuration_changed()
 
     def role_changed(self) -> None:
         self.stats.role_changed()

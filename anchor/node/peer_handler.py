@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.transport.admin_requests import ChangeWitness
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -70,6 +72,8 @@ class PeerHandler:
         return self._node.membership.on_remove(request, timeout_seconds)
 
     def on_admin_request(self, request: AdminRequest, timeout_seconds: float) -> AdminResponse:
+        if isinstance(request.operation, ChangeWitness):
+            return self._node.witness.on_request(request.operation, timeout_seconds)
         return self._node.membership.on_admin_request(request, timeout_seconds)
 
     def on_identify(self, incarnation: int) -> Identification:

@@ -26,6 +26,7 @@ from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.receiving import SnapshotInbox
 from anchor.raft import Member, Options, Raft
 from anchor.replica.auto_compaction import MIN_REVISIONS_KEPT
+from anchor.security.witness_location import WitnessCredentials
 from anchor.storage import DataDirectory, StorageError
 from anchor.storage.backup.recovery import latest_configuration
 from anchor.system import allocator
@@ -45,6 +46,8 @@ LEASE_SHARE = 0.8
 MAX_APPLIED_BYTES = 128 << 10
 # This many applied entries share one write to the state database.
 ENTRIES_PER_STATE_WRITE = 32
+WITNESS_TIMEOUT_MS = 2000
+WITNESS_CHECK_MS = 5000  # the interval at which each member reads the record
 
 
 def open_node(
@@ -163,6 +166,8 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
         remove_dead_after_seconds=settings.remove_dead_after_ms / 1000,
         max_protocol=settings.stay_at_protocol,
         backups=BackupOptions.from_settings(settings),
+        witness_location=settings.witness,
+        witness_credentials=WitnessCredentials.from_settings(settings),
     )
     node = Node(dependencies, fatal)
     reporter = doctor.Reporter(node, transport, settings, credentials, launch)
@@ -191,13 +196,17 @@ def _resume_bootstrap(directory: DataDirectory, events: Events) -> None:
     events.emit("membership", f"resumed the interrupted bootstrap of cluster {cluster_id}")
 
 
+def _ticks(milliseconds: int, settings: Settings) -> int:
+    return max(2, milliseconds * TICKS_PER_HEARTBEAT // settings.heartbeat_ms)
+
+
 def _raft_options(settings: Settings) -> Options:
-    election_timeout_ticks = max(
-        2, settings.election_timeout_ms * TICKS_PER_HEARTBEAT // settings.heartbeat_ms
-    )
+    election_timeout_ticks = _ticks(settings.election_timeout_ms, settings)
     return Options(
         election_timeout_ticks=election_timeout_ticks,
         heartbeat_ticks=TICKS_PER_HEARTBEAT,
         lease_ticks=max(1, int(election_timeout_ticks * LEASE_SHARE)),
         max_committed_bytes=MAX_APPLIED_BYTES,
+        witness_timeout_ticks=_ticks(WITNESS_TIMEOUT_MS, settings),
+        witness_check_ticks=_ticks(WITNESS_CHECK_MS, settings),
     )

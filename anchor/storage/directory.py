@@ -52,6 +52,7 @@ MARK_FILE = "synced"
 RAFT_DATABASE = "raft.db"
 STATE = "state"
 SNAPSHOTS = "snapshots"
+WITNESS_FILE = "witness-seen"  # see anchor.node.witness.memory
 
 _OWN_FILES = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HOLDER_FILE}
 

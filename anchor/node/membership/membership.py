@@ -80,7 +80,7 @@ class Membership:
         self.single_node = SingleNodeGuard(deps)
         self.removal_check = RemovalCheck(deps)
         self._election_timeout_seconds = deps.election_timeout_seconds
-        coordinator = self._coordinator = ChangeCoordinator(deps, loop.wake, self.single_node.check)
+        coordinator = self.coordinator = ChangeCoordinator(deps, loop.wake, self.single_node.check)
         self.leader_transfer = LeaderTransfer(coordinator, deps.election_timeout_seconds)
         self._remover = MemberRemover(coordinator, self.leader_transfer)
         replace_check = AutoReplaceCheck(coordinator, deps.election_timeout_seconds)
@@ -151,7 +151,7 @@ class Membership:
 
     def members(self) -> dict[str, object]:
         """Return the body of ``GET /members``."""
-        return members_view(self._coordinator, self.cluster_id)
+        return members_view(self.coordinator, self.cluster_id)
 
     def leader(self) -> dict[str, object]:
         """Return the body of ``GET /leader``. Raises NoLeader."""
@@ -254,7 +254,7 @@ class Membership:
         deadline = time.monotonic() + timeout_seconds
         self._submit(admin_requests.Promote(member_id), deadline)
         while member_id not in self._raft.committed_configuration.voters:
-            self._coordinator.pause(deadline, f"{member_id} has not caught up yet")
+            self.coordinator.pause(deadline, f"{member_id} has not caught up yet")
 
     def replace_members(
         self, targets: Sequence[TargetMember], *, force: bool, timeout_seconds: float
@@ -279,7 +279,7 @@ class Membership:
         self, command: admin_requests.AdminOperation, deadline: float, *, forwarded: bool = False
     ) -> None:
         request = AdminRequest(command, forwarded=True)
-        self._coordinator.through_leader(
+        self.coordinator.through_leader(
             lambda: self._execute(command, deadline),
             lambda leader, seconds: call_leader(
                 leader, lambda: self._transport.admin_request(leader.address, request, seconds)
@@ -302,7 +302,7 @@ class Membership:
 
     def _mark_for_promotion(self, member_id: str, deadline: float) -> None:
         """Mark the learner in the configuration for promotion once it has caught up."""
-        self._coordinator.check_not_busy()
+        self.coordinator.check_not_busy()
 
         def marked(configuration: Configuration) -> Configuration:
             member = configuration.members.get(member_id)
@@ -317,7 +317,7 @@ class Membership:
             member = committed.members.get(member_id)
             return member_id in committed.voters or (member is not None and member.promote)
 
-        self._coordinator.commit_change(marked, is_done, deadline)
+        self.coordinator.commit_change(marked, is_done, deadline)
 
     # ----------------------------------------------------------------- peer requests
 

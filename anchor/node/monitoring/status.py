@@ -43,6 +43,7 @@ def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[st
         "disk": node.space.status(),
         "backup": _backup(node),
         "archive": node.archiver.status(),
+        **({"witness": witness} if (witness := node.witness_status()) else {}),
         "requests": node.stats.requests.status(),
         "protocol_version": raft.committed_configuration.protocol_version,
         "version": version,

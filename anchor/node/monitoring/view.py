@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from anchor.node.archive.archiver import Archiver
     from anchor.node.backups.scheduler import BackupScheduler
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
@@ -40,3 +42,4 @@ class NodeView(NamedTuple):
     archiver: Archiver
     apply_stall: ApplyStall
     timeouts: TimeoutAdvisor
+    witness_status: Callable[[], dict[str, object] | None] = lambda: None

@@ -359,7 +359,7 @@ def test_departing_leader_stops_waiting_when_no_voter_is_reachable() -> None:
 def test_concurrent_removal_of_a_target_fails_the_replacement() -> None:
     world, leader, membership = with_leader("n1")
     targets = tuple(TargetMember(i, f"{i}:1", "", voter=True) for i in IDS)
-    change = membership._coordinator.commit_change
+    change = membership.coordinator.commit_change
 
     def remove_first(*arguments: object) -> None:
         configuration = leader.raft.configuration
@@ -372,7 +372,7 @@ def test_concurrent_removal_of_a_target_fails_the_replacement() -> None:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(membership._joint_change, "_add_learners", lambda *_: None)
-        patch.setattr(membership._coordinator, "commit_change", remove_first)
+        patch.setattr(membership.coordinator, "commit_change", remove_first)
         new_targets = (*targets[:2], replace(targets[2], voter=False))
         with pytest.raises(MembershipError) as caught:
             execute(world, membership, admin_requests.Replace(new_targets, force=True))
