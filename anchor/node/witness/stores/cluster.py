@@ -98,7 +98,7 @@ class ClusterBackend:
             raise UnsafeStorageError("the hosts belong to different clusters; list only one's")
 
     def read(self) -> Stored | None:
-        response = self._send(Request("GET", f"{self._path}?consistency=linearizable"))
+        response = self._send(Request("GET", self._path, None, {"X-Consistency": "linearizable"}))
         if response.status == 200 and _is_from_anchor(response) and "ETag" in response.headers:
             return Stored(response.body, response.headers["ETag"])
         if _is_missing_key(response):
@@ -195,7 +195,7 @@ def _is_missing_key(response: _Response) -> bool:
 
 def _describe(response: _Response) -> str:
     """Quote only the status and anchor's error code, because the server could be any."""
-    code = response.fields.get("error")
+    code = response.fields.get("code")
     if isinstance(code, str) and re.fullmatch(r"[a-z_]{1,40}", code):
         return f"{response.origin} responds with the error {response.status} {code}"
     if 300 <= response.status < 400:
