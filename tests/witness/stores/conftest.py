@@ -80,7 +80,9 @@ class Headquarters:
 
     def credentials(self, **files):
         paths = {name: str(self.certificates / path) for name, path in files.items()}
-        return WitnessCredentials(str(self.certificates / "ca.crt"), **paths, origins=(self.origin,))
+        return WitnessCredentials(
+            str(self.certificates / "ca.crt"), **paths, origins=(self.origin,)
+        )
 
 
 @pytest.fixture(scope="package")

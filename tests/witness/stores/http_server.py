@@ -35,7 +35,11 @@ def serving(respond, tls_context=None):
             served.requests.append(self)
             status, headers, body = respond(self)
             self.send_response(status)
-            for name, value in {"Content-Length": len(body), "Connection": "close", **headers}.items():
+            for name, value in {
+                "Content-Length": len(body),
+                "Connection": "close",
+                **headers,
+            }.items():
                 self.send_header(name, value)
             self.end_headers()
             self.wfile.write(body)

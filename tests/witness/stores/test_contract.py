@@ -17,7 +17,11 @@ WRITERS = 3
 
 
 @pytest.fixture(
-    params=["directory", "cluster", *(pytest.param(each, marks=pytest.mark.system) for each in SYSTEM)]
+    params=[
+        "directory",
+        "cluster",
+        *(pytest.param(each, marks=pytest.mark.system) for each in SYSTEM),
+    ]
 )
 def storage(request, tmp_path):
     """Return a location, its credentials, and a function that lists what is stored there."""

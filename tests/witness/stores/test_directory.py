@@ -148,7 +148,9 @@ def test_an_incomplete_or_stale_listing_is_repeated(tmp_path, record, monkeypatc
     outdated = listdir(root)
     append(record, b"1")
     wrong = [[], [], outdated, [], outdated, outdated, outdated]
-    monkeypatch.setattr(os, "listdir", lambda at: wrong.pop() if at == root and wrong else listdir(at))
+    monkeypatch.setattr(
+        os, "listdir", lambda at: wrong.pop() if at == root and wrong else listdir(at)
+    )
     assert record.read().data == b"01"
     assert not wrong
     wrong += [outdated] * 1000

@@ -25,7 +25,9 @@ CACHES = "-oentry_timeout=60,attr_timeout=60,kernel_cache"
 
 
 def unmount(path):
-    subprocess.run(["umount", "--lazy", "--no-canonicalize", path], check=False, capture_output=True)
+    subprocess.run(
+        ["umount", "--lazy", "--no-canonicalize", path], check=False, capture_output=True
+    )
 
 
 @pytest.fixture

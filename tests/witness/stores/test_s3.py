@@ -12,7 +12,12 @@ from tests.witness.stores.conftest import backend
 
 
 def assert_every_call_fails(record, reason):
-    calls = record.read, record.delete, lambda: record.create(b"0"), lambda: record.swap('"1"', b"1")
+    calls = (
+        record.read,
+        record.delete,
+        lambda: record.create(b"0"),
+        lambda: record.swap('"1"', b"1"),
+    )
     for call in calls:
         with pytest.raises(WitnessError, match=reason) as error:
             call()

@@ -88,6 +88,7 @@ class ClusterBackend:
                 continue
             header = response.fields.get("header")
             if not isinstance(header, dict) or "cluster_id" not in header:
+                self.read()  # raises a clearer error if credentials are missing
                 raise self._error(response)
             cluster_ids.add(str(header["cluster_id"]))
         if not cluster_ids:
@@ -196,6 +197,8 @@ def _is_missing_key(response: _Response) -> bool:
 def _describe(response: _Response) -> str:
     """Quote only the status and anchor's error code, because the server could be any."""
     code = response.fields.get("code")
+    if code == "tls_required":
+        return f"{response.origin} requires TLS; use https://"
     if isinstance(code, str) and re.fullmatch(r"[a-z_]{1,40}", code):
         return f"{response.origin} responds with the error {response.status} {code}"
     if 300 <= response.status < 400:
