@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests import seaweedfs
+from tests import minio, seaweedfs
 from tests.cluster.processes import Cluster
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.witness.gateway import Gateway
@@ -72,7 +72,7 @@ class Server(ABC):
 
 
 class S3(Server):
-    """SeaweedFS, with explicit credentials."""
+    """MinIO, with explicit credentials."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
@@ -86,12 +86,12 @@ class S3(Server):
         return f"s3://{seaweedfs.BUCKET}/{name}"
 
     def start(self) -> None:
-        """Start SeaweedFS."""
-        server = self._process.enter_context(seaweedfs.running_server(self._directory))
+        """Start MinIO."""
+        server = self._process.enter_context(minio.running_server(self._directory))
         self._gateway.port = urlsplit(server.endpoint).port
 
     def kill(self) -> None:
-        """Kill SeaweedFS."""
+        """Kill MinIO."""
         self._process.close()
 
 
