@@ -25,7 +25,7 @@ from tests.raft.disk import SimulatedDisk, Write
 if TYPE_CHECKING:
     from collections.abc import Hashable, Sequence
 
-    from anchor.raft import Entry, Message, Proposed, ReadState, Ready
+    from anchor.raft import Entry, Message, Proposed, ReadState, Ready, WitnessRequest
     from tests.raft.network import Network
 
 MAX_READYS = 1000  # more consecutive Readys indicate an endless loop
@@ -140,6 +140,7 @@ class Server:
         self.aborted_reads: list[Hashable] = []
         self.unsent: deque[tuple[int, list[Message]]] = deque()
         self.unapplied: deque[Entry] = deque()
+        self.witness_requests: deque[WitnessRequest] = deque()
         self.role_changes = 0
         self.raft = Raft(
             self.id,
@@ -246,6 +247,8 @@ class Server:
         self.unapplied.extend(ready.committed)
         self.reads.extend(ready.reads)
         self.aborted_reads.extend(ready.aborted_reads)
+        if ready.witness_request is not None:
+            self.witness_requests.append(ready.witness_request)
         self.role_changes += ready.role_changed
         if self.auto_persist:
             self._persist(None)

@@ -71,6 +71,30 @@ MODELS = {
     "reset": RESET,
 }
 
+_FAILOVER = Model(candidates=("a", "b"))
+_READS = replace(_FAILOVER, features=("reads",))
+
+# Each rule of Witness.tla, with an invariant that a model violates without it.
+CONTROLS = (
+    ("one vote", "ElectionSafety", Model(candidates=("ab",))),
+    ("floor", "LeaderCompleteness", _FAILOVER),
+    ("floor covers commits", "LeaderCompleteness", _FAILOVER),
+    ("holder's vote", "LeaderCompleteness", _FAILOVER),
+    ("holder's vote", "ReadLinearizability", _READS),
+    ("no later term", "LeaderCompleteness", _FAILOVER),
+    ("atomic swap", "ElectionSafety", Model(candidates=("ab",))),
+    ("await the swap", "LeaderCompleteness", _FAILOVER),
+    ("release first", "LeaderCompleteness", _FAILOVER),
+    ("same term", "LeaderCompleteness", Model(candidates=("a", "a", "b"), max_length=4)),
+    ("end the lease", "ReadLinearizability", replace(_FAILOVER, features=("leases",))),
+    ("own record", "LeaderCompleteness", BAD_STORAGE),
+    ("no rollback", "LeaderCompleteness", BAD_STORAGE),
+    ("all holders", "LeaderCompleteness", replace(FOUR, max_length=3)),
+    ("raise the term", "LeaderCompleteness", replace(FOUR, candidates=("a", "b", "d"))),
+    ("joint change", "LeaderCompleteness", GROWTH),
+    ("witness changes alone", "LeaderCompleteness", RESET),
+)
+
 LARGE_MODELS = {
     "large pair": replace(PAIR, candidates=("ab",) * 3, max_length=4, max_version=5),
 }
