@@ -141,12 +141,14 @@ class Configuration:
         is_alone = target.voters == self.voters and None in {target.witness, self.witness}
         if target.witness != self.witness and not is_alone:
             raise InvalidConfiguration("a witness must be added or removed in a separate change")
-        if len(self.voters ^ target.voters) <= (0 if self.witness else 1):
+        if len(self.voters ^ target.voters) <= 1 and self.witness is None:
             return target
         for voter in self.voters & target.members.keys():
             # The new, empty data directory would vote in place of the outgoing one.
             if not self.has_incarnation(voter, target.members[voter].incarnation):
                 raise InvalidConfiguration(f"{voter} must be removed before it is replaced")
+        if self.voters == target.voters:
+            return target
         remaining = target.members.keys() | self.voters
         members = {**self.members, **target.members}
         return replace(

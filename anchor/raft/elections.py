@@ -22,8 +22,12 @@ must not shorten the n ticks themselves: a firewall can cause one while the lead
 The witness
 ===========
 
-A pre-vote asks the witness, with a read, once its vote would complete a quorum. The election asks
-only if the witness decided the pre-vote, so its outage cannot delay any other election.
+A pre-vote asks the witness, with a read, if its vote would complete a quorum and the other voters
+have had a heartbeat interval to respond. The election asks only if the witness decided the pre-vote,
+so its outage cannot delay any other election.
+
+A voter that rejects a pre-vote has a better log, and gets some time to win instead. The witness
+cannot tell if the candidate's data directory is an older copy, but that voter can.
 """
 
 from __future__ import annotations
@@ -43,6 +47,7 @@ if TYPE_CHECKING:
 
 
 _NEVER = 1 << 40  # ticks
+_TIMEOUTS_FOR_A_BETTER_LOG = 10  # then the witness may outvote a member that does not campaign
 
 
 class Elections:
@@ -55,6 +60,7 @@ class Elections:
         self._tally = VoteTally()
         self._elapsed_ticks = 0
         self._timeout_ticks = 0
+        self._witness_delay_ticks = 0  # from the start of the timer
         self._early_attempts = 0  # the early pre-votes that remain
         self.leader_contact_ticks = 0  # when the last message from a leader arrived
         self.start_timer()
@@ -109,7 +115,7 @@ class Elections:
         core = self._core
         if core.role is Role.LEADER:
             return
-        if core.role is not Role.FOLLOWER and self._tally.needs_witness(core.configuration):
+        if core.role is not Role.FOLLOWER and self._needs_witness():
             core.witness.hurry()
             if core.role is Role.CANDIDATE and core.witness.state is WitnessState.OK:
                 return  # the witness may be slower than an election timeout, and has its own
@@ -176,17 +182,19 @@ class Elections:
     def _start_pre_vote(self) -> None:
         core = self._core
         core.become_pre_candidate()
-        self._tally = VoteTally(may_ask_witness=core.configuration.witness_votes)
+        self._tally = VoteTally(may_ask_witness=True)
+        self._witness_delay_ticks = self._options.heartbeat_ticks
         self._count_vote(core.id, granted=True)
         if core.role is Role.PRE_CANDIDATE:
             self._request_votes(core.term + 1, pre_vote=True)
 
     def _start_election(
-        self, *, leadership_transfer: bool = False, may_ask_witness: bool = False
+        self, *, leadership_transfer: bool = False, has_witness_pre_vote: bool = False
     ) -> None:
         core = self._core
         core.become_candidate()
-        self._tally = VoteTally(may_ask_witness=may_ask_witness)
+        self._tally = VoteTally(may_ask_witness=has_witness_pre_vote or leadership_transfer)
+        self._witness_delay_ticks = 0 if has_witness_pre_vote else self._options.heartbeat_ticks
         self.start_timer()
         # The candidate's own vote counts only once it is durable, like any other.
         core.send_after_persist(RequestVoteResponse(core.term, core.id, core.id, vote_granted=True))
@@ -274,6 +282,10 @@ class Elections:
     def _count_vote(self, voter: str, *, granted: bool) -> None:
         core = self._core
         self._tally.record(voter, granted=granted)
+        if not granted and core.role is Role.PRE_CANDIDATE:
+            timeout_ticks = _TIMEOUTS_FOR_A_BETTER_LOG * self._options.election_timeout_ticks
+            if core.now_ticks - self.leader_contact_ticks < timeout_ticks:
+                self._tally.may_ask_witness = False
         if self._tally.is_won(core.configuration):
             if core.role is Role.PRE_CANDIDATE:
                 self._start_election()
@@ -281,13 +293,17 @@ class Elections:
                 core.become_leader()
         elif self._tally.is_lost(core.configuration):
             core.become_follower(core.term, None)
-        elif self._tally.needs_witness(core.configuration):
+        elif self._needs_witness():
             core.witness.hurry()
+
+    def _needs_witness(self) -> bool:
+        is_due = self._elapsed_ticks >= self._witness_delay_ticks
+        return is_due and self._tally.needs_witness(self._core.configuration)
 
     def on_witness_read(self, record: WitnessRecord) -> WitnessRecord | None:
         """Ask the witness for its pre-vote or vote, if needed. Return the record with the vote."""
         core, tally = self._core, self._tally
-        if core.role is Role.FOLLOWER or not tally.needs_witness(core.configuration):
+        if core.role is Role.FOLLOWER or not self._needs_witness():
             return None
         is_pre_vote = core.role is Role.PRE_CANDIDATE
         if not record.grants_vote(
@@ -299,7 +315,7 @@ class Elections:
             tally.may_ask_witness = False
             return None
         if is_pre_vote:
-            self._start_election(may_ask_witness=True)
+            self._start_election(has_witness_pre_vote=True)
             return None
         return record.with_vote(core.term, core.id)
 

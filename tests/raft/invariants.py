@@ -181,7 +181,8 @@ class CommittedEntries(Checker):
         holders = {s.id for s in self._servers.values() if s.disk.durable.contains(commit, term)}
         agreed = leader.raft.configuration
         for voters in (agreed.voters, agreed.voters_outgoing):
-            tie_break = 1 if leader.raft.sole_holders else 0
+            record = leader.raft.witness.record
+            tie_break = 1 if record and record.holders else 0
             majority = not voters or len(voters & holders) * 2 + tie_break > len(voters)
             require(majority, "committed without a quorum", leader.id, commit, voters, holders)
 

@@ -50,15 +50,19 @@ class WitnessClient:
         self._elapsed_ticks = 0  # since the last request or response
 
     def configuration_changed(self, witness: Witness | None) -> None:
-        """Start afresh if the witness is not the same one."""
+        """Start afresh with another witness. A removal alone may yet be truncated."""
         if witness != self._witness:
             self._witness = witness
-            self.state, self.error = WitnessState.UNKNOWN, ""
-            self.record = self.request = self._outstanding = None
+            self.request = self._outstanding = None
+            if self.record is None or self._is_obsolete(self.record):
+                self.record, self.state, self.error = None, WitnessState.UNKNOWN, ""
+
+    def _is_obsolete(self, record: WitnessRecord) -> bool:
+        return self._witness is not None and record.witness_id != self._witness.id
 
     def remember(self, record: WitnessRecord, *, is_rolled_back: bool = False) -> None:
         """Restore ``record`` and the state ROLLED_BACK after a restart."""
-        if self._witness is not None and record.witness_id == self._witness.id:
+        if not self._is_obsolete(record):
             self.record = record
             if is_rolled_back:
                 self._fail(WitnessState.ROLLED_BACK, "an older copy replaced the record")
@@ -177,3 +181,5 @@ class WitnessClient:
 
     def _fail(self, state: WitnessState, error: str) -> None:
         self.state, self.error = state, error
+        if state in FINAL_STATES and self._core.sole_holders:
+            self._core.step_down()

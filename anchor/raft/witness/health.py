@@ -31,7 +31,7 @@ class FollowerHealth:
 
     def expect_response(self, after_round: int, ticks: int) -> None:
         """Fail the follower unless it acknowledges a later round within ``ticks``."""
-        self._round, self._ticks_to_respond = after_round, ticks
+        self._round, self._ticks_to_respond = after_round, min(ticks, self._ticks_to_respond)
         self.is_healthy &= ticks > 0
 
     def tick(self, leader_index: int) -> None:

@@ -107,7 +107,9 @@ class Holders:
         configuration, record = core.configuration, core.witness.record
         if configuration.is_quorum(healthy):
             is_ready = configuration.quorum_value(match_index_of) >= self._floor_index
-            return NOBODY if is_ready and record is not None and record.holders else None
+            # An unconfirmed swap could still record holders, unless another one overtakes it.
+            is_due = self._attempt is not self._confirmed or (record and record.holders)
+            return NOBODY if is_ready and is_due else None
         if self.suffice_within(healthy) or not configuration.is_quorum_with_witness(healthy):
             return None
         return healthy if min(map(match_index_of, healthy)) >= self._floor_index else None

@@ -76,7 +76,7 @@ def test_a_stale_member_waits_for_the_holder(cluster):
     assert cluster["n2"].raft.witness.awaited == ("n1",)
     cluster.restart("n1")
     cluster.run_until(lambda: not cluster.record.holders)
-    assert b"degraded" in cluster["n2"].commands
+    cluster.run_until(lambda: b"degraded" in cluster["n2"].commands)
 
 
 def test_the_holder_is_elected_again_after_a_restart(cluster):
@@ -150,6 +150,45 @@ def test_a_wrong_report_is_corrected_by_the_next_response(cluster):
     cluster.run(TIMEOUT)
     assert not cluster["n1"].raft.sole_holders
     assert not cluster.record.holders
+
+
+def test_a_late_swap_cannot_leave_a_healthy_follower_waiting(cluster):
+    cluster.isolate("n1")
+    late = cluster.await_swap("n1")
+    cluster["n1"].witness_requests.clear()
+    cluster["n1"].raft.witness.on_error(late.number, "connection reset")
+    cluster.heal()
+    cluster.unserved.clear()
+    cluster.run(TIMEOUT)
+    assert not cluster.swap(late)
+    assert not cluster.record.holders
+
+
+def test_the_witness_takes_no_part_in_an_election_while_both_are_up(cluster):
+    cluster["n1"].raft.step_down()
+    cluster.network.hold(lambda message: message.sender == "n2")
+    cluster.run_until(lambda: cluster["n1"].raft.role is Role.PRE_CANDIDATE)
+    cluster.network.release()
+    cluster.run_until(cluster.leaders)
+    cluster["n1"].transfer_leadership("n2")
+    cluster.run(TIMEOUT)
+    assert (cluster.leaders(), cluster.record.version) == (["n2"], 1)
+
+
+def test_the_witness_does_not_soon_outvote_a_member_with_a_better_log(cluster):
+    cluster["n1"].propose(b"only on n1")
+    cluster.network.drop()
+    cluster["n1"].raft.step_down()
+    cluster["n1"].raft.set_reachable(False)
+    assert cluster.run_until(cluster.leaders) >= 9 * TIMEOUT
+    assert cluster.leaders() == ["n2"]
+
+
+def test_a_degraded_site_transfers_leadership_through_the_witness():
+    cluster = WitnessCluster(4)
+    cluster.degrade("n3", "n4")
+    cluster["n1"].transfer_leadership("n2")
+    assert cluster.run_until(lambda: cluster["n2"].raft.sole_holders) < TIMEOUT
 
 
 def test_a_candidate_waits_for_a_slow_witness(cluster):

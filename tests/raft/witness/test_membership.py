@@ -87,7 +87,6 @@ def test_a_replaced_witness_starts_afresh():
     cluster.change(witnessed(["n1", "n2"], None))
     raft = cluster["n1"].raft
     assert raft.configuration.had_witness
-    assert (raft.witness.state, raft.witness.record) == (WitnessState.UNKNOWN, None)
     cluster.data = WitnessRecord(SECOND.id, "cluster").encode()
     cluster.change(witnessed(["n1", "n2"], SECOND))
     cluster.crash("n2")
@@ -95,6 +94,19 @@ def test_a_replaced_witness_starts_afresh():
     assert not cluster.can_commit("n1")
     cluster.refused.clear()
     cluster.run_until(lambda: cluster.can_commit("n1"))
+
+
+def test_a_truncated_removal_does_not_restore_trust_in_a_rolled_back_record():
+    cluster = WitnessCluster()
+    first = cluster["n1"]
+    first.raft.witness.remember(cluster.record, is_rolled_back=True)
+    cluster.isolate("n1")
+    first.propose_configuration(witnessed(["n1", "n2"], None))
+    cluster.run_until(lambda: cluster.can_commit("n2"))
+    cluster.heal()
+    cluster.run(TIMEOUT)
+    assert first.raft.configuration.witness is not None
+    assert first.raft.witness.state is WitnessState.ROLLED_BACK
 
 
 def test_a_degraded_pair_grows_without_the_witness():

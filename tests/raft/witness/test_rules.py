@@ -170,12 +170,8 @@ def test_the_floor_is_durable_on_the_holders_before_it_is_recorded(cluster):
 def test_the_holders_stay_until_a_majority_has_the_floor(cluster):
     cluster.degrade()
     cluster.crash("n1")
-    cluster.restart("n1", "n2")
-    cluster.run_until(lambda: cluster["n1"].raft.role is Role.PRE_CANDIDATE or cluster.leaders())
-    cluster["n1"].raft.step_down()
-    cluster.crash("n2")
-    cluster.data = cluster.record.with_holders(cluster["n1"].raft.term, 1, [("n1", 0)]).encode()
-    cluster.run_until(lambda: cluster.leaders())
+    cluster.restart("n1")
+    cluster.run_until(cluster.leaders)
     cluster.run(2)
     assert cluster.record.holder_ids == ("n1",)
 
@@ -200,6 +196,7 @@ def test_the_holders_confirm_reads_and_renew_the_lease():
     cluster.run(3 * TIMEOUT)
     assert leader.raft.lease_valid()
     cluster.network.hold(between("n2"))
+    cluster.invariants.reads.on_request(leader, "read")
     leader.read_index("read")
     cluster.deliver()
     assert not leader.reads
