@@ -51,11 +51,11 @@ Begin ==
 
 InRole(role) == {i \in Server : server[i].role = role}
 Withholds(i) == \E leader \in Server : i \in lease[leader]
+MayCampaign(i) == server[i].term + 1 \in Terms /\ i \in Candidates[server[i].term]
 
 Elect(i) ==
     /\ ~Withholds(i)
-    /\ \/ /\ server[i].term + 1 \in Terms /\ i \in Candidates[server[i].term]
-          /\ BecomeCandidate(i)
+    /\ \/ MayCampaign(i) /\ BecomeCandidate(i)
        \/ \E j \in InRole("candidate") \ {i} :
               server[i].vote = Nil /\ Vote(i, RequestVote(j, server[j].term, server[j].log))
        \/ BecomeLeader(i)
@@ -63,7 +63,7 @@ Elect(i) ==
 \* A leader's first entry is a no-op, which is like any other command.
 Replicate(i) ==
     LET own == server[i] IN
-    \/ /\ Len(own.log) < MaxLength
+    \/ /\ own.role = "leader" /\ Len(own.log) < MaxLength
        /\ \E change \in Changes \cup {<<{}, Nil>>} :
               /\ <<Voters(own.log), WitnessIn(own.log)>> # change
               /\ ProposeWithWitness(i, <<Entry(own.term, change[1], change[2])>>)
@@ -72,8 +72,13 @@ Replicate(i) ==
               TermAt(leaderLog[own.term], last) = own.term /\ Accept(i, 1, last)
        /\ UNCHANGED witnessVars
 
+\* Stepping down within a term differs from doing nothing only if it enables another step.
 Follow(i) ==
-    /\ \E term \in {server[j].term : j \in Server} : BecomeFollower(i, term)
+    /\ \E term \in {server[j].term : j \in Server} :
+           /\ \/ term > server[i].term
+              \/ server[i].role = "leader" /\ MayCampaign(i)
+              \/ server[i].role = "candidate" /\ term \in DOMAIN leaderLog
+           /\ BecomeFollower(i, term)
     /\ lease' = [lease EXCEPT ![i] = {}]
     /\ read' = IF read.by = i THEN NoRead ELSE read
     /\ UNCHANGED <<witnessVars, commits>>
@@ -89,7 +94,9 @@ CommitAny(i) ==
 \* compete. A swap changes the vote or the holders, and records the lowest floor allowed.
 UseWitness(i) ==
     LET log == server[i].log
-        halves == {h \in SUBSET Server : i \in h /\ IsHalf(h, log) /\ ~IsMajority(h, log)}
+        voters == UNION Voters(log)
+        halves == {h \in SUBSET voters :
+                      (i \in voters => i \in h) /\ IsHalf(h, log) /\ ~IsMajority(h, log)}
         first == 1 + Cardinality({index \in DOMAIN log : TermAt(log, index) < server[i].term})
         floor == IF "floor covers commits" \in Removed THEN first ELSE Max({first, server[i].commit})
     IN
@@ -111,7 +118,7 @@ Reset ==
     /\ record' = Blank("second")
     /\ UNCHANGED <<vars, swaps, attempt, confirmed, seen>>
 
-\* No algorithm can notice a rollback of a record that nobody has seen, so only seen ones occur.
+\* A server cannot notice the rollback of a record that it has not seen, so all must have seen it.
 BadStorage ==
     /\ "bad storage" \in Features
     /\ \/ \E i \in Server : Observe(i, record)
@@ -143,7 +150,7 @@ Step ==
     \/ \E i \in Server :
            \/ Follow(i) \/ CommitAny(i) \/ UseWitness(i)
            \/ /\ \/ Elect(i) /\ UNCHANGED witnessVars
-                 \/ Replicate(i) \/ Confirm(i) \/ BecomeLeaderWithWitness(i)
+                 \/ Replicate(i) \/ BecomeLeaderWithWitness(i)
               /\ UNCHANGED <<commits, readVars>>
            \/ (ReadIndex(i) \/ Lease(i)) /\ UNCHANGED <<vars, witnessVars, commits>>
     \/ /\ (\E swap \in swaps : Apply(swap)) \/ Reset \/ BadStorage
@@ -159,7 +166,7 @@ Next ==
 Relevant ==
     LET isActive(i, term) == server[i].role # "follower" /\ server[i].term = term
         current(i, stored) ==
-            IF Removed # {} \/ isActive(i, stored.term) THEN stored ELSE None
+            IF "same term" \in Removed \/ isActive(i, stored.term) THEN stored ELSE None
         keepsSwaps == "bad storage" \in Features \/ "atomic swap" \in Removed
     IN
     <<[i \in Server |->
@@ -167,7 +174,8 @@ Relevant ==
             IF server[i].role = "candidate" THEN Granted(i) ELSE {},
             IF server[i].role = "leader" THEN [j \in Server |-> Matched(i, j)] ELSE <<>>,
             current(i, confirmed[i]),
-            IF attempt[i].isApplied \/ attempt[i].to.version > record.version \/ Removed # {}
+            IF attempt[i].isApplied \/ attempt[i].to.version > record.version \/ keepsSwaps
+            \/ "await the swap" \in Removed
             THEN <<current(i, attempt[i].to), attempt[i].isApplied>> ELSE <<None, FALSE>>>>],
       {swap \in swaps : keepsSwaps \/ swap.from = record},
       leaderLog, committed, record, seen, commits, read, lease>>

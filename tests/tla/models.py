@@ -35,6 +35,7 @@ class Model:
     changes: tuple[tuple[tuple[str, ...], str], ...] = ()  # (voter sets, witness)
     features: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
+    focus: tuple[str, ...] = ()  # conditions that confine the search for an expected violation
 
 
 @dataclass(frozen=True)
@@ -46,58 +47,112 @@ class Result:
     output: str
 
 
-PAIR = Model(candidates=("ab", "ab"), features=("reads", "leases"))
-BAD_STORAGE = Model(candidates=("a", "b"), max_version=3, features=("bad storage",))
-FOUR = Model("abcd", "abcd", ("a", "c"), max_length=2, max_version=3, features=("reads",))
-GROWTH = Model(
-    "abc",
-    candidates=("a", "b"),
-    max_length=4,
-    max_version=3,
-    changes=((("ab", "abc"), "first"), (("abc",), "first")),
-)
-RESET = Model(
-    candidates=("a", "b"),
-    max_length=4,
-    max_version=3,
-    changes=((("ab",), "nil"), (("ab",), "second")),
-)
+_FAILOVER = Model(candidates=("a", "b"))
+_RACE = Model(candidates=("ab",))
+_READS = ("reads", "leases")
+_BAD_STORAGE = replace(_FAILOVER, max_length=2, max_version=3, features=("bad storage",))
+_FOUR = Model("abcd", "abcd", ("a", "c"), max_length=2, max_version=3)
+_CHANGE = replace(_FAILOVER, max_length=4, max_version=3)
+_GROWTH = replace(_CHANGE, servers="abc", changes=((("ab", "abc"), "first"), (("abc",), "first")))
+_RESET = replace(_CHANGE, changes=((("ab",), "nil"), (("ab",), "second")))
+_SHRINK = replace(_CHANGE, changes=((("ab", "a"), "first"), (("a",), "first")))
 
+# The test suite checks these.
 MODELS = {
-    "pair": PAIR,
-    "bad storage": BAD_STORAGE,
-    "two plus two": FOUR,
-    "growth": GROWTH,
-    "reset": RESET,
+    "failover": replace(_FAILOVER, features=_READS),
+    "race": replace(_RACE, candidates=("ab", "ab"), max_length=2),
+    "bad storage": _BAD_STORAGE,
+    "reset": _RESET,
 }
 
-_FAILOVER = Model(candidates=("a", "b"))
-_READS = replace(_FAILOVER, features=("reads",))
+# These take minutes each.
+LARGE_MODELS = {
+    "pair": Model(features=_READS, candidates=("ab", "ab")),
+    "three terms": Model(candidates=("a", "b", "a"), max_length=4, max_version=5),
+    "growth": _GROWTH,
+    "shrinking": replace(_SHRINK, features=_READS),
+    "race of four": replace(_FOUR, candidates=("ac",)),
+    "two plus two": replace(_FOUR, features=_READS),
+}
+
+
+def _until(event: str, *conditions: str) -> str:
+    """Return a focus in which these conditions hold at least until the event."""
+    return rf"({event}) \/ (" + r" /\ ".join(conditions) + ")"
+
+
+_LATE_B = _until("commits[2] > 0", 'server["b"].term < 3')
+_SEQUENTIAL = replace(_FAILOVER, focus=(_LATE_B, 'server["a"].term < 3'))
 
 # Each rule of Witness.tla, with an invariant that a model violates without it.
 CONTROLS = (
-    ("one vote", "ElectionSafety", Model(candidates=("ab",))),
-    ("floor", "LeaderCompleteness", _FAILOVER),
-    ("floor covers commits", "LeaderCompleteness", _FAILOVER),
-    ("holder's vote", "LeaderCompleteness", _FAILOVER),
-    ("holder's vote", "ReadLinearizability", _READS),
-    ("no later term", "LeaderCompleteness", _FAILOVER),
-    ("atomic swap", "ElectionSafety", Model(candidates=("ab",))),
-    ("await the swap", "LeaderCompleteness", _FAILOVER),
-    ("release first", "LeaderCompleteness", _FAILOVER),
-    ("same term", "LeaderCompleteness", Model(candidates=("a", "a", "b"), max_length=4)),
-    ("end the lease", "ReadLinearizability", replace(_FAILOVER, features=("leases",))),
-    ("own record", "LeaderCompleteness", BAD_STORAGE),
-    ("no rollback", "LeaderCompleteness", BAD_STORAGE),
-    ("all holders", "LeaderCompleteness", replace(FOUR, max_length=3)),
-    ("raise the term", "LeaderCompleteness", replace(FOUR, candidates=("a", "b", "d"))),
-    ("joint change", "LeaderCompleteness", GROWTH),
-    ("witness changes alone", "LeaderCompleteness", RESET),
+    ("one vote", "ElectionSafety", _RACE),
+    ("atomic swap", "ElectionSafety", _RACE),
+    ("floor", "LeaderCompleteness", _SEQUENTIAL),
+    ("floor covers commits", "LeaderCompleteness", _SEQUENTIAL),
+    ("holder's vote", "LeaderCompleteness", _SEQUENTIAL),
+    ("holder's vote", "ReadLinearizability", replace(_SEQUENTIAL, features=("reads",))),
+    ("await the swap", "LeaderCompleteness", _SEQUENTIAL),
+    ("release first", "LeaderCompleteness", _SEQUENTIAL),
+    ("no later term", "LeaderCompleteness", replace(_FAILOVER, max_length=2)),
+    (
+        "end the lease",
+        "ReadLinearizability",
+        replace(_SEQUENTIAL, features=("leases",), max_version=5),
+    ),
+    ("own record", "LeaderCompleteness", replace(_BAD_STORAGE, focus=(_LATE_B,))),
+    ("no rollback", "LeaderCompleteness", replace(_BAD_STORAGE, focus=(_LATE_B,))),
+    ("joint change", "LeaderCompleteness", replace(_GROWTH, max_length=3, focus=(_LATE_B,))),
+    (
+        "witness changes alone",
+        "LeaderCompleteness",
+        replace(_RESET, max_length=3, focus=(_LATE_B,)),
+    ),
+    (
+        "same term",
+        "LeaderCompleteness",
+        Model(
+            candidates=("a", "a", "b"),
+            max_length=4,
+            max_version=3,
+            focus=(
+                _until("record.holders # {}", 'server["a"].term < 3'),
+                _until("commits[3] > 0", 'server["b"].term < 4'),
+            ),
+        ),
+    ),
+    (
+        "all holders",
+        "LeaderCompleteness",
+        replace(
+            _FOUR,
+            max_length=3,
+            focus=(
+                'server["d"].term = 1',
+                _until("2 \\in DOMAIN leaderLog", "swaps = {}"),
+                _until("commits[2] = 3", 'server["c"].term < 3', 'Len(server["b"].log) = 1'),
+            ),
+        ),
+    ),
+    (
+        "raise the term",
+        "LeaderCompleteness",
+        replace(
+            _FOUR,
+            candidates=("a", "b", "d"),
+            max_version=4,
+            focus=(
+                'server["a"].term # 3 /\\ server["b"].term < 4 /\\ server["c"].term < 4',
+                'LastTerm(server["b"].log) # 2 /\\ LastTerm(server["c"].log) # 2',
+                'LastTerm(server["d"].log) # 3 /\\ \\A swap \\in swaps : "d" \\in swap.to.holders'
+                ' \\/ swap.by # "a"',
+                _until('Len(server["d"].log) = 2', 'server["b"].term = 1'),
+                _until("3 \\in DOMAIN leaderLog", "swaps = {}"),
+                _until("commits[3] > 0", 'server["d"].term < 4', 'attempt["a"] = NoAttempt'),
+            ),
+        ),
+    ),
 )
-
-LARGE_MODELS = {
-    "large pair": replace(PAIR, candidates=("ab",) * 3, max_length=4, max_version=5),
-}
 
 
 def check(model: Model, invariants: tuple[str, ...] = INVARIANTS, *, workers: int = 1) -> Result:
@@ -108,15 +163,16 @@ def check(model: Model, invariants: tuple[str, ...] = INVARIANTS, *, workers: in
             (directory / module).write_bytes((MODULES / module).read_bytes())
         constants = _constants(model)
         definitions = "".join(f"The{name} == {value}\n" for name, value in constants.items())
+        focus = r" /\ ".join(f"({condition})" for condition in model.focus) or "TRUE"
         (directory / "Bounded.tla").write_text(
-            f"---- MODULE Bounded ----\nEXTENDS WitnessModel\n{definitions}====\n"
+            f"---- MODULE Bounded ----\nEXTENDS WitnessModel\n{definitions}Focus == {focus}\n====\n"
         )
         (directory / "Bounded.cfg").write_text(
             (MODULES / "WitnessModel.cfg").read_text()
             + "".join(f"    {name} <- The{name}\n" for name in constants)
-            + f"INVARIANTS {' '.join(invariants)}\n"
+            + f"CONSTRAINT Focus\nINVARIANTS {' '.join(invariants)}\n"
         )
-        output = run_tlc("Bounded", directory, workers=workers, is_short=False)
+        output = run_tlc("Bounded", directory, workers=workers, is_short=bool(model.removed))
     violation = re.search(r"Invariant (\w+) is violated", output)
     if violation is None and "Model checking completed. No error" not in output:
         raise AssertionError(f"TLC failed:\n{output[-6000:]}")
