@@ -43,13 +43,15 @@ class Terminal:
         self._set_size(*size)
         self.modes = termios.tcgetattr(theirs)
         self._theirs = theirs  # kept open, or the last output would be lost
+        # Importing readline exports the size of the test runner's terminal.
+        inherited = {k: v for k, v in environment().items() if k not in {"COLUMNS", "LINES"}}
         self.process = subprocess.Popen(
             [*command, *arguments],
             stdin=theirs,
             stdout=theirs,
             stderr=theirs,
             cwd=ROOT,
-            env=environment(**{"TERM": "xterm-256color", "LANG": "C.UTF-8", **environ}),
+            env=inherited | {"TERM": "xterm-256color", "LANG": "C.UTF-8", **environ},
             start_new_session=True,
         )
 

@@ -363,7 +363,8 @@ def test_the_subcommand_prints_tables_or_json(plain):
 def test_the_live_view_follows_the_load_and_survives_an_outage(plain):
     (node,) = plain.nodes
     arguments = "top", "live/", "--seconds=60", "--timeout=1s", endpoint(node)
-    with Terminal(*arguments, size=(80, 16)) as terminal:
+    outdated_size = {"COLUMNS": "200", "LINES": "24"}
+    with Terminal(*arguments, size=(80, 16), **outdated_size) as terminal:
         terminal.shows("by requests")
         for number in range(30):
             send(node, "PUT", f"/kv/live/{number:02}{'x' * 100}", b"x" * number)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import select
-import shutil
 import sys
 import termios
 import time
@@ -27,6 +26,20 @@ if TYPE_CHECKING:
 _HOME, _ERASE_LINE, _ERASE_BELOW = "\x1b[H", "\x1b[2K", "\x1b[J"  # ECMA-48
 _NO_WRAP, _WRAP = "\x1b[?7l", "\x1b[?7h"
 _STDIN = 0
+_DEFAULT_SIZE = 80, 24
+
+
+def _size() -> tuple[int, int]:
+    """Return the terminal's columns and lines.
+
+    ``shutil`` would prefer ``COLUMNS`` and ``LINES``, which do not follow a resize. A frame that is
+    too high scrolls its first rows off the screen.
+    """
+    with suppress(OSError):  # The terminal may have hung up.
+        columns, lines = os.get_terminal_size()
+        if columns and lines:  # A serial line reports neither.
+            return columns, lines
+    return _DEFAULT_SIZE
 
 
 class Screen:
@@ -39,7 +52,7 @@ class Screen:
     @property
     def height(self) -> int:
         """The current number of lines."""
-        return shutil.get_terminal_size().lines
+        return _size()[1]
 
     def __enter__(self) -> Self:
         with suppress(termios.error):
@@ -58,7 +71,7 @@ class Screen:
         if self._modes is not None:
             with suppress(termios.error):  # each time, because a shell resets it after Ctrl-Z
                 tty.setcbreak(_STDIN, termios.TCSANOW)
-        width, height = shutil.get_terminal_size()
+        width, height = _size()
         shown = [*lines[: max(0, height - 2)], [], footer]
         body = "\n".join(_ERASE_LINE + self._styled(line, width - 1) for line in shown)
         frame = f"{_NO_WRAP}{_HOME}{body}{_ERASE_BELOW}{_WRAP}"
