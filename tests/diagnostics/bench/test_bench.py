@@ -132,7 +132,12 @@ def test_a_restricted_user_tests_below_its_own_prefix(node, options):
     assert (status, result["error"], result["reads"]["errors"]) == (200, None, 0)
     change = get(node, f"/history?since={since}&limit=1")["changes"][0]
     assert (change["author"], change["key"][:-3]) == ("ann", result["plan"]["prefix"])
-    assert get(node, f"/top?prefix={result['plan']['prefix']}")["prefixes"]["by_requests"]
+
+    def is_in_top():  # After the earlier load, one short test may get too few samples.
+        prefix = post(node, SHORT, token)[1]["plan"]["prefix"]
+        return get(node, f"/top?prefix={prefix}")["prefixes"]["by_requests"]
+
+    eventually("top shows a test's prefix", is_in_top)
     assert post(node, {"prefix": "other/"}, token)[0] == 403
     assert is_clean(node)
 

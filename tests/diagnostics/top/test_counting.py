@@ -50,13 +50,13 @@ class Member:
 
 
 def test_a_busy_process_takes_a_fixed_number_of_samples_and_estimates_without_bias():
-    member, count = Member(), 300_000
+    member, count, seconds = Member(), 300_000, 24
     for number in range(count):  # a strict pattern, which sampling every nth request would miss
         key = b"hot" if number % 4 == 0 else b"warm" if number % 32 == 1 else b"cold/%d" % number
-        member.read(key, 10, 1 / 50_000)
+        member.read(key, 10, seconds / count)
         if number % 100_000 == 99_999:
             member.read(b"large", 1 << 20, 0)
-    assert member.samples < meters.BURST_SAMPLES + 12 * meters.SAMPLES_PER_SECOND
+    assert member.samples < meters.BURST_SAMPLES + 2 * seconds * meters.SAMPLES_PER_SECOND
     assert not member.load().is_exact
     rows = member.rows()
     assert list(rows)[:2] == ["hot", "warm"]
@@ -73,9 +73,10 @@ def test_counts_are_exact_again_after_a_busy_period():
         member.read(b"busy", after_seconds=0)
     member.now += 30
     gevent.sleep(2 * meters._ADJUST_SECONDS)  # The earlier timer fires first.
-    for _ in range(900):
-        member.read(b"calm", after_seconds=1 / 95)
-    assert member.rows(seconds=10) == {"calm": 900}
+    count = 9 * meters.SAMPLES_PER_SECOND
+    for _ in range(count):
+        member.read(b"calm", after_seconds=9.5 / count)
+    assert member.rows(seconds=10) == {"calm": count}
     assert member.load(seconds=10).is_exact
 
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-SAMPLES_PER_SECOND = 100
+SAMPLES_PER_SECOND = 25
 BURST_SAMPLES = 2000
 _REQUEST_COST = 1024  # in bytes; it balances the estimates of requests against those of bytes
 _DEBT_PER_DOUBLING = 50
@@ -45,6 +45,19 @@ Sample: TypeAlias = "tuple[Client, bytes | None, bool, bool, int, float, bool]"
 
 class LoadMeter:
     """Passes samples of a process's requests to ``sink``. Nothing here blocks."""
+
+    __slots__ = (
+        "_adjust_timer",
+        "_budget",
+        "_clock",
+        "_interval",
+        "_refilled_at",
+        "_rng",
+        "distance",
+        "request_cost",
+        "samples_per_second",
+        "sink",
+    )
 
     def __init__(
         self,
