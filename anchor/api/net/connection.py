@@ -82,6 +82,7 @@ class Connection:
         "serving",
         "sock",
         "status",
+        "submitted_at",
         "swept_request_count",
         "trace",
         "user",
@@ -107,6 +108,7 @@ class Connection:
         self.request_count = self.swept_request_count = 0  # now, and at the last sweep
         self.is_tls = False
         self.in_callback = False  # a callback is serving the request while the greenlet sleeps
+        self.submitted_at = 0.0  # when that request arrived, on the monotonic clock
         self.large_response: Response | None = None  # that a callback left to the greenlet
         self.trace: Trace | None = None  # of that response's request so far
         self.status = 0  # of the greenlet's current request; 0 until it has a response

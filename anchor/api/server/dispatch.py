@@ -121,20 +121,15 @@ class Dispatcher:
         request, encode = self._key_values.decode(
             method, target, options, lambda: data[head_bytes:], connection.host, message
         )
-        on_done = partial(self._respond_from_loop, connection, data, method, encode, monotonic())
+        connection.submitted_at = monotonic()
+        on_done = partial(self._respond_from_loop, connection, data, method, encode)
         if self._submit_as is None:
             self._store.submit(request, on_done)
             return True
         return self._submit_as(token, connection.user, connection.host, request, on_done, message)
 
-    def _respond_from_loop(  # noqa: PLR0913, PLR0917 - an object would slow down every request
-        self,
-        connection: Connection,
-        data: bytes,
-        method: bytes,
-        encode: Encoder,
-        started_at: float,
-        outcome: object,
+    def _respond_from_loop(
+        self, connection: Connection, data: bytes, method: bytes, encode: Encoder, outcome: object
     ) -> None:
         try:
             response = encode(outcome)
@@ -144,20 +139,21 @@ class Dispatcher:
         except Exception:
             connection.resume(b"")  # closes it, so that the client does not wait for ever
             raise
-        if len(response.body) > SMALL_BYTES and method == b"GET":
+        size = len(response.body)
+        if size > SMALL_BYTES and method == b"GET":
             connection.large_response = response  # it needs a reservation, which may block
-            connection.trace = Trace.of_callback(started_at)
+            connection.trace = Trace.of_callback(connection.submitted_at)
             del response  # the greenlet may have to drop it while it waits
             connection.retry_on_greenlet(data)
             return
         self._status_counts[response.status] += 1
         meter = self._meter
-        meter.distance -= len(data) + len(response.body) + meter.request_cost
+        meter.distance -= len(data) + size + meter.request_cost
         if meter.distance <= 0 and (head := parse_head(data, self._limits.max_value_bytes)):
             self._record(connection.host, head, response)
-        seconds = monotonic() - started_at
+        seconds = monotonic() - connection.submitted_at
         if seconds >= self._slow_seconds and self._slow_recorder.admits(seconds):
-            trace = Trace.of_callback(started_at)
+            trace = Trace.of_callback(connection.submitted_at)
             slow_requests.record(self._slow_recorder, connection.host, trace, data, response.status)
         close = not self._worker.alive
         payload = serialize_response(
@@ -310,7 +306,7 @@ class Dispatcher:
                 rejection = self._authenticate(authorizer, connection, method, target, token)
         response: Response | StreamedResponse
         if rejection is not None:
-            response, connection.large_response = rejection, None
+            response, connection.large_response, size = rejection, None, len(rejection.body)
         elif is_gateway:
             response = self._gateway.handle(target[len(GATEWAY_PREFIX) :].decode(), read_body)
         else:
@@ -318,21 +314,21 @@ class Dispatcher:
                 method, target, options, read_body
             )
             connection.large_response = None
-            if len(response.body) > SMALL_BYTES and method == b"GET":
+            size = len(response.body)
+            if size > SMALL_BYTES and method == b"GET" and not try_reserve(connection, size):
+                del response  # The request waits without the value, and reads it again.
+                read = partial(self._key_values.handle, method, target, options, read_body)
+                response = self._read_when_reserved(connection, size, read)
                 size = len(response.body)
-                if not try_reserve(connection, size):
-                    del response  # The request waits without the value, and reads it again.
-                    read = partial(self._key_values.handle, method, target, options, read_body)
-                    response = self._read_when_reserved(connection, size, read)
+        connection.status = status = response.status
         if is_gateway:
-            self._counters.record(GATEWAY_ROUTE, response.status)
+            self._counters.record(GATEWAY_ROUTE, status)
         else:
-            self._status_counts[response.status] += 1
-            meter = self._meter  # Only the gateway's responses are streamed, so this one is not.
-            meter.distance -= end + len(response.body) + meter.request_cost  # type: ignore[arg-type]
-            if meter.distance <= 0:
+            self._status_counts[status] += 1
+            meter = self._meter
+            meter.distance -= end + size + meter.request_cost
+            if meter.distance <= 0:  # Only the gateway's responses are streamed.
                 self._record(connection.host, head, response)  # type: ignore[arg-type]
-        connection.status = response.status
         if connection.body_bytes:
             connection.release_body()
         close = close or len(buffer) < end or not self._worker.alive

@@ -447,22 +447,22 @@ class _CallbackCall:
 
     def respond(self, response: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""
-        call, load = self._call, self._server.load
+        call, connection, load = self._call, self._connection, self._server.load
         if load is not None:  # This is ``GrpcServer.count`` without its two calls.
             meter, size = load.meter, len(call.uncounted or b"") + len(response)
             meter.distance -= size + meter.request_cost
             if meter.distance <= 0:
-                host, name = self._connection.client.host, call.handler.name
+                host, name = connection.client.host, call.handler.name
                 load.record(meter.weight(size), host, name, call.uncounted, len(response))
         call.uncounted = None
-        if self._call.is_running:
-            self._call.is_running = False
-            self._connection.release_request(self._call)
-        if not self._connection.try_respond(self._call, response):
+        if call.is_running:
+            call.is_running = False
+            connection.release_request(call)
+        if not connection.try_respond(call, response):
             spawn_with_context(self._send, response, self._trace())
-        elif monotonic() - self._call.started_at >= self._server.recorder.threshold_seconds:
+        elif monotonic() - call.started_at >= self._server.recorder.threshold_seconds:
             self._record()
-        self._connection.running_calls -= 1
+        connection.running_calls -= 1
 
     def _trace(self) -> Trace:
         return Trace.of_callback(self._call.started_at, self._call.upload_seconds)
