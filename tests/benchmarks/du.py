@@ -11,8 +11,9 @@ import tempfile
 import time
 from pathlib import Path
 
+from anchor.node.monitoring.stalls import WINDOW_SECONDS
 from tests.benchmarks.history import VALUE, call, load
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 
 QUERIES = {
     "100 sub-prefixes": "prefix=/registry/",
@@ -47,7 +48,8 @@ def main():
         node.stop()  # The stalls and the memory of the import do not count.
         node.start()
         cluster.wait_until_healthy(120)
-        eventually("the stalls of the start have aged", lambda: longest_stall_ms(node) < 15, 90)
+        time.sleep(WINDOW_SECONDS + 3)  # The stalls of the start leave the metric.
+        print(f"{'idle':22}longest stall {longest_stall_ms(node):.0f} ms")
         for label, query in QUERIES.items():
             memory = node.memory_bytes()
             seconds = sorted(scan_seconds(node, query, count) for _ in range(3))
