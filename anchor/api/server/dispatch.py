@@ -309,6 +309,7 @@ class Dispatcher:
             response, connection.large_response, size = rejection, None, len(rejection.body)
         elif is_gateway:
             response = self._gateway.handle(target[len(GATEWAY_PREFIX) :].decode(), read_body)
+            size = 0  # The gateway counts its own requests.
         else:
             response = connection.large_response or self._key_values.handle(
                 method, target, options, read_body
