@@ -110,7 +110,7 @@ class Fatal(Protocol):
 class Node(Queries):
     """One running member of a cluster. Clients' reads and writes enter through ``submit``."""
 
-    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:
+    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:  # noqa: PLR0915 - only wiring
         self._deps, self._fatal = deps, fatal
         self._transport = deps.transport
         self.raft = deps.raft
@@ -154,7 +154,7 @@ class Node(Queries):
         self.inspection = Inspection(deps.raft, deps.transport)
         self.inspection.register("status", lambda _parameters: self.status())
         self._witness: WitnessService | None = None
-        self.inspection.register("witness", lambda request: self.witness.vetting.report(request))
+        self.inspection.register("witness", self._vet_witness)
         self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
         self.snapshots = SnapshotManager(
             deps.directory,
@@ -261,6 +261,9 @@ class Node(Queries):
             coordinator = self.membership.coordinator
             self._witness = WitnessService(self.loop, self._deps, coordinator, self.inspection)
         return self._witness
+
+    def _vet_witness(self, parameters: dict[str, object]) -> dict[str, object]:
+        return self.witness.vetting.report(parameters)
 
     def witness_status(self) -> dict[str, object] | None:
         """The ``witness`` field of the status, or None: see :mod:`anchor.node.witness.status`."""

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 _BECH32_ALPHABET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _BECH32_GENERATOR = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
-_SECRETS = re.compile(r"(?<=AGE-SECRET-KEY-)\S+|(?<=://)\S*:\S*(?=@)", re.IGNORECASE)
+_SECRETS = re.compile(r"(?<=AGE-SECRET-KEY-)\S+|(?<=://)\S*:\S*(?=@)|(?<=\?)\S+=\S+", re.IGNORECASE)
 
 
 def without_secrets(text: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import gevent
@@ -99,7 +100,7 @@ class WitnessService:
         self, action: WitnessAction, location: str, *, force: bool, timeout_seconds: float
     ) -> None:
         """Make a change through the leader. Only ``SET`` has a location. Raises a NodeError."""
-        change = ChangeWitness(action, location or self._pending, force)
+        change = ChangeWitness(action, location, force)
         self._submit(change, time.monotonic() + timeout_seconds, forwarded=False)
 
     def on_request(self, change: ChangeWitness, timeout_seconds: float) -> AdminResponse:
@@ -112,6 +113,7 @@ class WitnessService:
         return AdminResponse()
 
     def _submit(self, change: ChangeWitness, deadline: float, *, forwarded: bool) -> None:
+        change = replace(change, location=change.location or self._pending)
         request, transport = AdminRequest(change, forwarded=True), self._deps.transport
 
         def forward(leader: Member, seconds: float) -> None:

@@ -1,0 +1,86 @@
+"""What a node reports and stores about the witness."""
+
+from types import SimpleNamespace
+
+import gevent
+import pytest
+
+from anchor.node.events import Events
+from anchor.node.witness import memory
+from anchor.node.witness.memory import Seen, WitnessMemory
+from anchor.node.witness.reporter import WitnessReporter
+from anchor.node.witness.stores import UnsafeStorageError
+from anchor.node.witness.vetting import Vetting
+from anchor.raft import Configuration, Witness, WitnessRecord, WitnessState
+
+RECORD = WitnessRecord("w", "c")
+
+
+def test_each_change_is_reported_once():
+    core = SimpleNamespace(state=WitnessState.OK, error="", record=RECORD, awaited=())
+    configuration = Configuration(witness=Witness("w", "/w"))
+    raft = SimpleNamespace(
+        configuration=configuration, witness=core, sole_holders=frozenset(), leader_id=None
+    )
+    events = Events()
+    reporter = WitnessReporter(raft, events, "")
+    for changes in (
+        {},
+        {"state": WitnessState.UNREACHABLE, "error": "timed out"},
+        {"error": "refused"},
+        {"state": WitnessState.OK, "record": RECORD.with_holders(2, 1, [("a", 1)])},
+        {"awaited": ("a",)},
+        {"awaited": ()},  # between two rounds of pre-votes
+        {"awaited": ("a",)},
+        {"awaited": (), "record": RECORD},
+        {"state": WitnessState.MISSING},
+    ):
+        vars(core).update(changes)
+        reporter.poll()
+        reporter.poll()
+    reported = {event.fields["witness"]: event.message for event in events.after(0)}
+    expected = ["configured", "unreachable", "ok", "degraded", "waiting", "restored", "missing"]
+    assert [event.fields["witness"] for event in events.after(0)] == expected
+    assert reported["waiting"].startswith("waiting for node a, which has writes that this node")
+    assert "'recover'" in reported["waiting"]
+
+
+@pytest.mark.parametrize("is_rolled_back", [False, True])
+def test_seen_record_is_stored_once_the_directory_is_writable(tmp_path, monkeypatch, is_rolled_back):
+    monkeypatch.setattr(memory, "RETRY_SECONDS", 0.001)
+    events, directory, seen = Events(), tmp_path / "data", Seen(RECORD, is_rolled_back)
+    stored = WitnessMemory(directory, events)
+    writer = gevent.spawn(stored.run)
+    try:
+        stored.update(seen)
+        assert "cannot write" in events.await_after(0, 60)[0].message
+        directory.mkdir()
+        with gevent.Timeout(60):
+            while WitnessMemory(directory, events).seen != seen:
+                gevent.sleep(0.001)
+    finally:
+        writer.kill()
+    assert len(events.after(0)) == 1
+
+
+def test_damaged_file_is_a_warning(tmp_path):
+    (tmp_path / "witness-seen").write_bytes(b"trusted\n" + RECORD.encode()[:-5])
+    events = Events()
+    assert WitnessMemory(tmp_path, events).seen is None
+    assert "cannot tell whether the witness was rolled back" in events.after(0)[0].message
+
+
+def test_storage_that_failed_the_probe_gets_another_only_from_an_operator():
+    failures = [UnsafeStorageError("it lost a race")]
+
+    def probe():
+        if failures:
+            raise failures.pop()
+
+    stores = SimpleNamespace(at=lambda _: SimpleNamespace(probe=probe))
+    vetting = Vetting(SimpleNamespace(term=2), None, stores)
+    results = [
+        vetting.report({"location": "/w", "probe": True, "automatic": is_automatic}).get("unsafe")
+        for is_automatic in (True, True, False, True)
+    ]
+    assert results == [True, True, None, None]
