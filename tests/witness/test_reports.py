@@ -46,7 +46,9 @@ def test_each_change_is_reported_once():
 
 
 @pytest.mark.parametrize("is_rolled_back", [False, True])
-def test_seen_record_is_stored_once_the_directory_is_writable(tmp_path, monkeypatch, is_rolled_back):
+def test_seen_record_is_stored_once_the_directory_is_writable(
+    tmp_path, monkeypatch, is_rolled_back
+):
     monkeypatch.setattr(memory, "RETRY_SECONDS", 0.001)
     events, directory, seen = Events(), tmp_path / "data", Seen(RECORD, is_rolled_back)
     stored = WitnessMemory(directory, events)
