@@ -27,6 +27,8 @@ OTHER_CLUSTERS = WitnessRecord("other-witness", "other-cluster")
 
 
 class Site(Cluster):
+    """Two nodes, their NAS and their S3 server."""
+
     def __init__(self, directory, s3, s3_origin):
         super().__init__(directory, 2)
         self.s3, self.nas = s3, directory / "nas"
