@@ -1,8 +1,16 @@
 # The chart's values and their defaults. `anchor.pyz help kubernetes` covers scaling, upgrades and
 # repairs.
 
-# Members, 1 to 9. Three tolerate one failure and five tolerate two; an even number adds nothing.
+# Members, 1 to 9. Three tolerate one failure and five tolerate two; an even number adds nothing
+# without a witness.
 replicas: 3
+
+# A tiebreaker that stores no data. With it, two members tolerate one failure and four tolerate two.
+witness:
+  location: ""               # s3://BUCKET/KEY, or https://HOST:PORT/KEY in another anchor cluster
+  secret: ""                 # a Secret with the AWS_* variables for S3, or with the other cluster's `token`
+  caSecret: ""               # a Secret whose ca.crt verifies that server
+  volume: {}                 # instead of a location: a shared volume, such as {nfs: {server: HOST, path: PATH}}
 
 image:
   repository: anchor         # the name from `docker build -t anchor examples/docker`

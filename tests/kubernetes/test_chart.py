@@ -75,6 +75,16 @@ CASES: dict[str, dict[str, object]] = {
         "settings": {"backup-to": "/backups", "backup-continuous": True},
         "backupLocation": {"volume": {"nfs": {"server": "files", "path": "/anchor"}}},
     },
+    "witness in S3": {
+        "replicas": 2,
+        "witness": {"location": "s3://bucket/witness", "secret": "own", "caSecret": "other"},
+        "backupLocation": {"secret": "own"},
+    },
+    "witness in a cluster": {
+        "replicas": 4,
+        "witness": {"location": "https://hq:8001/shop", "secret": "own", "caSecret": "other"},
+    },
+    "witness on a volume": {"witness": {"volume": {"nfs": {"server": "nas", "path": "/a"}}}},
     "settings": {
         "settings": {
             "host": "::",
@@ -224,6 +234,28 @@ def test_nodes_get_their_backup_location(rendered: dict[str, Release]) -> None:
     assert {"name": "backups", "nfs": {"server": "files", "path": "/anchor"}} in pod["volumes"]
 
 
+def test_nodes_get_the_witness_and_its_credentials(rendered: dict[str, Release]) -> None:
+    def parts(kind: str) -> tuple[Manifest, Manifest, Any]:
+        manifests = rendered[f"witness {kind}"].manifests
+        pod = one(manifests, "StatefulSet")["spec"]["template"]["spec"]
+        return pod, pod["containers"][0], command(manifests, pod["containers"][0]).settings
+
+    _, node, settings = parts("in S3")
+    assert (settings.witness, settings.bootstrap_expect) == ("s3://bucket/witness", 2)
+    assert node["envFrom"] == [{"secretRef": {"name": "own"}}]
+    assert {"name": "AWS_CA_BUNDLE", "value": "/backup-ca/ca.crt"} in node["env"]
+    pod, node, settings = parts("in a cluster")
+    assert (settings.witness, "envFrom" in node) == ("https://hq:8001/shop", False)
+    assert files_of(pod, "witness-token") == {"token"}
+    files = [each.partition("=")[2] for each in node["args"] if each.startswith("--witness-")]
+    mounts = {mount["mountPath"] for mount in node["volumeMounts"]}
+    assert [file.rpartition("/")[0] in mounts for file in files] == [True, True]
+    pod, node, settings = parts("on a volume")
+    assert settings.witness == "/witness/anchor.default"
+    assert {"name": "witness", "mountPath": "/witness"} in node["volumeMounts"]
+    assert {"name": "witness", "nfs": {"server": "nas", "path": "/a"}} in pod["volumes"]
+
+
 # --------------------------------------------------------------------- pods
 
 
@@ -345,6 +377,8 @@ def test_an_upgrade_without_scaling_runs_no_job(rendered: dict[str, Release]) ->
         ("2 members", "both are needed to write"),
         ("as it comes", "3 members survive the loss of 1."),
         ("4 members", "4 members survive the loss of 1, as 3 would. 5 survive 2."),
+        ("witness in S3", "2 members and the witness survive the loss of 1."),
+        ("witness on a volume", "The witness has no vote"),
         ("9 members", "9 members survive the loss of 4."),
         ("down", "delete pvc data-anchor-3 data-anchor-4"),
         ("monitored, secure", "create secret generic anchor-monitoring"),
@@ -428,6 +462,15 @@ INVALID_VALUES: dict[str, dict[str, object]] = {
     "at '/replicas': maximum: got 10, want 9": {"replicas": 10},
     "additional properties 'replica' not allowed": {"replica": 3},
     "settings.id: the chart sets --id itself": {"settings": {"id": "x"}},
+    "set witness.location instead": {"settings": {"witness": "s3://bucket/a"}},
+    "at '/witness/location'": {"witness": {"location": "bucket/a"}},
+    "a directory needs witness.volume": {"witness": {"location": "/data/witness"}},
+    "all pods must share it": {"witness": {"volume": {"emptyDir": {}}}},
+    "leave it empty": {"witness": {"location": "s3://bucket/a", "volume": {"nfs": {}}}},
+    "must equal backupLocation.secret": {
+        "witness": {"location": "s3://bucket/a", "secret": "own"},
+        "backupLocation": {"secret": "other"},
+    },
 }
 
 

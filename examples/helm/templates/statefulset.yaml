@@ -2,6 +2,9 @@
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.secure }}
 {{- $own := splitList " " "id port http-port dir peers bootstrap-expect advertise replace replace-lost secure tls-cert tls-key tls-ca cert-file key-file trusted-ca-file peer-cert-file peer-key-file peer-trusted-ca-file cluster config tui" }}
 {{- $location := .Values.backupLocation | default dict }}{{/* absent with --reuse-values */}}
+{{- $witness := include "anchor.witness" . | fromJson }}
+{{- $s3 := include "anchor.s3" . | fromJson }}
+{{- $remote := ternary $witness dict (eq $witness.kind "cluster") }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -47,8 +50,19 @@ spec:
             - --id=$(POD_NAME)
             - --advertise=$(POD_NAME).{{ $name }}-peers.$(POD_NAMESPACE).svc
             - --dir=/data/anchor
+            {{- with $witness.location }}
+            - {{ printf "--witness=%s" . | replace "$(" "$$(" | toJson }}
+            {{- end }}
+            {{- if $remote.secret }}
+            - --witness-token-file=/witness-token/token
+            {{- end }}
+            {{- if $remote.caSecret }}
+            - --witness-ca=/witness-ca/ca.crt
+            {{- end }}
             {{- range $flag, $value := merge (dict) .Values.settings (dict "host" "0.0.0.0") }}
-            {{- if has $flag $own }}
+            {{- if eq $flag "witness" }}
+            {{- fail "settings.witness: set witness.location instead" }}
+            {{- else if has $flag $own }}
             {{- fail (printf "settings.%s: the chart sets --%s itself" $flag $flag) }}
             {{- end }}
             {{- if kindIs "slice" $value }}
@@ -74,10 +88,10 @@ spec:
             {{- if .Values.secure }}
             - {name: ANCHOR_SECURE, value: /secure}
             {{- end }}
-            {{- if $location.caSecret }}
+            {{- if $s3.caSecret }}
             - {name: AWS_CA_BUNDLE, value: /backup-ca/ca.crt}
             {{- end }}
-          {{- with $location.secret }}
+          {{- with $s3.secret }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]
           {{- end }}
           ports:
@@ -107,22 +121,45 @@ spec:
             {{- if .Values.secure }}
             - {name: secure, mountPath: /secure, readOnly: true}
             {{- end }}
-            {{- if $location.caSecret }}
+            {{- if $s3.caSecret }}
             - {name: backup-ca, mountPath: /backup-ca, readOnly: true}
             {{- end }}
             {{- if $location.volume }}
             - {name: backups, mountPath: /backups}
             {{- end }}
+            {{- if $witness.volume }}
+            - {name: witness, mountPath: /witness}
+            {{- end }}
+            {{- if $remote.secret }}
+            - {name: witness-token, mountPath: /witness-token, readOnly: true}
+            {{- end }}
+            {{- if $remote.caSecret }}
+            - {name: witness-ca, mountPath: /witness-ca, readOnly: true}
+            {{- end }}
       volumes:
         - name: tmp
           emptyDir: {}
-        {{- with $location.caSecret }}
+        {{- with $s3.caSecret }}
         - name: backup-ca
           secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
         {{- end }}
         {{- with $location.volume }}
         - name: backups
           {{- toYaml . | nindent 10 }}
+        {{- end }}
+        {{- with $witness.volume }}
+        - name: witness
+          {{- toYaml . | nindent 10 }}
+        {{- end }}
+        {{- with $remote.secret }}
+        - name: witness-token
+          projected:
+            defaultMode: 0440
+            sources: [{secret: {name: {{ quote . }}, items: [{key: token, path: token}]}}]
+        {{- end }}
+        {{- with $remote.caSecret }}
+        - name: witness-ca
+          secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
         {{- end }}
         {{- with include "anchor.certificates" . }}
         {{- $file := ternary "node" "tls" (has . (list "own" "new")) }}
