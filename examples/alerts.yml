@@ -27,8 +27,15 @@ groups:
       - alert: AnchorTakesNoWrites
         expr: |
           max by (job) (anchor_server_quota_exceeded) == 1
-          or avg by (job) (anchor_disk_full) >= 0.5
-          or avg by (job) (anchor_server_ready{check="disk"}) <= 0.5
+          or (
+            avg by (job) (anchor_disk_full) >= 0.5
+            or avg by (job) (anchor_server_ready{check="disk"}) <= 0.5
+          ) unless on (job) (  # with a witness, a leader with a working disk continues alone
+            anchor_witness_degraded == 1
+            and on (job, instance) anchor_server_is_leader == 1
+            and on (job, instance) anchor_disk_full == 0
+            and on (job, instance) anchor_server_ready{check="disk"} == 1
+          )
         for: 1m
         labels:
           severity: critical
@@ -42,6 +49,7 @@ groups:
         expr: |
           anchor_server_quorum_margin < 1
           and on (job, instance) count by (job, instance) (anchor_network_active_peers) > 1
+          unless on (job, instance) anchor_witness_degraded == 1
         for: 2m
         labels:
           severity: critical
@@ -49,6 +57,41 @@ groups:
           summary: "{{ $labels.job }} loses its quorum if one more node fails."
           description: >-
             The leader reaches only a bare majority. Restart or replace the members that are down.
+
+      - alert: AnchorDegraded
+        expr: max by (job) (anchor_witness_degraded * anchor_server_is_leader) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} serves with half of its voters and the witness."
+          description: >-
+            New writes are missing on the other voters, so the next failure stops the cluster.
+            Restart or replace the members that are down or behind.
+
+      - alert: AnchorWaitsForMember
+        expr: |
+          max by (job, member) (anchor_witness_waiting) == 1
+          unless on (job) anchor_server_has_leader == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no leader until {{ $labels.member }} returns."
+          description: >-
+            That member may have writes that no running node has. Start it. Use `recover` only if
+            its disk is lost.
+
+      - alert: AnchorWitnessFails
+        expr: anchor_witness_up == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the witness."
+          description: >-
+            Requests are not affected, but the node could not continue with only half of the
+            voters. `anchor.pyz doctor` gives the reason and the fix.
 
       - alert: AnchorNodeDown
         expr: up{job="anchor"} == 0

@@ -193,9 +193,7 @@ def removal_consequences(cluster: Cluster, member_id: str) -> list[Text]:
     member = cluster.member(member_id)
     if member is None or not member.is_voter:
         return [("It has no vote: the quorum stays as it is", Style.PLAIN)]
-    voters = cluster.voters - 1
-    up = cluster.voters_up - member.is_up
-    needed = voters // 2 + 1
+    voters, up, needed, fault_tolerance = cluster.count_voters(without=member_id)
     voters_now = counted(cluster.voters, "voter")
     now = f"Now:   {cluster.voters_up} of {voters_now} up, {cluster.quorum} needed"
     if voters == 0:
@@ -203,7 +201,6 @@ def removal_consequences(cluster: Cluster, member_id: str) -> list[Text]:
     after = f"After: {up} of {counted(voters, 'voter')} up, {needed} needed, "
     if up < needed:
         return [(now, Style.PLAIN), (f"{after}and no leader: nothing can be written", Style.BAD)]
-    fault_tolerance = up - needed
     if fault_tolerance == 0:
         return [(now, Style.PLAIN), (f"{after}so that no more node may fail", Style.WARN)]
     return [(now, Style.PLAIN), (f"{after}so that {fault_tolerance} more may fail", Style.PLAIN)]

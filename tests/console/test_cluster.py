@@ -12,6 +12,7 @@ from playwright.sync_api import expect
 from tests.cluster.harness.secure import new_token, request_as
 from tests.cluster.processes import eventually
 from tests.console.tabs import MARKUP, origin
+from tests.diagnostics.doctor.reports import witness_field
 
 
 def region(page, name):
@@ -82,6 +83,22 @@ def test_a_failover_and_the_loss_of_the_quorum_show_without_a_reload(tabs, clust
             expect(page.get_by_text(f"{node.node_id} knows no leader")).to_be_visible()
             page.go_back()
     expect(health(page)).to_contain_text("Healthy")
+
+
+def test_it_shows_the_witness_and_the_member_that_is_awaited(tabs, cluster):
+    node = cluster.nodes[0]
+    document = json.loads(node.request("GET", "/cluster")[2]) | {"voters": 2, "quorum": 1}
+    page = tabs.open(node, "cluster")
+    witness = page.get_by_role("group", name="Witness")
+    expect(health(page)).to_contain_text("Healthy")
+    expect(witness).to_have_count(0)
+    document["witness"] = witness_field(state="unreachable", error=MARKUP, holders=["node1"])
+    page.route("**/cluster", lambda route: route.fulfill(json=document))
+    expect(witness).to_contain_text("Unreachable/nas/witnessNew writes are only on node1")
+    expect(witness).to_contain_text(MARKUP)
+    expect(region(page, "Members")).to_contain_text("a quorum is 1 of 2 with the witness")
+    document |= {"health": "no_quorum", "witness": witness_field(waiting_for=["node2"])}
+    expect(health(page)).to_contain_text("Waiting for node2")
 
 
 def test_the_page_outlives_the_node_that_serves_it(tabs, secure_cluster):

@@ -10,6 +10,7 @@ from anchor.node.diagnostics.cluster import describe_cluster
 from anchor.node.diagnostics.inspection import Report
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import eventually
+from tests.diagnostics.doctor.reports import witness_field
 from tests.security.pki import create_pki
 
 
@@ -44,6 +45,18 @@ def view(voters="abc", outgoing="", learners="", *, leader="a", cut_off="", lag=
 HEALTHY = "healthy", 1, "All 3 members are up and a leads; 1 voter may fail."
 NO_LEADER = "There is no leader: {} of 3 voters are up, and writes wait for an election."
 C_DOWN = {"c": "unreachable", "cut_off": "c"}
+B_DOWN = {"b": "unreachable", "cut_off": "b"}
+
+
+def pair(voters="ab", **fields):
+    """Return the keywords for voters that all see the same witness."""
+    return {"voters": voters, **{i: {"witness": witness_field(**fields)} for i in voters}}
+
+
+def alone(**fields):
+    return pair(**fields) | {"leader": None, "a": "unreachable"}
+
+
 VERDICTS = [
     ({}, *HEALTHY),
     ({"a": "unsupported", "c": "failed"}, *HEALTHY),
@@ -64,6 +77,19 @@ VERDICTS = [
     ({"a": {"leader_id": None}}, "no_leader", 1, NO_LEADER.format(3)),
     ({"c": {"term": 3, "leader_id": None}}, "no_leader", 1, NO_LEADER.format(3)),
     ({"a": "unreachable", **C_DOWN}, "no_quorum", 0, "1 of 3 voters is up, and writes need 2."),
+    (pair(), "healthy", 1, "All 2 members and the witness are up and a leads; 1 voter may fail."),
+    (pair("abcd"), "healthy", 2, "2 voters may fail"),
+    (pair("abcd") | C_DOWN, "degraded", 1, "c is down; 1 more voter may fail"),
+    (pair("abc", votes=False, state="missing"), *HEALTHY),
+    (pair(holders=["a"]) | B_DOWN, "degraded", 0, "b is down and new writes are only on the disk"),
+    (pair(holders=["a"], state="unreachable") | B_DOWN, "degraded", 0, "a leads, but b is down"),
+    (pair(holders=["a"]), "degraded", 0, "but new writes are only on the disk of a; no voter"),
+    (pair() | {"b": pair(holders=["a"])["b"]}, "healthy", 1, ""),  # b read the record earlier
+    (pair() | {"b": pair(state="damaged")["b"]}, "degraded", 0, "the witness record is damaged"),
+    (pair(state="pending", votes=False), "degraded", 0, "the witness has not been added yet"),
+    (alone(), "no_leader", 0, "1 of 2 voters is up, and writes wait for an election"),
+    (alone(state="unreachable"), "no_quorum", 0, "need 2 because the witness is unreachable"),
+    (alone(holders=["a"], waiting_for=["a"]), "no_quorum", 0, "the cluster waits for a, which"),
 ]
 
 

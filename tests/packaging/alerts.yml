@@ -225,3 +225,61 @@ tests:
                 The node's certificate or a CA of its chain expires, and new connections fail after
                 that. GET /events of the node names the certificate.
       - {eval_time: 35m, alertname: AnchorCertificateExpires}
+  - name: a pair with a witness is degraded by a full disk, and then loses its leader
+    interval: 15s
+    input_series:
+      - {series: 'anchor_server_is_leader{job="anchor", instance="a"}', values: "1x23 stale"}
+      - {series: 'anchor_server_has_leader{job="anchor", instance="a"}', values: "1x23 stale"}
+      - {series: 'anchor_server_quorum_margin{job="anchor", instance="a"}', values: "0x23 stale"}
+      - {series: 'anchor_witness_degraded{job="anchor", instance="a"}', values: "1x23 stale"}
+      - {series: 'anchor_disk_full{job="anchor", instance="a"}', values: "0x23 stale"}
+      - series: 'anchor_server_ready{job="anchor", instance="a", check="disk"}'
+        values: "1x23 stale"
+      - {series: 'anchor_server_is_leader{job="anchor", instance="b"}', values: "0x40"}
+      - {series: 'anchor_server_has_leader{job="anchor", instance="b"}', values: "0x40"}
+      - {series: 'anchor_witness_degraded{job="anchor", instance="b"}', values: "1x40"}
+      - {series: 'anchor_witness_waiting{job="anchor", instance="b", member="a"}', values: "1x40"}
+      - {series: 'anchor_disk_full{job="anchor", instance="b"}', values: "1x23 0x16"}
+      - {series: 'anchor_network_active_peers{job="anchor", instance="a", to="b"}', values: "1x23"}
+      - series: 'anchor_network_active_peers{job="anchor", instance="a", to="learner"}'
+        values: "1x23"
+    alert_rule_test:
+      - {eval_time: 1m, alertname: AnchorDegraded}
+      - {eval_time: 4m, alertname: AnchorNoLeader}
+      - {eval_time: 4m, alertname: AnchorNoMoreFailures}
+      - {eval_time: 4m, alertname: AnchorTakesNoWrites}
+      - {eval_time: 4m, alertname: AnchorWaitsForMember}
+      - eval_time: 4m
+        alertname: AnchorDegraded
+        exp_alerts:
+          - exp_labels: {severity: critical, job: anchor}
+            exp_annotations:
+              summary: anchor serves with half of its voters and the witness.
+              description: >-
+                New writes are missing on the other voters, so the next failure stops the cluster.
+                Restart or replace the members that are down or behind.
+      - {eval_time: 8m, alertname: AnchorDegraded}
+      - eval_time: 8m
+        alertname: AnchorWaitsForMember
+        exp_alerts:
+          - exp_labels: {severity: critical, job: anchor, member: a}
+            exp_annotations:
+              summary: anchor has no leader until a returns.
+              description: >-
+                That member may have writes that no running node has. Start it. Use `recover` only
+                if its disk is lost.
+  - name: a lasting outage of the witness is a warning, and a short one is none
+    interval: 15s
+    input_series:
+      - {series: 'anchor_witness_up{job="anchor", instance="a"}', values: "0x20"}
+      - {series: 'anchor_witness_up{job="anchor", instance="b"}', values: "1x12 0x7"}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: AnchorWitnessFails
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, instance: a}
+            exp_annotations:
+              summary: a cannot use the witness.
+              description: >-
+                Requests are not affected, but the node could not continue with only half of the
+                voters. `anchor.pyz doctor` gives the reason and the fix.

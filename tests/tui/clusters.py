@@ -64,14 +64,14 @@ def status(node_id: str, leader_id: str | None, others: dict[str, int]) -> dict[
 
 
 def samples(
-    leader_id: str | None, lags: dict[str, int], down: dict[str, float] | None = None
+    leader_id: str | None, lags: dict[str, int], down: dict[str, float] | None = None, **fields: Any
 ) -> list[Sample]:
     """Return a sample of each member. ``down`` maps members to their seconds of downtime."""
     down = down or {}
     result = []
     for node_id in lags:
         others = {other: lag for other, lag in lags.items() if other != node_id}
-        response = status(node_id, leader_id, others)
+        response = status(node_id, leader_id, others) | fields
         for peer in response["peers"]:
             if peer["id"] in down:
                 peer["connected"] = False
@@ -130,13 +130,13 @@ def events() -> tuple[Event, ...]:
 
 
 def view_model(
-    leader_id: str | None, lags: dict[str, int], down: dict[str, float] | None = None
+    leader_id: str | None, lags: dict[str, int], down: dict[str, float] | None = None, **fields: Any
 ) -> ViewModel:
     """Return a complete view model."""
     return ViewModel(
         NOW,
         CLOCK,
-        build_cluster(samples(leader_id, lags, down), NOW),
+        build_cluster(samples(leader_id, lags, down, **fields), NOW),
         rates(list(lags)),
         events(),
         leader_since=NOW - 26,

@@ -119,6 +119,15 @@ _MEMBER = {
     "lag": nullable(count("How many entries it is behind the leader.")),
     "status": nullable(ref("Status")),
 }
+_WITNESS = {
+    "location": text(),
+    "votes": flag(),
+    "state": text("As in `/status`; `ok` only if it is so for every voter that responds."),
+    "error": nullable(text()),
+    "degraded": flag(),
+    "holders": array(text(), "While degraded, the members that have the new writes."),
+    "waiting_for": array(text(), "The members of which one must return before there is a leader."),
+}
 _CLUSTER = {
     "health": choice("", "healthy", "degraded", "no_leader", "no_quorum", "no_cluster"),
     "summary": text("The health in one sentence."),
@@ -128,8 +137,9 @@ _CLUSTER = {
     "term": count(),
     "voters": count(),
     "voters_up": count(),
-    "quorum": count("How many voters a write needs."),
+    "quorum": count("How many voters a write needs, beside a working witness."),
     "fault_tolerance": count("How many more voters may fail."),
+    "witness?": record(_WITNESS, "The members' views of the witness, combined."),
     "members": array(record(_MEMBER)),
     "missing": common.MISSING,
 }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.commands.status import PROBE_TIMEOUT_SECONDS, fetch_statuses
+from anchor.cli.commands.status import PROBE_TIMEOUT_SECONDS, fetch_statuses, warn_about_witness
 from anchor.cli.errors import fail
 from anchor.cli.output import NO_LEADER, OK, print_ok, table, write, write_json
 from anchor.client import Client, ClientError
@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
 
 def members(client: Client, plan: RunSubcommand) -> int:
-    """Print one row per member."""
+    """Print one row per member, and one for the witness."""
     member_list = client.members()
-    _add_versions(client, member_list)
+    statuses = _add_versions(client, member_list)
     if plan.as_json:
         write_json(member_list)
         return _exit_code(member_list)
@@ -35,18 +35,25 @@ def members(client: Client, plan: RunSubcommand) -> int:
         )
         for member in member_list
     ]
+    if witness := warn_about_witness("members", statuses):
+        role = "witness" if witness.matters else "witness (no vote)"
+        connected = "no" if witness.problem else "yes"
+        rows.append((None, role, connected, None, None, witness.location, None, None))
     headings = ("ID", "ROLE", "CONNECTED", "MATCH", "LAG", "ADDRESS", "HTTP", "VERSION")
     known = [i for i in range(len(headings)) if any(row[i] is not None for row in rows)]
     write(table([headings[i] for i in known], [[row[i] for i in known] for row in rows]).encode())
     return _exit_code(member_list)
 
 
-def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> None:
-    """Add the version of each member that is reachable from here."""
+def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Add the version of each member that is reachable from here, and return their statuses."""
+    statuses = []
     by_endpoint = {str(each["http_address"]): each for each in members if each.get("http_address")}
     for endpoint, status in fetch_statuses(client, PROBE_TIMEOUT_SECONDS, by_endpoint).items():
         if isinstance(status, dict) and status.get("node_id") == by_endpoint[endpoint].get("id"):
             by_endpoint[endpoint]["version"] = status.get("version")
+            statuses.append(status)
+    return statuses
 
 
 def _exit_code(members: Sequence[Mapping[str, Any]]) -> int:

@@ -9,12 +9,14 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.errors import endpoints_hint, fail
 from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, print_ok, table, write, write_json
 from anchor.client import Client, ClientError, Unreachable
+from anchor.system.quorum import combine_witness, parse_witness
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from anchor.cli.output import Row
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.system.quorum import WitnessStatus
 
 PROBE_TIMEOUT_SECONDS = 1.0
 """The timeout for auxiliary requests, such as checking for a leader after a request timed out."""
@@ -38,6 +40,8 @@ def status(client: Client, plan: RunSubcommand) -> int:
             fail("status", f"{endpoint}: {reason}", ERROR)
         if problem := _archive_problem(_archive_of(result)):
             fail("status", f"{endpoint}: {problem}", ERROR)
+    responses = [result for result in results.values() if isinstance(result, dict)]
+    warn_about_witness("status", responses)
     errors = [result for result in results.values() if isinstance(result, ClientError)]
     if unreachable := [error for error in errors if isinstance(error, Unreachable)]:
         if hint := endpoints_hint(plan.endpoints, unreachable[0]):  # the table shows the rest
@@ -45,7 +49,6 @@ def status(client: Client, plan: RunSubcommand) -> int:
         return UNREACHABLE
     if errors:
         return ERROR
-    responses = [result for result in results.values() if isinstance(result, dict)]
     return OK if any(map(knows_leader, responses)) else NO_LEADER
 
 
@@ -54,15 +57,46 @@ _STATUS_HEADINGS = ("ENDPOINT", "NODE", "ROLE", "LEADER", "TERM", "COMMIT", "APP
 
 
 def _status_table(results: dict[str, dict[str, Any] | ClientError]) -> str:
-    """Format the statuses, with the archive lag if any node has continuous backup."""
+    """Format the statuses, with the witness and the archive lag if any node has them."""
+    headings = [*_STATUS_HEADINGS]
     rows = [_status_row(endpoint, result) for endpoint, result in results.items()]
-    lags = [_archive_of(result).get("lag_seconds") for result in results.values()]
-    if all(lag is None for lag in lags):
-        return table(_STATUS_HEADINGS, rows)
-    for position, lag in enumerate(lags):
-        if len(rows[position]) == len(_STATUS_HEADINGS):  # not an error
-            rows[position] = (*rows[position], None if lag is None else f"{lag} s")
-    return table((*_STATUS_HEADINGS, "ARCHIVE LAG"), rows)
+    statuses = [result if isinstance(result, dict) else {} for result in results.values()]
+    for heading, cell_of in (("WITNESS", _witness_cell), ("ARCHIVE LAG", _archive_cell)):
+        cells = [cell_of(each) for each in statuses]
+        if any(cells):
+            rows = [  # the row of an error is short
+                (*row, cell) if len(row) == len(headings) else row
+                for row, cell in zip(rows, cells, strict=True)
+            ]
+            headings.append(heading)
+    return table(headings, rows)
+
+
+def _witness_cell(status: dict[str, Any]) -> str | None:
+    if (witness := parse_witness(status.get("witness"))) is None:
+        return None
+    return witness.state if witness.matters else f"{witness.state} (no vote)"
+
+
+def _archive_cell(status: dict[str, Any]) -> str | None:
+    lag = _archive_of(status).get("lag_seconds")
+    return None if lag is None else f"{lag} s"
+
+
+def warn_about_witness(subcommand: str, statuses: Sequence[dict[str, Any]]) -> WitnessStatus | None:
+    """Print what is wrong with the witness or the redundancy, and return the witness."""
+    views = {str(each.get("node_id")): parse_witness(each.get("witness")) for each in statuses}
+    leaders = (each["leader_id"] for each in statuses if knows_leader(each))
+    if (witness := combine_witness(views, views, next(leaders, None))) is None:
+        return None
+    for node_id, view in views.items():
+        if view and view.problem:
+            fail(subcommand, f"{node_id}: {view.diagnosis}", OK)
+    if witness.awaited:
+        fail(subcommand, f"the cluster waits for {witness.awaited}", OK)
+    elif witness.exposure:
+        fail(subcommand, f"the cluster is degraded: {witness.exposure}", OK)
+    return witness
 
 
 def _archive_of(result: dict[str, Any] | ClientError) -> dict[str, Any]:

@@ -11,15 +11,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.node.diagnostics.inspection import UNREACHABLE, missing_members
-from anchor.system.plurals import counted
+from anchor.system.plurals import counted, joined
+from anchor.system.quorum import combine_witness, count_quorum, parse_witness
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from anchor.node.diagnostics.inspection import Document, Report
+    from anchor.system.quorum import Quorum, WitnessStatus
 
 MAX_HEALTHY_LAG = 1000  # log entries
 _NOT_SERVING = frozenset({"joining", "removed"})
+_WITNESS_FIELDS = ("location", "votes", "state", "error", "degraded", "holders", "waiting_for")
 
 
 def describe_cluster(local: Mapping[str, Any], reports: Sequence[Report]) -> dict[str, object]:
@@ -36,12 +39,15 @@ def describe_cluster(local: Mapping[str, Any], reports: Sequence[Report]) -> dic
     cut_off = {peer["id"] for peer in leader["peers"] if not peer["connected"]} if leader else set()
     voting = {each["id"] for each in members if each["up"] and each["role"] not in _NOT_SERVING}
     voting -= cut_off
-    # During a joint change, the voter set with fewer spare members decides.
-    voter_sets = [set(local[name]) for name in ("voters", "voters_outgoing") if local[name]]
-    voters = min(voter_sets, key=lambda ids: len(ids & voting) - _quorum(ids), default=set())
-    counts = {"voters": len(voters), "voters_up": len(voters & voting), "quorum": _quorum(voters)}
+    local_first = sorted(statuses, key=lambda i: i != local["node_id"])
+    views = {i: parse_witness(statuses[i].get("witness")) for i in local_first}
+    voter_sets = local["voters"], local["voters_outgoing"]
+    witness = combine_witness(views, voting & {i for ids in voter_sets for i in ids}, leader_id)
+    quorum = count_quorum(voter_sets, voting, witness, has_leader=leader_id is not None)
     problems = [problem for each in members if (problem := _problem(each, cut_off))]
-    health, summary = _verdict(leader_id, len(members), problems, **counts)
+    health, summary = _verdict(
+        leader_id, len(members), problems, quorum, witness if witness and witness.matters else None
+    )
     return {
         "node_id": local["node_id"],
         "cluster_id": local["cluster_id"],
@@ -49,15 +55,19 @@ def describe_cluster(local: Mapping[str, Any], reports: Sequence[Report]) -> dic
         "term": term,
         "health": health,
         "summary": summary,
-        **counts,
-        "fault_tolerance": max(0, counts["voters_up"] - counts["quorum"]),
+        "voters": quorum.voters,
+        "voters_up": quorum.up,
+        "quorum": quorum.needed,
+        "fault_tolerance": max(0, quorum.spare),
+        **({"witness": _describe_witness(witness)} if witness else {}),
         "members": members,
         "missing": missing_members(reports),
     }
 
 
-def _quorum(voters: set[str]) -> int:
-    return len(voters) // 2 + 1
+def _describe_witness(witness: WitnessStatus) -> dict[str, object]:
+    fields = {name: getattr(witness, name) for name in _WITNESS_FIELDS}
+    return fields | {"error": witness.error or None}
 
 
 def _leader_id(statuses: Mapping[str, Document], responded: set[str], term: int) -> str | None:
@@ -106,35 +116,36 @@ def _problem(member: Document, cut_off: set[str]) -> str:
     return next((f"{member['id']} {text}" for text, applies in conditions.items() if applies), "")
 
 
-def _verdict(  # noqa: PLR0913 - the three counts are fields of the response
+def _verdict(
     leader_id: str | None,
     member_count: int,
     problems: list[str],
-    *,
-    voters: int,
-    voters_up: int,
-    quorum: int,
+    quorum: Quorum,
+    witness: WitnessStatus | None,
 ) -> tuple[str, str]:
-    """Return the health and one sentence about it."""
+    """Return the health and one sentence about it. ``witness`` is None unless it matters."""
+    voters, up, _, spare = quorum
     if not voters:
         return "no_cluster", "This node is not in a cluster yet."
-    available = f"{voters_up} of {counted(voters, 'voter')} {'is' if voters_up == 1 else 'are'} up"
-    if voters_up < quorum:
-        return "no_quorum", f"There is no quorum: {available}, and writes need {quorum}."
+    available = f"{up} of {counted(voters, 'voter')} {'is' if up == 1 else 'are'} up"
+    if spare < 0:
+        return "no_quorum", f"There is no quorum: {available}, and {_obstacle(quorum, witness)}."
     if leader_id is None:
         return "no_leader", f"There is no leader: {available}, and writes wait for an election."
-    spare = voters_up - quorum
-    if spare:
-        tolerance = f"{counted(spare, 'more voter' if problems else 'voter')} may fail"
-    else:
-        tolerance = f"no {'more voters' if problems else 'voter'} may fail"
+    more = "more " if problems else ""
+    tolerance = counted(spare, f"{more}voter") if spare else f"no {more}voter{'s' * bool(more)}"
+    if witness:
+        problems = [*problems, *filter(None, (witness.problem, witness.exposure))]
     if problems:
-        return "degraded", f"{leader_id} leads, but {_joined(problems)}; {tolerance}."
+        return "degraded", f"{leader_id} leads, but {joined(problems)}; {tolerance} may fail."
     if member_count == 1:
         return "healthy", f"{leader_id} is up and is the only member."
-    return "healthy", f"All {member_count} members are up and {leader_id} leads; {tolerance}."
+    everything = f"All {member_count} members{' and the witness' if witness else ''}"
+    return "healthy", f"{everything} are up and {leader_id} leads; {tolerance} may fail."
 
 
-def _joined(clauses: list[str]) -> str:
-    *others, last = clauses
-    return f"{', '.join(others)} and {last}" if others else last
+def _obstacle(quorum: Quorum, witness: WitnessStatus | None) -> str:
+    if witness and witness.awaited:
+        return f"the cluster waits for {witness.awaited}"
+    reason = f" because {witness.problem}" if witness and witness.problem else ""
+    return f"writes need {quorum.needed}{reason}"

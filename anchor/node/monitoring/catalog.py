@@ -109,6 +109,19 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         _counter("network_peer_sent_bytes_total", "Bytes sent to all other members."),
         _counter("network_peer_received_bytes_total", "Bytes received from all other members."),
     ),
+    "Witness (if the cluster has one)": (
+        _gauge("witness_up", "1 if this node's last access to the witness found a valid record."),
+        _gauge("witness_state", "Always 1; the label holds the witness state of /status.", "state"),
+        _gauge(
+            "witness_votes", "1 if the witness has a vote, because the voters are even in number."
+        ),
+        _gauge("witness_degraded", "1 while new writes are on only half of the voters."),
+        _gauge(
+            "witness_waiting",
+            "1 while this node cannot lead because the member may have newer writes.",
+            "member",
+        ),
+    ),
     "Disk and data": (
         _histogram("disk_wal_fsync_duration_seconds", "Latency of syncing the Raft log to disk."),
         _gauge("disk_free_bytes", "Free space on the file system of the data directory."),

@@ -13,14 +13,13 @@ from anchor.node.monitoring.health import run_checks
 from anchor.node.monitoring.histograms import Histogram
 from anchor.raft import Role
 from anchor.settings import VERSION
+from anchor.system.quorum import count_quorum, parse_witness
 from anchor.transport.rpc.connection import TRAFFIC
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.node.monitoring.view import NodeView
-    from anchor.raft import Raft
-    from anchor.transport import Transport
 
 Value: TypeAlias = float | Histogram
 
@@ -41,7 +40,7 @@ def family(name: str, samples: Value | Mapping[Any, Value]) -> Family:
 
 def collect_metrics(node: NodeView) -> list[Family]:
     """Read the current value of every node metric, in a few tens of µs."""
-    sections = (_consensus, _requests, _members, _disk, _snapshots, _backups, _archive)
+    sections = (_consensus, _requests, _members, _witness, _disk, _snapshots, _backups, _archive)
     return [values for section in sections for values in section(node)]
 
 
@@ -85,7 +84,7 @@ def _members(node: NodeView) -> Iterator[Family]:
     silent = {member_id: transport.silent_seconds(member_id) for member_id in others}
     yield family(
         "server_quorum_margin",
-        {"": _quorum_margin(raft, transport)} if raft.role is Role.LEADER else {},
+        {"": _quorum_margin(node)} if raft.role is Role.LEADER else {},
     )
     yield family("server_dead_members_removed_total", node.membership.dead_members.removed_count)
     yield family(
@@ -110,11 +109,23 @@ def _members(node: NodeView) -> Iterator[Family]:
     yield family("network_peer_received_bytes_total", TRAFFIC.received_bytes)
 
 
-def _quorum_margin(raft: Raft, transport: Transport) -> int:
-    configuration = raft.configuration
-    alive = {i for i in configuration.members if i == raft.id or transport.connected(i)}
-    majorities = (configuration.voters, configuration.voters_outgoing)
-    return min(len(side & alive) - len(side) // 2 - 1 for side in majorities if side)
+def _quorum_margin(node: NodeView) -> int:
+    raft, configuration = node.raft, node.raft.configuration
+    alive = {i for i in configuration.members if i == raft.id or node.transport.connected(i)}
+    voter_sets = configuration.voters, configuration.voters_outgoing
+    witness = parse_witness(node.witness_status())
+    return count_quorum(voter_sets, alive, witness, has_leader=True).spare
+
+
+def _witness(node: NodeView) -> Iterator[Family]:
+    """Yield the witness metrics, unless the cluster has no witness."""
+    if (witness := parse_witness(node.witness_status())) is None:
+        return
+    yield family("witness_up", not witness.problem)
+    yield family("witness_state", {witness.state: 1})
+    yield family("witness_votes", witness.votes)
+    yield family("witness_degraded", witness.degraded)
+    yield family("witness_waiting", dict.fromkeys(witness.waiting_for, 1))
 
 
 def _disk(node: NodeView) -> Iterator[Family]:

@@ -12,9 +12,12 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from anchor.system.quorum import combine_witness, count_quorum
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from anchor.system.quorum import Quorum, WitnessStatus
     from anchor.tui.model.status import Peer, Status
 
 REFUSED = "connection refused"
@@ -120,6 +123,7 @@ class Cluster:
     cluster_id: str = ""
     unreachable: tuple[Sample, ...] = ()
     """The polled endpoints, if none of them has ever responded."""
+    witness: WitnessStatus | None = None
 
     def member(self, member_id: str) -> Member | None:
         return next((member for member in self.members if member.id == member_id), None)
@@ -147,13 +151,19 @@ class Cluster:
 
     @property
     def quorum(self) -> int:
-        """The number of voters that form a majority."""
-        return self.voters // 2 + 1
+        """The number of voters that a write needs."""
+        return self.count_voters().needed
 
     @property
     def fault_tolerance(self) -> int:
         """How many more voters may fail. Negative if the quorum is lost."""
-        return self.voters_up - self.quorum
+        return self.count_voters().spare
+
+    def count_voters(self, without: str = "") -> Quorum:
+        """Return the counts as they are, or as they would be after removing a member."""
+        voters = [member.id for member in self.members if member.is_voter and member.id != without]
+        up = {member.id for member in self.members if member.is_up}
+        return count_quorum([voters], up, self.witness, has_leader=self.leader_id is not None)
 
     @property
     def health(self) -> Health:
@@ -181,7 +191,13 @@ def build_cluster(samples: Sequence[Sample], now: float) -> Cluster:
         _build_member(member_id, by_id.get(member_id), reference, by_id, now)
         for member_id in sorted(ids, key=natural_sort_key)
     ]
-    return Cluster(tuple(members), leader_id, status.term, status.cluster_id)
+    views = {status.node_id: status.witness}
+    views |= {
+        each.id: each.status.witness for each in members if each.status and each.status_is_fresh
+    }
+    voters = {member.id for member in members if member.is_voter and member.is_up}
+    witness = combine_witness(views, voters, leader_id)
+    return Cluster(tuple(members), leader_id, status.term, status.cluster_id, witness=witness)
 
 
 def natural_sort_key(name: str) -> list[tuple[int, str]]:

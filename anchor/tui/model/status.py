@@ -10,6 +10,8 @@ import functools
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar, get_args, get_origin, get_type_hints
 
+from anchor.system.quorum import WitnessStatus, parse_witness
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
@@ -93,6 +95,7 @@ class Status:
     disk: Disk = Disk()
     requests: Requests = Requests()
     certificate_days_left: float | None = None
+    witness: WitnessStatus | None = None
     wrong_cluster: str = ""
     """Why the node seems to belong to another cluster; empty if it does not."""
 
@@ -153,6 +156,8 @@ def _convert(hint: Any, value: Any) -> Any:  # noqa: ANN401 - the type depends o
         return tuple(_build(kind, item) for item in items if isinstance(item, dict))
     if kind in {Disk, Requests, Latency}:
         return _build(kind, value) if isinstance(value, dict) else None
+    if kind is WitnessStatus:
+        return parse_witness(value)
     if kind is dt.datetime:
         return _time(value) if isinstance(value, str) else None
     return value if type(value) is kind or (kind is float and type(value) is int) else None

@@ -60,6 +60,9 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
     duration = f" for {format_duration(model.now - since)}" if since is not None else ""
     up, voters, quorum = cluster.voters_up, cluster.voters, cluster.quorum
     reason = f"{up} of {counted(voters, 'voter')} up, {quorum} needed"
+    witness = cluster.witness
+    if 2 * quorum == voters:
+        reason += " with the witness"
     match cluster.health:
         case Health.SAFE | Health.NO_SPARE:
             return (
@@ -69,6 +72,9 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
             )
         case Health.LEADERLESS:
             return f"No leader{duration}", "Writes wait for an election", reason
+        case Health.QUORUM_LOST if witness and witness.awaited:
+            headline = f"Waiting for {' or '.join(witness.waiting_for)}"
+            return headline, "It may have writes that no running node has", reason
         case Health.QUORUM_LOST:
             missing = quorum - up
             nodes = "one more node" if missing == 1 else f"{missing} more nodes"
@@ -92,7 +98,12 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
 def _describe_tolerance(cluster: Cluster) -> str:
     if cluster.voters == 1:
         return "A single node: its failure stops everything"
+    witness = cluster.witness
     if cluster.fault_tolerance == 0:
+        if witness and witness.exposure:
+            return f"Degraded: {witness.exposure}"
+        if witness and witness.matters and witness.problem:
+            return f"No more node may fail: {witness.problem}"
         return "No more node may fail"
     return f"{counted(cluster.fault_tolerance, 'more node')} may fail"
 

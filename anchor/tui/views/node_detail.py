@@ -5,7 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.system.plurals import counted
-from anchor.tui.views.overview import GLYPHS, last_contact, role_text, round_trip, state_text
+from anchor.tui.views.overview import (
+    GLYPHS,
+    last_contact,
+    role_text,
+    round_trip,
+    state_text,
+    witness_state,
+)
 from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, draw_rates, halves
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.table import Column, draw_table
@@ -108,6 +115,7 @@ def _log_details(status: Status, clock: dt.datetime) -> list[Detail]:
         ),
         ("taken", f"{format_duration((clock - taken).total_seconds())} ago" if taken else UNKNOWN),
         ("term", format_count(status.term)),
+        *([("witness", witness_state(status.witness))] if status.witness else []),
     ]
 
 

@@ -12,6 +12,7 @@ from anchor.tui.widgets.charts import HEADROOM, sparkline
 from anchor.tui.widgets.table import Column, draw_table
 from anchor.tui.widgets.text import (
     UNKNOWN,
+    clip,
     format_count,
     format_duration,
     format_latency,
@@ -21,7 +22,8 @@ from anchor.tui.widgets.text import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.model.cluster import Member
+    from anchor.system.quorum import WitnessStatus
+    from anchor.tui.model.cluster import Cluster, Member
     from anchor.tui.model.status import Peer
     from anchor.tui.model.view_model import ViewModel
     from anchor.tui.widgets.canvas import Canvas
@@ -70,6 +72,9 @@ def draw_cluster(canvas: Canvas, model: ViewModel, selected: str) -> None:
     y = first_member_row(canvas.height) - 1
     draw_members(canvas.part(0, y, canvas.width, len(members) + 1), model, selected)
     y += len(members) + 1
+    if model.cluster.witness is not None:
+        _draw_witness(canvas.part(0, y, canvas.width, 1), model.cluster)
+        y += 1
     for panel in panels_for(model, canvas.width, canvas.height - y, gap):
         panel.draw(canvas.part(0, y + gap, canvas.width, panel.rows), model)
         y += gap + panel.rows
@@ -89,6 +94,28 @@ def draw_members(canvas: Canvas, model: ViewModel, selected: str) -> None:
     for y, member in enumerate(members, 1):
         if member.id == selected:
             canvas.mark(0, y, canvas.width)
+
+
+def _draw_witness(canvas: Canvas, cluster: Cluster) -> None:
+    """Draw the witness as a row that starts like a member's."""
+    witness = cluster.witness
+    assert witness is not None  # noqa: S101 - the caller checks it
+    if not any(member.status_is_fresh for member in cluster.members):
+        glyph, state, style = "○", UNKNOWN, Style.FAINT
+    elif witness.problem:
+        glyph, state, style = "○", witness_state(witness), Style.WARN
+    else:
+        glyph, state, style = "●", witness_state(witness), Style.GOOD
+    x = canvas.put(len(str(len(cluster.members))) + 1, 0, glyph, style)
+    x = canvas.put(x + 1, 0, "witness")
+    x = canvas.put(x + GAP, 0, state, Style.FAINT if style is Style.GOOD else style) + GAP
+    detail = witness.error if style is Style.WARN and witness.error else witness.location
+    canvas.put(x, 0, clip(detail, canvas.width - x), Style.FAINT)
+
+
+def witness_state(witness: WitnessStatus) -> str:
+    """Return the state of the witness in a few words."""
+    return witness.state.replace("_", " ") + ("" if witness.matters else ", no vote")
 
 
 def _columns(members: Sequence[Member]) -> list[Column]:

@@ -3,6 +3,15 @@
 from anchor.node.diagnostics.doctor.report import UNKNOWN_LAUNCH
 
 
+def witness_field(**changes):
+    """Return the ``witness`` field of a status."""
+    return {
+        "location": "/nas/witness", "id": "w1", "votes": True, "state": "ok", "error": None,
+        "degraded": bool(changes.get("holders")), "holders": [], "waiting_for": [], "version": 2,
+        "term": 2,
+    } | changes  # fmt: skip
+
+
 def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), launch=None):
     def addresses(name):
         return {"address": f"host-{name}:7001", "http_address": f"host-{name}:8001"}

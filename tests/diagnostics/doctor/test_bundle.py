@@ -37,6 +37,8 @@ class _DenyingS3(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
+    do_PUT = do_DELETE = do_GET  # noqa: N815 - the base class's names
+
 
 @pytest.fixture
 def s3_url():
@@ -50,7 +52,11 @@ def s3_url():
 def test_a_bundle_has_every_member_and_no_planted_secret(tmp_path, s3_url):
     certificates = create_pki(tmp_path / "secure", "node1", "node2", "node3")
     (backups := tmp_path / "backups").mkdir()
-    cluster = Cluster(tmp_path, 3, "--slow-threshold", "1ms")
+    (witness_token := tmp_path / "witness.token").write_text("planted-witness-token")
+    witness_token.chmod(0o600)
+    witness = ("--witness=s3://bucket/witness", f"--witness-token-file={witness_token}")
+    witness += (f"--witness-hosts={s3_url.removeprefix('http://')}",)
+    cluster = Cluster(tmp_path, 3, "--slow-threshold", "1ms", *witness)
     one, two, three = cluster.nodes
     leaking = "sh -c 'echo planted-output; exit 1' planted-argument"
     archive_to = ("--backup-continuous", "--backup-to")  # other backups wait for an idle CPU
@@ -70,6 +76,7 @@ def test_a_bundle_has_every_member_and_no_planted_secret(tmp_path, s3_url):
         secrets = plant_secrets(one, certificates)
         wait_for(one, "backups", "fail", "on node1")
         wait_for(one, "backups", "fail", "on node2")
+        wait_for(one, "witness", "warn", "has not been added yet: ")
         assert b"planted-output" in one.request("GET", "/status")[2]
         assert b"planted-password" in one.request("GET", "/events")[2]
         assert b"planted" not in one.request("GET", "/doctor?reports=true")[2]

@@ -15,7 +15,7 @@ from anchor.node.diagnostics.doctor.findings import Result
 from anchor.node.diagnostics.inspection import Report
 from tests.cluster.processes import ROOT
 from tests.diagnostics.doctor.fixing import commands_in, plans_of
-from tests.diagnostics.doctor.reports import healthy_report
+from tests.diagnostics.doctor.reports import healthy_report, witness_field
 
 IDS = ("node1", "node2", "node3")
 
@@ -79,6 +79,7 @@ def problems(changes, started=(None, None, None)):
 
 ARCHIVE = {"lag_seconds": 61, "failure": None, "waiting_for": "a full backup"}
 BEHIND = {"node3.unready": {"caught_up": "why"}, "node3.status.applied_index": 2}
+PAIR = {"*.voters": ["node1", "node2"], "*.status.witness": witness_field()}
 PROBLEMS = [
     ("quorum", "FAIL", {"node2": "unreachable", "node3": "unreachable"}),
     ("quorum", "FAIL", {"*.status.leader_id": None}),
@@ -88,6 +89,10 @@ PROBLEMS = [
     ("members", "WARN", {"node2": "failed"}),
     ("spare_members", "WARN", {"node2": "unreachable"}),
     ("spare_members", "WARN", {"node1.voters": ["node1", "node2"]}),
+    ("witness", "WARN", {"*.status.witness": witness_field(votes=False)}),
+    ("witness", "WARN", {"node2.launch.settings.witness": "/nas/witness"}),
+    ("witness", "WARN", PAIR | {"node2.launch.settings.witness": "/nas/old"}),
+    ("witness", "WARN", PAIR | {"node2.status.witness": witness_field(state="damaged")}),
     ("lag", "WARN", BEHIND),
     ("lag", "WARN", {"node3.status.leader_id": None}),
     (
@@ -152,6 +157,7 @@ def test_every_check_is_tested_and_documented():
         {"node1.status.archive": ARCHIVE, "node2.status.archive": ARCHIVE | {"lag_seconds": 5}},
         {"*.launch.settings.backup-to": "/a", "node2.launch.settings.backup-to": "/b"},
         {"node2.is_pinned": True},
+        PAIR | {"*.launch.settings.witness": "/nas/witness"},
     ],
 )
 def test_harmless_states_pass(changes):

@@ -76,7 +76,11 @@ class FakeNode:
             bootstrap=SimpleNamespace(reason=""),
             dead_members=SimpleNamespace(removed_count=0),
         )
+        self.witness: dict[str, object] | None = None
         self.stats.sweep()  # records that it has caught up
+
+    def witness_status(self) -> dict[str, object] | None:
+        return self.witness
 
     def health(self) -> list[Check]:
         return run_checks(self)

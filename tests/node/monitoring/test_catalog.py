@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from anchor.node.monitoring.catalog import METRICS, SECTIONS
 from anchor.node.monitoring.histograms import Histogram
+from tests.diagnostics.doctor.reports import witness_field
 from tests.node.monitoring.fake_node import FakeNode
 
 
@@ -14,7 +15,10 @@ def test_node_exports_every_metric_that_is_not_the_apis() -> None:
         if not title.startswith(("HTTP", "TLS"))
         for metric in section
     ]
-    assert [family.metric for family in FakeNode().metrics()] == expected
+    node = FakeNode()
+    assert not [family for family in node.metrics() if "witness" in family.metric.name]
+    node.witness = witness_field()
+    assert [family.metric for family in node.metrics()] == expected
 
 
 def test_samples_match_the_declared_type_and_labels() -> None:

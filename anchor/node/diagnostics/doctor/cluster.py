@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.node.diagnostics.inspection import UNREACHABLE
+from anchor.system.quorum import combine_witness, count_quorum, parse_witness
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -36,6 +37,17 @@ class Cluster:
             or (member_id in self.reports and self.reports[member_id].error != UNREACHABLE)
         }
         """The members that respond, even if they sent no report."""
+        self.witness_views = {
+            member_id: parse_witness(self.documents[member_id]["status"].get("witness"))
+            for member_id in (node_id, *self.documents)
+        }
+        leader_id = self.leader_id if self.leader_id in self.alive else None
+        self.witness = combine_witness(self.witness_views, self.voters, leader_id)
+        sides = (self.local["voters"], self.local["voters_outgoing"])
+        quorum = count_quorum(sides, self.alive, self.witness, has_leader=leader_id is not None)
+        self.spare_voters = quorum.spare
+        """How many more voters may fail; negative without a quorum."""
+        self.down_voters = [voter for voter in self.voters if voter not in self.alive]
 
     @property
     def leader_id(self) -> str | None:
@@ -44,16 +56,6 @@ class Cluster:
         term = max(status["term"] for status in statuses)
         leaders = (status["leader_id"] for status in statuses if status["term"] == term)
         return next(filter(None, leaders), None)
-
-    @property
-    def spare_voters(self) -> int:
-        """How many more voters may fail; negative without a quorum.
-
-        During a membership change, both sets of voters need a majority (thesis §4.3).
-        """
-        sides = (self.local["voters"], self.local["voters_outgoing"])
-        margins = (len(self.alive & {*side}) - len(side) // 2 - 1 for side in sides if side)
-        return min(margins, default=-1)
 
     def leader_last(self) -> list[str]:
         """Return the members that reported, in the order for a rolling restart."""

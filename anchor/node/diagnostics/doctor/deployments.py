@@ -11,6 +11,7 @@ import shlex
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
+from anchor.node.diagnostics.doctor.findings import Fix
 from anchor.settings import HTTP_PORT_OFFSET, LOCK_FILE, is_wildcard, split_address
 from anchor.system.loopback import is_loopback
 
@@ -69,9 +70,9 @@ class Process:
         """The beginning of the sentence that introduces ``restart``."""
         return f"Stop {self._id}, and start it again"
 
-    def subcommand(self, *words: str) -> str:
+    def subcommand(self, *words: str | Variable) -> str:
         """Return a subcommand for this member's host, where the program may not be on the path."""
-        return f"{self._program} {shlex.join(words)}"
+        return " ".join((self._program, *map(word, words)))
 
     def restart(self, changes: Options | None = None) -> str:
         """Return the command that runs this member with changed options."""
@@ -213,8 +214,8 @@ class Pod(Process):
     def restart_advice(self) -> str:
         return "Restart the pods"
 
-    def subcommand(self, *words: str) -> str:
-        return shlex.join(("anchor.pyz", *words))
+    def subcommand(self, *words: str | Variable) -> str:
+        return " ".join(("anchor.pyz", *map(word, words)))
 
     def restart(self, changes: Options | None = None) -> str:
         if not changes:
@@ -224,7 +225,7 @@ class Pod(Process):
         values = (
             f"--set settings.{name}=true"
             if value is True
-            else "--set-string " + word(f"settings.{name}={value}".replace(",", r"\,"))
+            else "--set-string " + word(f"{_value_name(name)}={value}".replace(",", r"\,"))
             for name, value in changes.items()
         )
         return " ".join((_HELM, *values))
@@ -249,6 +250,10 @@ class Pod(Process):
         return f"{_HELM} --set replicas={max(3, len(self._cluster.voters) + 1)}"
 
 
+def _value_name(flag: str) -> str:
+    return "witness.location" if flag == "witness" else f"settings.{flag}"
+
+
 _DEPLOYMENTS = {"local_cluster": LocalCluster, "systemd": Service, "kubernetes": Pod}
 
 
@@ -259,7 +264,13 @@ def deployment_of(cluster: Cluster, member_id: str = "") -> Process:
     return _DEPLOYMENTS.get(kind, Process)(cluster, member_id)
 
 
-def client_command(cluster: Cluster, *words: str) -> str:
+def start_fix(cluster: Cluster, member_id: str, preamble: str = "") -> Fix:
+    """Return the fix for a member that sent no report."""
+    deployment = deployment_of(cluster)
+    return Fix(preamble + deployment.start_advice(member_id), deployment.start(member_id))
+
+
+def client_command(cluster: Cluster, *words: str | Variable) -> str:
     """Return a subcommand that is sent to the local node."""
     scheme = "https://" if cluster.local["certificate"] else "http://"
     endpoint = scheme + cluster.local["status"]["http_address"]

@@ -5,6 +5,8 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.system.plurals import joined
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
@@ -56,8 +58,7 @@ def passed(message: str) -> list[Finding]:
 
 def listed(names: Iterable[str]) -> str:
     """Return ``a``, ``a and b`` or ``a, b and c``. There must be at least one name."""
-    *others, last = sorted(names)
-    return f"{', '.join(others)} and {last}" if others else last
+    return joined(sorted(names))
 
 
 def format_seconds(seconds: float) -> str:

@@ -70,6 +70,7 @@ class Reporter:
             "is_permissive": settings.is_permissive,
             "certificate": self._certificate(),
             "backup": self._backup(),
+            "is_witness_local": self._is_witness_local(),
             "launch": self._launch,
             "received_at": received_at,
             "responded_at": time.time(),
@@ -95,6 +96,14 @@ class Reporter:
 
         self._probe = self._probe or DiskProbe(self._settings.directory)
         return self._probe.median_seconds() if self._node.space.accepts_deletions else None
+
+    def _is_witness_local(self) -> bool:
+        witness = self._node.raft.configuration.witness
+        if witness is None or not witness.location.startswith("/"):
+            return False
+        from anchor.node.diagnostics.doctor import local_disk  # noqa: PLC0415 - rare
+
+        return local_disk.is_on_local_disk(witness.location)
 
     def _certificate(self) -> dict[str, object] | None:
         if self._credentials is None:

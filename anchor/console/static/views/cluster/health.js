@@ -14,7 +14,7 @@ const STATES = {
 
 /** Return the card for a response of /cluster. After a `failure`, that response is out of date. */
 export function healthCard(cluster, sample, failure, problems) {
-  const [tone, title] = (!failure && STATES[cluster.health]) || ["warn", "Unknown"];
+  const [tone, title] = (!failure && stateOf(cluster)) || ["warn", "Unknown"];
   const summary = failure
     ? `${cluster.node_id} has not reported the cluster's health since ${formatTime(sample.time)}.`
     : cluster.summary;
@@ -25,6 +25,11 @@ export function healthCard(cluster, sample, failure, problems) {
     h("header", h(".health-summary", { role: "status" }, verdict), !failure && problems),
     h(".stats", figures(cluster, failure ? {} : sample)),
   );
+}
+
+function stateOf({ health, witness }) {
+  const awaited = health === "no_quorum" && witness?.waiting_for.join(" or ");
+  return awaited ? ["bad", `Waiting for ${awaited}`] : STATES[health];
 }
 
 function figures(cluster, sample) {

@@ -1,10 +1,12 @@
-// The table of members.
+// The table of members, and the witness.
 
 import { badge, card } from "../../components/display.js";
 import { emptyState } from "../../components/states.js";
 import { table } from "../../components/table.js";
 import { h } from "../../lib/dom.js";
-import { formatBytes, formatCount, formatDuration, formatMs } from "../../lib/format.js";
+import {
+  formatBytes, formatCount, formatDuration, formatMs, sentence,
+} from "../../lib/format.js";
 import { consoleUrl } from "../../lib/links.js";
 
 const ROLES = {
@@ -15,6 +17,18 @@ const ROLES = {
   candidate: ["Candidate", "warn"],
   joining: ["Joining", "warn"],
   removed: ["Removed", "bad"],
+};
+
+const WITNESS_STATES = {
+  ok: ["OK", "good"],
+  unknown: ["Not read yet", "warn"],
+  pending: ["Not added yet", "warn"],
+  unreachable: ["Unreachable", "warn"],
+  missing: ["Record missing", "warn"],
+  damaged: ["Record damaged", "warn"],
+  foreign: ["Record of another cluster", "warn"],
+  rolled_back: ["Record rolled back", "warn"],
+  fenced: ["Fenced by recover", "bad"],
 };
 
 /** Return the card for a response of /cluster and its sample. */
@@ -34,8 +48,9 @@ export function membersCard(cluster, sample) {
     detail("Uptime", ({ status }) => formatDuration(status?.uptime_seconds)),
     detail("Version", ({ status }) => status?.version ?? "–"),
   ];
-  const subtitle = cluster.voters > 0 &&
-    `Term ${formatCount(cluster.term)} · a quorum is ${cluster.quorum} of ${cluster.voters}`;
+  const tieBreak = 2 * cluster.quorum === cluster.voters ? " with the witness" : "";
+  const quorum = `a quorum is ${cluster.quorum} of ${cluster.voters}${tieBreak}`;
+  const subtitle = cluster.voters > 0 && `Term ${formatCount(cluster.term)} · ${quorum}`;
   const empty = emptyState({
     icon: "cluster",
     title: "No members yet",
@@ -44,6 +59,22 @@ export function membersCard(cluster, sample) {
   return card(
     { title: "Members", subtitle, flush: true, class: "members" },
     table({ label: "Members", columns, rows: cluster.members, key: ({ id }) => id, empty }),
+    cluster.witness && witnessRow(cluster.witness),
+  );
+}
+
+function witnessRow({ location, state, error, votes, holders }) {
+  const [label, tone] = WITNESS_STATES[state] ?? [state, "warn"];
+  const copies = holders.length > 0 && `New writes are only on ${holders.join(" and ")}`;
+  return h(
+    ".witness",
+    { role: "group", "aria-label": "Witness" },
+    h("span.member-name", h("span.dot", { class: `tone-${tone}` }), h("strong", "Witness")),
+    badge(label, tone),
+    !votes && state !== "pending" && badge("No vote"),
+    h("span.mono.muted", location),
+    copies && badge(copies, "warn"),
+    error && h("p.muted", sentence(error)),
   );
 }
 

@@ -11,6 +11,7 @@ from anchor.node.diagnostics.doctor.checks import (
     disks,
     security,
     timing,
+    witness,
 )
 
 if TYPE_CHECKING:
@@ -23,6 +24,7 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "quorum": availability.check_quorum,
     "members": availability.check_members,
     "spare_members": availability.check_spare_members,
+    "witness": witness.check_witness,
     "lag": availability.check_lag,
     "disk_latency": disks.check_latency,
     "disk_space": disks.check_space,

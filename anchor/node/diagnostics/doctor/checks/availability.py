@@ -7,7 +7,8 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.doctor.checks.timing import longer_timeout
-from anchor.node.diagnostics.doctor.deployments import client_command, deployment_of
+from anchor.node.diagnostics.doctor.checks.witness import new_witness, restore_redundancy
+from anchor.node.diagnostics.doctor.deployments import client_command, deployment_of, start_fix
 from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, listed, passed
 from anchor.node.diagnostics.inspection import UNSUPPORTED
 from anchor.system.plurals import counted
@@ -19,7 +20,7 @@ BRIEF_SILENCE_MS = 5000  # a busy host can pause a member for seconds
 
 
 def check_quorum(cluster: Cluster) -> list[Finding]:
-    """Fail without a majority of the voters or without a leader; warn if leaders do not last."""
+    """Fail without a quorum or without a leader; warn if leaders do not last."""
     node_id, unready = cluster.node_id, cluster.local["unready"]
     if "membership" in unready and cluster.local["status"]["role"] != "learner":
         fix = Fix(
@@ -28,15 +29,20 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
         )
         message = f"{node_id} does not serve: {unready['membership']}"
         return [Finding(Result.FAIL, message, [node_id], fix, is_provisional=True)]
-    down = [voter for voter in cluster.voters if voter not in cluster.alive]
+    down, witness = cluster.down_voters, cluster.witness
     share = f"{len(cluster.voters) - len(down)} of {counted(len(cluster.voters), 'voter')}"
     if cluster.spare_voters < 0:
         advice = (
             f"Check the network to {listed(down)}. Only if disks are lost, recover as "
             "'help backups' describes. "
         )
-        fix = _start(cluster, down[0], advice)
+        awaited = [i for i in down if witness and i in witness.waiting_for]
+        fix = start_fix(cluster, (awaited or down)[0], advice)
         message = f"{node_id} reaches only {share}, which is no quorum"
+        if witness and witness.awaited:
+            message += f"; it waits for {witness.awaited}"
+        elif witness and witness.votes and witness.problem:
+            message += f", and {witness.problem}"
         return [Finding(Result.FAIL, message, down, fix)]
     if cluster.leader_id is None:
         advice = "Fix the other findings first. If elections time out, all members need"
@@ -69,7 +75,7 @@ def check_members(cluster: Cluster) -> list[Finding]:
                 f"If {member_id} is gone for good, use 'member remove {member_id}'. Otherwise "
                 "check the network. "
             )
-        fix = _start(cluster, member_id, advice)
+        fix = start_fix(cluster, member_id, advice)
         silent_ms = cluster.members[member_id].get("last_contact_ms") or 0  # none if it is new
         may_return = is_alive or silent_ms < BRIEF_SILENCE_MS
         problems.append(Finding(Result.WARN, message, [member_id], fix, may_return))
@@ -84,25 +90,25 @@ def check_spare_members(cluster: Cluster) -> list[Finding]:
         return passed(f"{counted(spare, 'more voter')} may fail")
     if not cluster.voters:
         return passed(f"not checked, because {cluster.node_id} is in no cluster")
-    down = [voter for voter in cluster.voters if voter not in cluster.alive]
+    down, witness = cluster.down_voters, cluster.witness
+    if witness and witness.matters and not down:
+        message = f"a failure can stop the cluster while {witness.problem or witness.exposure}"
+        return [Finding(Result.WARN, message, (), restore_redundancy(cluster), not witness.error)]
     learners = [i for i in sorted(cluster.alive) if cluster.members[i]["role"] == "learner"]
     message = "the cluster stops if one more voter fails"
     if down:
         message = message if spare == 0 else "too many voters have failed already"
-        fix = _start(cluster, down[0])
+        fix = start_fix(cluster, down[0])
     elif learners:
         command = client_command(cluster, "member", "promote", learners[0])
         fix = Fix(f"Make the learner {learners[0]} a voter", command)
+    elif len(cluster.voters) == 2:
+        fix = new_witness(cluster, "Run a third voter on another host, or add a witness. ")
     else:
         fix = _new_voter(cluster)
     if not down:
         message = f"with {counted(len(cluster.voters), 'voter')}, any failure stops the cluster"
     return [Finding(Result.WARN, message, down, fix)]
-
-
-def _start(cluster: Cluster, member_id: str, preamble: str = "") -> Fix:
-    deployment = deployment_of(cluster)
-    return Fix(preamble + deployment.start_advice(member_id), deployment.start(member_id))
 
 
 def _new_voter(cluster: Cluster) -> Fix:
