@@ -79,6 +79,8 @@ class Headquarters:
         return [entry["key"] for entry in listing["entries"]]
 
     def credentials(self, **files):
+        """Use these files of the directory of certificates; by default, the token."""
+        files = files or {"token_file": "shop.token"}
         paths = {name: str(self.certificates / path) for name, path in files.items()}
         return WitnessCredentials(
             str(self.certificates / "ca.crt"), **paths, origins=(self.origin,)

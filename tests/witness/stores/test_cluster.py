@@ -83,7 +83,7 @@ def test_a_truncated_response_is_an_error_and_not_a_damaged_record(serve):
 def test_wrong_credentials_say_what_to_change(secure_hq, tmp_path):
     token, location = tmp_path / "token", secure_hq.new_location()
     token.write_text("wrong")
-    valid = secure_hq.credentials(token_file="shop.token")
+    valid = secure_hq.credentials()
     for credentials, at, reason in (
         (replace(valid, ca=""), location, "unknown CA.*set --witness-ca"),
         (replace(valid, token_file=""), location, "set --witness-token-file or --witness-cert"),
@@ -97,6 +97,15 @@ def test_wrong_credentials_say_what_to_change(secure_hq, tmp_path):
         for call in (record.prepare, record.read):
             with pytest.raises(WitnessError, match=reason):
                 call()
+
+
+@pytest.mark.system
+def test_a_client_certificate_identifies_the_user(secure_hq):
+    credentials = secure_hq.credentials(cert="user-shop/client.crt", key="user-shop/client.key")
+    record = backend(secure_hq.new_location(), credentials)
+    record.prepare()
+    assert record.create(b"0")
+    assert record.swap(record.read().tag, b"1")
 
 
 @pytest.fixture(scope="module")

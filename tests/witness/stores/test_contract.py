@@ -12,7 +12,7 @@ from anchor.storage.locations import open_location
 from tests.scale import scaled
 from tests.witness.stores.conftest import backend
 
-SYSTEM = ("s3", "token", "certificate")
+SYSTEM = ("s3", "secure cluster")
 WRITERS = 3
 
 
@@ -31,11 +31,7 @@ def storage(request, tmp_path):
         location = request.getfixturevalue("s3_location")
         return location, None, lambda: list(open_location(location.rpartition("/")[0]).list())
     hq = request.getfixturevalue("plain_hq" if request.param == "cluster" else "secure_hq")
-    location, credentials = hq.new_location(), None
-    if request.param == "token":
-        credentials = hq.credentials(token_file="shop.token")
-    elif request.param == "certificate":
-        credentials = hq.credentials(cert="user-shop/client.crt", key="user-shop/client.key")
+    location, credentials = hq.new_location(), hq.certificates and hq.credentials()
     return location, credentials, lambda: hq.keys(location)
 
 

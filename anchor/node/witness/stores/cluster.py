@@ -197,7 +197,7 @@ def _is_missing_key(response: _Response) -> bool:
 def _describe(response: _Response) -> str:
     """Quote only the status and anchor's error code, because the server could be any."""
     code = response.fields.get("code")
-    if code == "tls_required":
+    if response.body.startswith(b"this port speaks TLS"):
         return f"{response.origin} requires TLS; use https://"
     if isinstance(code, str) and re.fullmatch(r"[a-z_]{1,40}", code):
         return f"{response.origin} responds with the error {response.status} {code}"

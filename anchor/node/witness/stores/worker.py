@@ -14,10 +14,11 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 if __name__ == "__main__":
-    # Skip the ``__init__`` of the enclosing packages, which would load a whole node.
-    for _depth, _name in enumerate(("node.witness.stores", "node.witness", "node")):
-        _package = sys.modules[f"anchor.{_name}"] = ModuleType(f"anchor.{_name}")
-        _package.__path__ = [str(Path(__file__).parents[_depth])]
+    # Skip the ``__init__`` of these packages, which would load a whole node with RocksDB.
+    for _path in ("node", "node/witness", "node/witness/stores", "storage"):
+        _package = ModuleType(f"anchor.{_path.replace('/', '.')}")
+        _package.__path__ = [str(Path(__file__).parents[3] / _path)]
+        sys.modules[_package.__name__] = _package
 
 from anchor.node.witness.stores.interface import UnsafeStorageError, WitnessError
 from anchor.node.witness.stores.probing import probe_backend
