@@ -102,8 +102,8 @@ def combine_witness(
 ) -> WitnessStatus | None:
     """Merge the views of the members that respond.
 
-    The leader, or else the first member, knows which witness is the current one. The state is that of
-    a voter for which it fails, because that voter could not continue alone. The holders are the
+    The leader, or else the first member, knows which witness is the current one. The state is that
+    of a voter for which it fails, because that voter could not continue alone. The holders are the
     leader's, since the others read the record only every few seconds.
     """
     reference = views.get(leader_id or "", next(iter(views.values()), None))

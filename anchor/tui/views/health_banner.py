@@ -60,7 +60,6 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
     duration = f" for {format_duration(model.now - since)}" if since is not None else ""
     up, voters, quorum = cluster.voters_up, cluster.voters, cluster.quorum
     reason = f"{up} of {counted(voters, 'voter')} up, {quorum} needed"
-    witness = cluster.witness
     if 2 * quorum == voters:
         reason += " with the witness"
     match cluster.health:
@@ -72,13 +71,8 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
             )
         case Health.LEADERLESS:
             return f"No leader{duration}", "Writes wait for an election", reason
-        case Health.QUORUM_LOST if witness and witness.awaited:
-            headline = f"Waiting for {' or '.join(witness.waiting_for)}"
-            return headline, "It may have writes that no running node has", reason
         case Health.QUORUM_LOST:
-            missing = quorum - up
-            nodes = "one more node" if missing == 1 else f"{missing} more nodes"
-            return "Quorum lost", f"Writes wait until {nodes} can vote", reason
+            return (*_describe_lost_quorum(cluster), reason)
         case Health.BOOTSTRAPPING:
             return "No cluster yet", "Nodes look for each other", "None of them has a vote"
         case _ if any(sample.error.startswith(_DENIAL_CODES) for sample in cluster.unreachable):
@@ -93,6 +87,14 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
                 "Retrying; set the addresses with --endpoints",
                 _describe_errors(cluster),
             )
+
+
+def _describe_lost_quorum(cluster: Cluster) -> tuple[str, str]:
+    if cluster.witness and (awaited := cluster.witness.waiting_for):
+        return f"Waiting for {' or '.join(awaited)}", "It may have writes that no running node has"
+    missing = cluster.quorum - cluster.voters_up
+    nodes = "one more node" if missing == 1 else f"{missing} more nodes"
+    return "Quorum lost", f"Writes wait until {nodes} can vote"
 
 
 def _describe_tolerance(cluster: Cluster) -> str:

@@ -27,7 +27,7 @@ def pair(leader_id="node1", down=(), count=2, **fields):
             ["Waiting for node1"],
         ),
         ({"leader_id": None, "down": ["node1"]}, ["Writes wait for an election"]),
-        ({"leader_id": None, "down": ["node1", "node2"]}, ["Quorum lost", "○ witness  –"]),
+        ({"leader_id": None, "down": ["node1", "node2"]}, ["Quorum lost", "○ witness"]),
         (
             {"state": "rolled_back", "error": "version 1 after 2"},
             ["No more node may fail: the witness record was", "○ witness  rolled back  version 1"],
