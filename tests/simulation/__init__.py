@@ -36,12 +36,22 @@ These properties are checked:
 - At the end, the history of all clients must be linearizable across all keys: no acknowledged write
   is lost or applied twice, no read is stale, and no transaction is partially visible.
 
+With ``--witness``, the cluster has two or four voters and a witness whose storage is slow,
+unreachable, loses responses, or loses the record. These properties are checked in addition:
+
+- An entry is committed on a majority of disks, unless the record names holders that all have it.
+- The record only moves forward, and no member writes to one that is lost or rolled back.
+- After healing, every disk has every committed entry, the record names no holders, the cluster
+  works without the witness, and it survives the next failure.
+
 Layout
 ======
 
 - ``plan.py`` draws a run from a seed, ``simulation.py`` executes it, and ``runner.py`` runs many
   seeds in parallel.
-- ``world/`` has the simulated nodes, disks, clocks and network.
+- ``witness_plan.py``, ``witness_checks.py`` and ``witness_recovery.py`` have the plans, invariants
+  and final checks of runs with a witness.
+- ``world/`` has the simulated nodes, disks, clocks, network and witness storage.
 - ``faults/`` has the injected faults and administrative operations.
 - ``workloads/`` has the clients: key-value, etcd, watch, TTL, lock and tick clients.
 - ``checkers.py`` and ``reference.py`` check cluster-wide invariants and the reference model.

@@ -32,6 +32,9 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     )
     parser.add_argument("--seeds", default="0:200", help="FROM:TO, excluding TO")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
+    parser.add_argument(
+        "--witness", action="store_true", help="simulate two or four voters with a witness"
+    )
     parser.add_argument("--checksums", action="store_true", help="print each run's checksum")
     parser.add_argument(
         "--brief", action="store_true", help="print only failing seeds and their violations"
@@ -69,7 +72,12 @@ def main() -> int:
     # Treat SIGTERM like Ctrl-C, so that the worker processes are stopped too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     seeds = range(*map(int, arguments.seeds.split(":")))
-    run = partial(run_seeds, reduction=reduction_of(arguments), brief=arguments.brief)
+    run = partial(
+        run_seeds,
+        reduction=reduction_of(arguments),
+        brief=arguments.brief,
+        witness=arguments.witness,
+    )
     counts: Counter[str] = Counter()
     simulated_ms = cpu_seconds = 0.0
     done = failed = checksum = 0

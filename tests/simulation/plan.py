@@ -25,6 +25,8 @@ from tests.simulation.world.node import TICK_MS
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from tests.simulation.world.witness import WitnessConditions
+
     FaultFactory = Callable[[random.Random, float, str], Fault]
 
 DRIFT = 0.05  # leader leases tolerate more; see ``LEASE_SHARE``
@@ -82,6 +84,9 @@ class Plan:
     wall_clock_jumps: int = 0  # how often the wall clock of some node is set
     election_ticks: int = 20  # of 50 ms each; the timeout is 1 to 2 times this
     snapshot_entries: int = 1000
+    witness: WitnessConditions | None = None  # None if the run uses no witness
+    starts_with_witness: bool = True  # otherwise a fault has to add it
+    ends_with_failover: bool = False  # whether a last failure tests that redundancy has returned
     fault_phase_ms: float = FAULT_PHASE_MS
     faults: tuple[Fault, ...] = ()
 
@@ -110,7 +115,9 @@ class Plan:
 def generate_plan(seed: int) -> Plan:
     """Generate the plan for a seed."""
     rng = random.Random(seed)
-    kinds = [kind for kind in sorted(_KINDS) if rng.random() < _KIND_PROBABILITIES.get(kind, 0.3)]
+    kinds = [
+        kind for kind in sorted(FAULT_KINDS) if rng.random() < _KIND_PROBABILITIES.get(kind, 0.3)
+    ]
     kinds = kinds or ["crash"]
     if "join" in kinds:
         kinds += ["members", "members"]  # several, so that changes overlap
@@ -164,7 +171,7 @@ def _draw_faults(rng: random.Random, kinds: list[str]) -> tuple[Fault, ...]:
     at_ms = 1000.0 * rng.random()
     while at_ms < FAULT_PHASE_MS:
         target = rng.choice((LEADER, LEADER, FOLLOWER, ANY))
-        fault = _KINDS[rng.choice(kinds)](rng, at_ms, target)
+        fault = FAULT_KINDS[rng.choice(kinds)](rng, at_ms, target)
         if rng.random() < 0.5:
             trigger = rng.choice(triggers)
             fault = replace(
@@ -189,7 +196,9 @@ def _draw_network(rng: random.Random) -> NetworkConditions:
     )
 
 
-def _with_duration(kind: type[Fault], shortest_ms: float, longest_ms: float) -> FaultFactory:
+def with_duration(kind: type[Fault], shortest_ms: float, longest_ms: float) -> FaultFactory:
+    """Return a factory for faults of one kind, with a random duration."""
+
     def draw_one(rng: random.Random, at_ms: float, target: str) -> Fault:
         return kind(at_ms, target, rng.uniform(shortest_ms, longest_ms))
 
@@ -202,35 +211,35 @@ _KIND_PROBABILITIES = {
     "snapshot": 0.2,
     "storm": 0.2,
 }  # the default is 0.3
-_KINDS: dict[str, FaultFactory] = {
-    "crash": _with_duration(faults.Crash, 0, 2500),
-    "crash all": _with_duration(faults.CrashAll, 0, 1000),
-    "pause": _with_duration(faults.Pause, 50, 3000),
+FAULT_KINDS: dict[str, FaultFactory] = {
+    "crash": with_duration(faults.Crash, 0, 2500),
+    "crash all": with_duration(faults.CrashAll, 0, 1000),
+    "pause": with_duration(faults.Pause, 50, 3000),
     "partition": lambda rng, at_ms, target: faults.Partition(
         at_ms, target, rng.choice((300, 2000, 3500)), rng.choice((0, 0, 0, 1, 2))
     ),
     "one-way": lambda rng, at_ms, target: faults.OneWayPartition(
         at_ms, target, rng.uniform(100, 3000), rng.random() < 0.5
     ),
-    "bridge": _with_duration(faults.BridgePartition, 500, 4000),
+    "bridge": with_duration(faults.BridgePartition, 500, 4000),
     "flapping": lambda rng, at_ms, target: faults.Flapping(
         at_ms, target, 2000, rng.choice((60.0, 250.0, 600.0))
     ),
     "slow disk": lambda rng, at_ms, target: faults.SlowDisk(
         at_ms, target, rng.uniform(500, 3000), rng.choice((100.0, 600.0, 2500.0))
     ),
-    "full disk": _with_duration(faults.FullDisk, 500, 3000),
+    "full disk": with_duration(faults.FullDisk, 500, 3000),
     "sleep": lambda rng, at_ms, target: faults.ClockSkew(
         at_ms, target, 0.0, 1.0, rng.choice((200.0, 1500.0, 60_000.0))
     ),
     "storm": lambda rng, at_ms, target: faults.DegradedNetwork(
         at_ms, target, rng.uniform(200, 2000), _draw_network(rng)
     ),
-    "lost disk": _with_duration(lost_disk.LostDisk, 0, 1000),
-    "old copy": _with_duration(rollback.DiskRollback, 100, 3000),
-    "transfer": _with_duration(admin.LeadershipTransfer, 0, 0),
+    "lost disk": with_duration(lost_disk.LostDisk, 0, 1000),
+    "old copy": with_duration(rollback.DiskRollback, 100, 3000),
+    "transfer": with_duration(admin.LeadershipTransfer, 0, 0),
     "snapshot": lambda rng, at_ms, target: admin.Snapshot(at_ms, target, 0, rng.choice((0, 0, 5))),
-    "forget": _with_duration(admin.Compaction, 0, 0),
-    "members": _with_duration(admin.ChangeMembers, 500, 3000),
-    "join": _with_duration(admin.Join, 500, 3000),
+    "forget": with_duration(admin.Compaction, 0, 0),
+    "members": with_duration(admin.ChangeMembers, 500, 3000),
+    "join": with_duration(admin.Join, 500, 3000),
 }

@@ -15,6 +15,7 @@ from tests.simulation.plan import generate_plan
 from tests.simulation.report.explain import explain, replay_command, report_run
 from tests.simulation.report.shrinking import NO_REDUCTION, Reduction, failure_of
 from tests.simulation.simulation import Simulation
+from tests.simulation.witness_plan import generate_witness_plan
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -33,22 +34,23 @@ class BatchResult(NamedTuple):
 
 
 def run_seeds(
-    seeds: range, reduction: Reduction = NO_REDUCTION, *, brief: bool = True
+    seeds: range, reduction: Reduction = NO_REDUCTION, *, brief: bool = True, witness: bool = False
 ) -> BatchResult:
     """Run seeds sequentially."""
     counts: Counter[str] = Counter()
     simulated_ms, began = 0.0, time.process_time()
     failures, checksums = [], {}
+    generate = generate_witness_plan if witness else generate_plan
     for seed in seeds:
-        plan = reduction.apply(generate_plan(seed))
+        plan = reduction.apply(generate(seed))
         simulation = Simulation(plan)
         failure = failure_of(simulation)
         if failure is not None and brief:
-            failures.append(f"{failure}\n  replay: {replay_command(seed, reduction)}")
+            failures.append(f"{failure}\n  replay: {replay_command(plan, reduction)}")
         elif failure is not None and reduction == NO_REDUCTION:
             failures.append(explain(plan, failure))
         elif failure is not None:
-            failures.append(report_run(generate_plan(seed), reduction))
+            failures.append(report_run(generate(seed), reduction))
         counts += simulation.counts
         simulated_ms += simulation.cluster.agenda.now_ms
         checksums[seed] = simulation.cluster.trace.checksum

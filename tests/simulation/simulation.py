@@ -19,6 +19,7 @@ from tests.simulation.checkers import LeaseSafety
 from tests.simulation.faults.admin import upgrade
 from tests.simulation.faults.basic import ANY, TRIGGERING
 from tests.simulation.faults.triggers import Trigger
+from tests.simulation.witness_recovery import check_failover, check_independence, restore_redundancy
 from tests.simulation.workloads.etcd_client import EtcdClient
 from tests.simulation.workloads.kv_client import REQUEST_TIMEOUT_MS, Client
 from tests.simulation.workloads.leases import LeaseHolder
@@ -65,7 +66,10 @@ class Simulation:
             plan.spares,
             raft_options(plan.election_ticks),
             plan.protocol_version,
+            has_witness=plan.witness is not None and plan.starts_with_witness,
         )
+        if plan.witness is not None:
+            self.cluster.witness.conditions.default = plan.witness
         if plan.lease_read_ratio:
             self.cluster.checkers.append(LeaseSafety(self.cluster.nodes))
         self.cluster.network.conditions.default = plan.network
@@ -188,6 +192,7 @@ class Simulation:
         self.cluster.healed = True
         self.cluster.network.conditions = Overridable(RELIABLE)
         self.cluster.network.heal()
+        self.cluster.witness.heal()
         for node in self.cluster.nodes.values():
             node.sync_ms.reset()
             node.rate.reset()
@@ -215,10 +220,23 @@ class Simulation:
         if self.ttl_holders or self.lock_clients:
             self.wait_for_expiry()
             self.converge()
+        if self.plan.witness is not None:
+            self.check_witness()
         for watcher in self.watchers:
             watcher.check()
         self.read_all()
         self.check_history()
+
+    def check_witness(self) -> None:
+        """Check that full redundancy returns, and that the witness is then not needed."""
+        restore_redundancy(self.cluster)
+        if self.plan.ends_with_failover:
+            self.converge()
+            check_failover(self.cluster, make_rng(self.plan.seed, "last failure"))
+            restore_redundancy(self.cluster)
+        self.converge()
+        check_independence(self.cluster)
+        self.converge()
 
     def converge(self) -> None:
         """Wait a bounded time for one leader, no pending requests, and identical states."""

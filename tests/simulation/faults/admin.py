@@ -162,11 +162,12 @@ class ChangeMembers(Fault):
         if new_members:
             target = with_learners(configuration, new_members)
         elif all(is_caught_up(leader.raft, i) for i in voters - configuration.voters):
-            target = Configuration(
-                members,
-                voters,
+            target = replace(
+                configuration,
+                members=members,
+                voters=voters,
+                voters_outgoing=frozenset(),
                 learners=frozenset(members.keys() - voters),
-                protocol_version=configuration.protocol_version,
             )
         else:
             return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
 from anchor.raft import Configuration, RejectedError
@@ -47,29 +48,42 @@ class LostDisk(Fault):
         cluster.agenda.after(self.duration_ms, replace_disk, cluster, node)
 
 
-def replace_disk(cluster: Cluster, node: Node) -> None:
+def replace_disk(cluster: Cluster, node: Node, *, was_member: bool = False) -> None:
     """Request the replacement until the node is a voter again, even after healing."""
     node.start()
     leader = cluster.leader()
     if leader is not None:
         committed = leader.raft.committed_configuration
         has_vote = node.identity.is_in(committed) and node.id in committed.voters
-        if has_vote or node.id not in leader.raft.configuration.members:
+        configuration = leader.raft.configuration
+        # With a witness, the replacement itself removes the member for a moment.
+        was_member |= configuration.witness is not None and node.id in configuration.members
+        if has_vote or not (was_member or node.id in configuration.members):
             cluster.node_awaiting_disk = None
             cluster.trace.count("disk replaced")
             return
         leader.do(lambda: propose_replacement(leader, node))
-    cluster.agenda.after(RETRY_INTERVAL_MS, replace_disk, cluster, node)
+    retry = partial(replace_disk, cluster, node, was_member=was_member)
+    cluster.agenda.after(RETRY_INTERVAL_MS, retry)
 
 
 def propose_replacement(leader: Node, replacement: Node) -> None:
-    """Replace a member as the product does: remove the old voter and add a promotable learner."""
+    """Replace a member as the product does: remove the old voter and add a promotable learner.
+
+    With a witness these are two changes, because the old voter is part of a joint configuration.
+    """
     configuration = leader.raft.configuration
-    if replacement.id in configuration.members and not replacement.identity.is_in(configuration):
-        member = replacement.identity.member(promote=True)
-        without = replace(configuration, voters=configuration.voters - {member.id})
-        with suppress(RejectedError):  # the caller retries
-            leader.raft.propose_configuration(with_learners(without, [member]))
+    if replacement.identity.is_in(configuration):
+        return
+    member = replacement.identity.member(promote=True)
+    target = replace(configuration, voters=configuration.voters - {member.id})
+    if configuration.witness is not None and member.id in configuration.voters:
+        others = {i: each for i, each in configuration.members.items() if i != member.id}
+        target = replace(target, members=others)
+    else:
+        target = with_learners(target, [member])
+    with suppress(RejectedError):  # the caller retries
+        leader.raft.propose_configuration(target)
 
 
 def is_expendable(cluster: Cluster, node: Node) -> bool:

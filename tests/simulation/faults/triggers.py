@@ -25,6 +25,9 @@ class Trigger(Enum):
     TRANSFERRING = "a leadership transfer is in progress"
     SENDING_SNAPSHOT = "a member is sent a snapshot"
     INSTALLING = "a member has installed a snapshot that is not durable yet"
+    SWAPPING = "a node is writing to the witness"
+    DEGRADED = "a leader commits without a majority"
+    RESTORING = "a leader has a majority again, but the record still names holders"
 
 
 def predicate_for(trigger: Trigger) -> Callable[[Node], bool]:
@@ -44,6 +47,12 @@ def _sends_snapshot(node: Node) -> bool:
     return any(each.state is ProgressState.SNAPSHOT for each in node.raft.progress.values())
 
 
+def _is_restoring(node: Node) -> bool:
+    record = node.raft.witness.record
+    has_holders = record is not None and record.term == node.raft.term and bool(record.holders)
+    return node.is_leader and has_holders and not node.raft.sole_holders
+
+
 _PREDICATES: dict[Trigger, Callable[[Node], bool]] = {
     Trigger.ANY: lambda _: True,
     Trigger.CANDIDATE: lambda node: node.raft.role is Role.CANDIDATE,
@@ -56,4 +65,7 @@ _PREDICATES: dict[Trigger, Callable[[Node], bool]] = {
     Trigger.TRANSFERRING: lambda node: node.raft.transferring_to is not None,
     Trigger.SENDING_SNAPSHOT: _sends_snapshot,
     Trigger.INSTALLING: lambda node: node.disk.is_installing,
+    Trigger.SWAPPING: lambda node: node.swaps_in_flight > 0,
+    Trigger.DEGRADED: lambda node: bool(node.raft.sole_holders),
+    Trigger.RESTORING: _is_restoring,
 }

@@ -33,7 +33,7 @@ def report_run(plan: Plan, reduction: Reduction) -> str:
             f"{failure or 'the run does not fail'}",
             "",
             *describe_plan(simulation.plan),
-            f"replay: {replay_command(plan.seed, reduction)}",
+            f"replay: {replay_command(plan, reduction)}",
             "",
             *render_diagrams(simulation, failure.claim if failure else ""),
         ]
@@ -52,9 +52,10 @@ def render_diagrams(simulation: Simulation, claim: str) -> list[str]:
     return [render_text(timeline), f"diagram: {file}"]
 
 
-def replay_command(seed: int, reduction: Reduction | None = None) -> str:
+def replay_command(plan: Plan, reduction: Reduction | None = None) -> str:
     """Return the command that replays a run."""
-    return f"python -m tests.simulation --seeds {seed}:{seed + 1} {reduction or ''}".rstrip()
+    command = "python -m tests.simulation" + " --witness" * (plan.witness is not None)
+    return f"{command} --seeds {plan.seed}:{plan.seed + 1} {reduction or ''}".rstrip()
 
 
 def describe_plan(plan: Plan) -> list[str]:
@@ -62,6 +63,7 @@ def describe_plan(plan: Plan) -> list[str]:
     return [
         f"{plan.voters} voters, {plan.spares} spares; {plan.clients} clients, {plan.keys} keys",
         f"{plan.network}, {plan.distance_ms:g} ms extra latency; clocks drift by {plan.drift:.0%}",
+        *([] if plan.witness is None else [str(plan.witness)]),
         f"faults for {plan.fault_phase_ms:.0f} ms:",
         *(f"  {fault}" for fault in plan.faults),
     ]

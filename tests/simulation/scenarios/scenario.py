@@ -206,6 +206,7 @@ class ScriptedClient(Client):
     """A client that sends one request at a time, to the node that the test chooses."""
 
     timeouts_ms = (1_000_000.0,)
+    is_pinned = False  # if True, retries go to the same node until the faults are healed
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -248,6 +249,10 @@ class ScriptedClient(Client):
     def _send(self) -> None:
         if not self._retries_suspended:
             super()._send()
+
+    def _switch_node(self) -> None:
+        if self._cluster.healed or not self.is_pinned:
+            super()._switch_node()
 
     def _start_request(self, node_id: str, kind: Kind, **fields: Any) -> None:
         assert self.request is None, "a request is already in flight"

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from anchor.raft import Configuration, Entry, EntryKind, HardState
 from anchor.settings import NEWEST_PROTOCOL
 from tests.raft.invariants import (
-    CommittedEntries,
     ConfigurationSafety,
     DurableBeforeSend,
     ElectionSafety,
@@ -21,15 +20,17 @@ from tests.raft.invariants import (
 from tests.simulation.checkers import PromotionSafety
 from tests.simulation.faults.triggers import predicate_for
 from tests.simulation.reference import Reference
+from tests.simulation.witness_checks import CommittedWithWitness, WitnessSafety
 from tests.simulation.world.network import Network
-from tests.simulation.world.node import Node
+from tests.simulation.world.node import TICK_MS, Node
 from tests.simulation.world.scheduler import Scheduler
 from tests.simulation.world.trace import Trace
+from tests.simulation.world.witness import WitnessStorage
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    from anchor.raft import Message, Options, Ready
+    from anchor.raft import Message, Options, Ready, Witness
     from tests.raft.invariants import Checker
 from tests.simulation.faults.triggers import Trigger
 
@@ -37,13 +38,15 @@ from tests.simulation.faults.triggers import Trigger
 class Cluster:
     """One simulated world. ``voters`` nodes form the initial cluster; ``spares`` start empty."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the parameters of a plan
         self,
         seed: int,
         voters: int,
         spares: int,
         options: Options,
         protocol_version: int = NEWEST_PROTOCOL,
+        *,
+        has_witness: bool = False,
     ) -> None:
         self.options = options
         self.healed = False
@@ -56,12 +59,16 @@ class Cluster:
         self.reference = Reference(make_rng(seed, "the past"))
         self.nodes: dict[str, Node] = {}
         self.network = Network(self.agenda, make_rng(seed, "network"), self.nodes, self.trace)
+        timeout_ms = options.witness_timeout_ticks * TICK_MS
+        self.witness = WitnessStorage(
+            self.agenda, make_rng(seed, "witness"), self.trace, timeout_ms
+        )
         self._digests: dict[int, bytes] = {}  # digests, by index
         # last checked index, by node and start count
         self._checked_indexes: dict[tuple[str, int], int] = {}
         # The checkers are written for the servers of tests.raft; Node has the same interface.
         servers: dict[str, Node] = self.nodes
-        committed = CommittedEntries(servers)  # type: ignore[arg-type]
+        committed = CommittedWithWitness(servers, self.witness, self.trace)
         self.committed = committed
         self._monotonicity = MonotonicState()
         self._matches = MatchIndexIsDurable(servers)  # type: ignore[arg-type]
@@ -74,6 +81,7 @@ class Cluster:
             self._monotonicity,
             ConfigurationSafety(),
             PromotionSafety(self.nodes),
+            WitnessSafety(self.nodes, self.witness, self.trace),
         ]
         self._durability = DurableBeforeSend()
         self._log_matching = LogMatching()
@@ -81,7 +89,11 @@ class Cluster:
         for node_id in ids:
             lease_rng = make_rng(seed, f"leases of {node_id}")
             self.nodes[node_id] = Node(node_id, self, make_rng(seed, node_id), lease_rng)
-        first = bootstrap_entry([self.nodes[node_id] for node_id in ids[:voters]], protocol_version)
+        first = bootstrap_entry(
+            [self.nodes[node_id] for node_id in ids[:voters]],
+            protocol_version,
+            self.witness.create() if has_witness else None,
+        )
         for node in self.nodes.values():
             if node.id in ids[:voters]:
                 node.disk.append([first], HardState(1))
@@ -214,10 +226,14 @@ def make_rng(seed: int, actor: str) -> random.Random:
     return random.Random(f"{seed} {actor}")
 
 
-def bootstrap_entry(nodes: Iterable[Node], protocol_version: int) -> Entry:
+def bootstrap_entry(nodes: Iterable[Node], protocol_version: int, witness: Witness | None) -> Entry:
     """Return the first log entry of a cluster with these voters."""
     members = {node.id: node.identity.member() for node in nodes}
     configuration = Configuration(
-        members=members, voters=frozenset(members), protocol_version=protocol_version
+        members=members,
+        voters=frozenset(members),
+        protocol_version=protocol_version,
+        witness=witness,
+        had_witness=witness is not None,
     )
     return Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())

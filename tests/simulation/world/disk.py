@@ -10,7 +10,7 @@ from tests.raft.disk import SimulatedDisk, Write
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from anchor.raft import Entry, HardState, Ready, SnapshotMetadata
+    from anchor.raft import Entry, HardState, Ready, SnapshotMetadata, WitnessRecord
 
 SNAPSHOTS_KEPT = 2
 WRITES_PER_FLUSH = 5  # odd, so that flushes also fall between two related writes
@@ -47,11 +47,13 @@ class Disk(SimulatedDisk):
         self._installing: dict[int, dict[bytes, bytes]] = {}
         self.writes = 0  # number of log writes
         self.is_copy = False  # True if this is an old copy of another disk
+        # The newest witness record that the node has seen, and whether it has seen a rollback.
+        self.witness_memory: tuple[WitnessRecord | None, bool] = (None, False)
 
     def copy(self) -> Disk:
         """Return a copy of the durable contents."""
         copy = Disk()
-        copy.is_copy = True
+        copy.is_copy, copy.witness_memory = True, self.witness_memory
         copy.durable, copy.written = self.durable.copy(), self.durable.copy()
         copy.snapshots, copy._flushed = self.snapshots.copy(), self._flushed.copy()
         copy.state = FlushingStore(copy._flushed.copy(), copy.flush)

@@ -30,6 +30,7 @@ from anchor.raft import (
     Raft,
     Role,
     SnapshotMetadata,
+    WitnessState,
 )
 from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import NodeError, Removed
@@ -49,7 +50,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import AppliedEntry, BatchOutcome, KeyValue, StateStore
-    from anchor.raft import Entry, Message, Ready
+    from anchor.raft import Entry, Message, Ready, WitnessRequest
     from anchor.replica.writes import Batch, Pending
     from anchor.transport import ForwardRequest, ForwardResponse, Transport
     from tests.simulation.world.cluster import Cluster
@@ -72,6 +73,8 @@ def raft_options(election_ticks: int) -> Options:
         election_timeout_ticks=election_ticks,
         heartbeat_ticks=2,
         lease_ticks=int(election_ticks * LEASE_SHARE),
+        witness_timeout_ticks=2 * election_ticks,
+        witness_check_ticks=5 * election_ticks,
         max_append_bytes=400,
         max_inflight_appends=8,
         max_inflight_bytes=4000,
@@ -137,6 +140,7 @@ class Node(Machine):
         self.snapshot_entries = 1000
         self.history = KEEP_ALL_HISTORY
         self.wall_offset_seconds = 0.0
+        self.swaps_in_flight = 0  # writes on their way to the witness storage
         self._cluster = cluster
         self._rng = rng
         self.random_bytes = lease_rng.randbytes
@@ -179,6 +183,9 @@ class Node(Machine):
             incarnation=self.identity.incarnation,
         )
         self.raft.observer = self._on_ready
+        record, is_rolled_back = self.disk.witness_memory
+        if record is not None:
+            self.raft.witness.remember(record, is_rolled_back=is_rolled_back)
         election_timeout_ms = self._cluster.options.election_timeout_ticks * TICK_MS
         self._watch_liveness = LeaderLossGuard(
             self.watches, self.raft, election_timeout_ms / 1000, lambda: self.clock_ms() / 1000
@@ -362,6 +369,8 @@ class Node(Machine):
         self._apply_stall.update(self.raft.commit_index)
         self._watch_liveness.poll(self._apply_stall.reason)
         self._distance.update()
+        if self.raft.configuration.witness is not None:
+            self._store_witness_memory()
         if len(self.replica.writes._batches_in_round) > 1:
             self._trace.count("rounds overlap")
         if self._ticks_done >= self._rollback_check_at:
@@ -577,6 +586,36 @@ class Node(Machine):
         configurations = self.disk.written.configurations
         if configurations and configurations[-1].index >= first_index:
             self._trace.count("configuration undone")
+
+    # ----------------------------------------------------------------- the witness
+
+    def access_witness(self, request: WitnessRequest) -> None:
+        """Send a request to the witness storage."""
+        self._cluster.witness.access(self, request)
+
+    def on_witness_response(self, start_count: int, respond: Callable[[object], None]) -> None:
+        """Pass a response to the core, unless the process that sent the request has ended."""
+        self._do_unless_restarted(start_count, lambda: self._on_witness_response(respond))
+
+    def _on_witness_response(self, respond: Callable[[object], None]) -> None:
+        self.catch_up_with_time()
+        witness = self.raft.witness
+        state, awaited = witness.state, witness.awaited
+        respond(witness)
+        self.has_changed = True
+        if witness.state is not state:
+            self._trace.count(f"witness: seen as {witness.state.value}")
+        if witness.state is WitnessState.ROLLED_BACK:
+            is_true = self.raft.configuration.witness.id in self._cluster.witness.rolled_back_ids
+            require(is_true, "false report of a witness rollback", self.id, witness.error)
+        if witness.awaited and not awaited:
+            self._trace.count("witness: vote refused")
+
+    def _store_witness_memory(self) -> None:
+        """Store what the core knows about the record. This lags, so a crash can lose the newest."""
+        witness = self.raft.witness
+        if witness.record is not None:
+            self.disk.witness_memory = (witness.record, witness.state is WitnessState.ROLLED_BACK)
 
     # ----------------------------------------------------------------- forwarding's transport
 
