@@ -23,8 +23,8 @@ The witness
 ===========
 
 A pre-vote asks the witness, with a read, if its vote would complete a quorum and the other voters
-have had a heartbeat interval to respond. The election asks only if the witness decided the pre-vote,
-so its outage cannot delay any other election.
+have had a heartbeat interval to respond. The election asks only if the witness decided the
+pre-vote, so its outage cannot delay any other election.
 
 A voter that rejects a pre-vote has a better log, and gets some time to win instead. The witness
 cannot tell if the candidate's data directory is an older copy, but that voter can.

@@ -24,6 +24,7 @@ from tests.mutants.catalog.storage import STORAGE
 from tests.mutants.catalog.ticks import TICKS
 from tests.mutants.catalog.tls import TLS
 from tests.mutants.catalog.undo import UNDO
+from tests.mutants.catalog.witness import WITNESS
 from tests.mutants.catalog.writes import WRITES
 
 ALL = (
@@ -32,6 +33,7 @@ ALL = (
     *MEMBERSHIP,
     *STALE_DIRECTORIES,
     *READS,
+    *WITNESS,
     *WRITES,
     *STATE,
     *HISTORY,

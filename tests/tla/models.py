@@ -83,6 +83,13 @@ def _until(event: str, *conditions: str) -> str:
 
 _LATE_B = _until("commits[2] > 0", 'server["b"].term < 3')
 _SEQUENTIAL = replace(_FAILOVER, focus=(_LATE_B, 'server["a"].term < 3'))
+_LATE_FAULT = replace(
+    _BAD_STORAGE,
+    focus=(
+        *_SEQUENTIAL.focus,
+        _until("commits[2] > 0", 'record.id = "first"', r"\A i \in Server : seen[i] = None"),
+    ),
+)
 
 # Each rule of Witness.tla, with an invariant that a model violates without it.
 CONTROLS = (
@@ -100,8 +107,8 @@ CONTROLS = (
         "ReadLinearizability",
         replace(_SEQUENTIAL, features=("leases",), max_version=5),
     ),
-    ("own record", "LeaderCompleteness", replace(_BAD_STORAGE, focus=(_LATE_B,))),
-    ("no rollback", "LeaderCompleteness", replace(_BAD_STORAGE, focus=(_LATE_B,))),
+    ("own record", "LeaderCompleteness", _LATE_FAULT),
+    ("no rollback", "LeaderCompleteness", _LATE_FAULT),
     ("joint change", "LeaderCompleteness", replace(_GROWTH, max_length=3, focus=(_LATE_B,))),
     (
         "witness changes alone",
@@ -144,8 +151,8 @@ CONTROLS = (
             focus=(
                 'server["a"].term # 3 /\\ server["b"].term < 4 /\\ server["c"].term < 4',
                 'LastTerm(server["b"].log) # 2 /\\ LastTerm(server["c"].log) # 2',
-                'LastTerm(server["d"].log) # 3 /\\ \\A swap \\in swaps : "d" \\in swap.to.holders'
-                ' \\/ swap.by # "a"',
+                'LastTerm(server["d"].log) # 3',
+                r'\A swap \in swaps : swap.by = "a" => "d" \in swap.to.holders',
                 _until('Len(server["d"].log) = 2', 'server["b"].term = 1'),
                 _until("3 \\in DOMAIN leaderLog", "swaps = {}"),
                 _until("commits[3] > 0", 'server["d"].term < 4', 'attempt["a"] = NoAttempt'),

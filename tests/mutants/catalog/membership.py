@@ -18,7 +18,7 @@ MEMBERSHIP = (
         "no-joint-phase",
         "several voters change at once without a joint configuration (§6)",
         "raft/configuration.py",
-        "if len(self.voters ^ target.voters) <= 1:",
+        "if len(self.voters ^ target.voters) <= 1 and self.witness is None:",
         "if self.voters:",
         Simulated(plans.MEMBERSHIP_CHANGES, "a leader lacks a committed entry"),
     ),

@@ -10,7 +10,7 @@ READS = (
         "read-without-quorum",
         "a leader serves reads without confirming its leadership (thesis §6.4)",
         "raft/leader.py",
-        "round_ = self._core.configuration.quorum_value(self._acked_round_of)",
+        "round_ = self._quorum_value(self._acked_round_of)",
         "round_ = self._rounds.current",
         Simulated(plans.SLOW_CLOCK, "a stale read"),
     ),

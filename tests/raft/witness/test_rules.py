@@ -50,6 +50,14 @@ def test_a_candidate_asks_only_once_its_own_vote_is_durable(cluster):
     assert cluster.record.voted_for is None
 
 
+def test_a_member_that_has_the_floor_still_needs_a_holder(cluster):
+    cluster.degrade()
+    assert cluster["n2"].raft.last_log_index == cluster.record.floor[1]
+    cluster.crash("n1")
+    cluster.restart("n2")
+    assert cluster.stays_without_leader()
+
+
 def test_a_log_below_the_floor_gets_no_vote(cluster):
     cluster.degrade()
     record = cluster.record
@@ -117,7 +125,10 @@ def test_the_response_to_an_abandoned_request_confirms_no_other(cluster):
     cluster["n1"].raft.witness.on_error(first.number, "connection reset")
     cluster.await_swap("n1")
     cluster["n1"].raft.witness.on_swapped(first.number, is_swapped=True)
-    assert not cluster.leaders() or not cluster.can_commit("n1")
+    cluster["n1"].raft.witness.on_error(first.number, "late")
+    assert cluster.leaders() == ["n1"]
+    assert not cluster.can_commit("n1")
+    assert cluster["n1"].raft.witness.error == "connection reset"
 
 
 def test_holders_of_an_earlier_term_do_not_count(cluster):
