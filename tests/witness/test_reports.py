@@ -9,6 +9,7 @@ from anchor.node.events import Events
 from anchor.node.witness import memory
 from anchor.node.witness.memory import Seen, WitnessMemory
 from anchor.node.witness.reporter import WitnessReporter
+from anchor.node.witness.status import holders_of
 from anchor.node.witness.stores import UnsafeStorageError
 from anchor.node.witness.vetting import Vetting
 from anchor.raft import Configuration, Witness, WitnessRecord, WitnessState
@@ -43,6 +44,29 @@ def test_each_change_is_reported_once():
     assert [event.fields["witness"] for event in events.after(0)] == expected
     assert reported["waiting"].startswith("waiting for node a, which has writes that this node")
     assert "'recover'" in reported["waiting"]
+
+
+@pytest.mark.parametrize(
+    ("state", "leader_id", "sole_holders", "holders"),
+    [
+        (WitnessState.OK, "a", "", ["a"]),
+        (WitnessState.UNREACHABLE, "a", "a", ["a"]),
+        (WitnessState.UNREACHABLE, None, "", ["a"]),
+        (WitnessState.UNREACHABLE, "a", "", []),
+        (WitnessState.MISSING, "b", "", []),
+    ],
+)
+def test_redundancy_returns_while_the_witness_is_down(state, leader_id, sole_holders, holders):
+    raft = SimpleNamespace(
+        configuration=Configuration(witness=Witness("w", "/w")),
+        witness=SimpleNamespace(state=state, record=RECORD.with_holders(2, 1, [("a", 1)])),
+        sole_holders=frozenset(sole_holders),
+        leader_id=leader_id,
+        log=SimpleNamespace(term=lambda _: 2),
+        commit_index=5,
+        term=2,
+    )
+    assert holders_of(raft) == holders
 
 
 @pytest.mark.parametrize("is_rolled_back", [False, True])

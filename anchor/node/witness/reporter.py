@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from anchor.node.witness.status import holders_of, name_nodes, waiting_reason
+from anchor.node.witness.status import holders_of, is_current, waiting_reason
 from anchor.raft import WitnessState
 
 if TYPE_CHECKING:
@@ -59,8 +59,7 @@ class WitnessReporter:
     def _report_ignored_flag(self) -> None:
         raft, configuration = self._raft, self._raft.configuration
         # A node that is catching up passes through old configurations.
-        is_current = raft.leader_id is not None and raft.log.term(raft.commit_index) == raft.term
-        if not (self._flag_location and configuration.had_witness and is_current):
+        if not (self._flag_location and configuration.had_witness and is_current(raft)):
             return
         location = self._witness.location if self._witness else configuration.next_witness
         if location not in {self._compared_location, self._flag_location}:
@@ -99,7 +98,7 @@ class WitnessReporter:
         if self._holders == before:
             return
         if self._holders:
-            message = f"the cluster is degraded: writes are only on {name_nodes(self._holders)}"
+            message = f"the cluster is degraded: writes are only on {' and '.join(self._holders)}"
             self._emit(message, logging.WARNING, "degraded")
         else:
             message = "redundancy is restored: writes are on a majority of the nodes again"

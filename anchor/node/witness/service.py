@@ -86,7 +86,7 @@ class WitnessService:
             slot.close()
 
     def configuration_changed(self) -> None:
-        """Tell the core what this node has seen: at the start, and if a removal is truncated."""
+        """Tell the core what this node saw before it was restarted."""
         if (seen := self._memory.seen) is not None and self._raft.witness.record is None:
             self._raft.witness.remember(seen.record, is_rolled_back=seen.is_rolled_back)
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from anchor.raft import WitnessState
 
+if TYPE_CHECKING:
     from anchor.raft import Raft
 
 PENDING = "pending"
@@ -55,17 +55,20 @@ def holders_of(raft: Raft) -> list[str]:
     if raft.configuration.witness is None:
         return []
     record = raft.witness.record
-    return sorted(raft.sole_holders or (() if record is None else record.holder_ids))
+    # Nobody can clear the holders of a witness that has failed, so its last record is outdated.
+    is_outdated = raft.witness.state is not WitnessState.OK and is_current(raft)
+    return sorted(raft.sole_holders or (() if record is None or is_outdated else record.holder_ids))
+
+
+def is_current(raft: Raft) -> bool:
+    """Return whether this node knows a leader, and has an entry that this leader has committed."""
+    return raft.leader_id is not None and raft.log.term(raft.commit_index) == raft.term
 
 
 def waiting_reason(raft: Raft) -> str:
     """Return why this node cannot be elected although it reaches the witness, or ""."""
     if raft.configuration.witness is None or not (awaited := raft.witness.awaited):
         return ""
-    verb = "has" if len(awaited) == 1 else "have"
-    return f"waiting for {name_nodes(awaited, 'or')}, which {verb} writes that this node lacks"
-
-
-def name_nodes(member_ids: Sequence[str], conjunction: str = "and") -> str:
-    """Return "node a" or "nodes a and b"."""
-    return f"node{'s' * (len(member_ids) > 1)} {f' {conjunction} '.join(member_ids)}"
+    if len(awaited) == 1:
+        return f"waiting for node {awaited[0]}, which has writes that this node lacks"
+    return f"waiting for node {' or '.join(awaited)}, which have writes that this node lacks"
