@@ -21,7 +21,10 @@ from anchor.api.openapi.builders import (
     text,
 )
 
-_LOCATION = text("An absolute directory, `s3://BUCKET/KEY` or `https://HOST:PORT/KEY`.")
+_LOCATION = text(
+    "An absolute directory, `s3://BUCKET/KEY` or `https://HOST:PORT/KEY`.",
+    pattern="^(/|s3://|https?://)",
+)
 _FORCE = flag("Overwrites the record of another cluster.", default=False)
 _ERRORS = {
     409: problem("`witness_conflict`, `quorum_would_be_lost` or `change_in_progress`."),

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 from anchor.raft import WitnessState
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from anchor.raft import Raft
 
 PENDING = "pending"
@@ -69,6 +71,10 @@ def waiting_reason(raft: Raft) -> str:
     """Return why this node cannot be elected although it reaches the witness, or ""."""
     if raft.configuration.witness is None or not (awaited := raft.witness.awaited):
         return ""
-    if len(awaited) == 1:
-        return f"waiting for node {awaited[0]}, which has writes that this node lacks"
-    return f"waiting for node {' or '.join(awaited)}, which have writes that this node lacks"
+    verb = "has" if len(awaited) == 1 else "have"
+    return f"waiting for {name_nodes(awaited, 'or')}, which {verb} writes that this node lacks"
+
+
+def name_nodes(member_ids: Sequence[str], conjunction: str = "and") -> str:
+    """Return "node a" or "nodes a and b"."""
+    return f"node{'s' * (len(member_ids) > 1)} {f' {conjunction} '.join(member_ids)}"

@@ -6,7 +6,8 @@ sent, so no phase or check of schemathesis can avoid it.
 - A request goes to the node and nowhere else, without a proxy.
 - The membership routes make the node dial the addresses in the body. Each is replaced with a
   loopback port that the test has bound and on which nothing listens.
-- A node accesses the location of a witness, so each is replaced with one that it rejects.
+- A node accesses the location of a witness, so each is replaced with a path that does not exist,
+  below the test's own directory.
 - A long poll waits for a millisecond, and an endless stream is closed after its headers.
 - A load test is only planned.
 - The administrator, whose token the requests carry, is neither changed nor deleted.
@@ -19,6 +20,7 @@ import re
 import socket
 import zlib
 from contextlib import ExitStack, contextmanager
+from tempfile import TemporaryDirectory
 from unittest import mock
 from urllib.parse import unquote, urlsplit
 
@@ -26,13 +28,15 @@ from requests.adapters import HTTPAdapter
 
 _OWNED_PORTS = 4
 _DURATION = re.compile(r"(?<=[?&]wait=)[0-9]{1,9}(\.[0-9]{0,9})?(ms|s|m|h)?(?=&|$)")
+_LOCATION = re.compile(r"/|s3://|https?://")
 _ADDRESS = re.compile(r"([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.%]{2,64}\]):[0-9]{1,5}")
 
 
 class Confinement:
     """Rewrites and sends the requests for one node."""
 
-    def __init__(self, origin, addresses):
+    def __init__(self, origin, addresses, location):
+        self._location = location
         self._origin = origin
         self._addresses = addresses
         self._send = HTTPAdapter.send
@@ -47,7 +51,7 @@ class Confinement:
         if path in {"/join", "/members"} and request.body:
             request.prepare_body(self._with_owned_addresses(request.body), None)
         if path.startswith("/witness") and request.body:
-            request.prepare_body(_without_location(request.body), None)
+            request.prepare_body(_with_location(request.body, self._location), None)
         if path == "/bench" and request.method == "POST":
             request.prepare_body(_as_dry_run(request.body), None)
         response = self._send(adapter, request, **{**options, "proxies": {}, "stream": True})
@@ -76,13 +80,13 @@ class Confinement:
         return self._addresses[zlib.crc32(value.encode()) % len(self._addresses)]
 
 
-def _without_location(body):
+def _with_location(body, owned):
     try:
         fields = json.loads(body)
     except ValueError:
         return b"not JSON"
     if isinstance(fields, dict) and isinstance(fields.get("location"), str):
-        fields["location"] = "(no location)"
+        fields["location"] = owned if _LOCATION.match(fields["location"]) else "(no location)"
     return json.dumps(fields).encode()
 
 
@@ -105,7 +109,8 @@ def confined_to(origin):
             owned = stack.enter_context(socket.socket())
             owned.bind(("127.0.0.1", 0))
             addresses.append("{}:{}".format(*owned.getsockname()))
-        confinement = Confinement(origin, addresses)
+        directory = stack.enter_context(TemporaryDirectory())
+        confinement = Confinement(origin, addresses, f"{directory}/absent/witness")
         stack.enter_context(
             mock.patch.object(HTTPAdapter, "send", lambda *a, **k: confinement.send(*a, **k))  # noqa: PLW0108 - a bound method would not get the adapter
         )
