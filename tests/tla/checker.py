@@ -47,7 +47,7 @@ def explain(trace: Sequence[Step]) -> str:
     return (
         f"{before}\nThe specification does not allow step {number} of {len(trace)}:\n"
         f"  {trace[position]}\n"
-        f"The server's state, its disk, its pending messages and all sent messages:{state}"
+        f"The server's state, disk and pending messages, all sent messages, and the witness:{state}"
     )
 
 
@@ -59,7 +59,7 @@ def _run(traces: Sequence[Sequence[Step]], *, verbose: bool = False, workers: in
         if verbose:
             settings = settings.replace("Verbose = FALSE", "Verbose = TRUE")
         (directory / "Trace.cfg").write_text(settings)
-        for module in ("Raft.tla", "Trace.tla"):
+        for module in ("Raft.tla", "Witness.tla", "Trace.tla"):
             (directory / module).write_bytes((MODULES / module).read_bytes())
         output = run_tlc("Trace", directory, workers=workers)
     if "Model checking completed. No error" not in output:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from unittest import mock
 
 from tests.cluster.processes import running_cluster
-from tests.tla.traces import Step, Trace, with_bootstrap_steps
+from tests.tla.traces import Step, Trace, completed
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -80,4 +80,4 @@ def read(journals: Path) -> Trace:
         json.loads(line) for path in journals.iterdir() for line in path.read_text().splitlines()
     ]
     written.sort(key=lambda line: line[0])  # stable: each process's own order stays
-    return with_bootstrap_steps(Step(by, action, fields) for _, by, action, fields in written)
+    return completed(Step(by, action, fields) for _, by, action, fields in written)

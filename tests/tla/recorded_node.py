@@ -36,10 +36,11 @@ def main() -> int:
     sys.path[0] = str(ROOT)
     import anchor.raft  # noqa: PLC0415 - needs the path set above
     from anchor.replica import replica  # noqa: PLC0415 - the same
-    from tests.tla.recording import RecordedCore, RecordedReplica  # noqa: PLC0415 - the same
+    from tests.tla.recording import RecordedReplica  # noqa: PLC0415 - the same
+    from tests.tla.witness_recording import RecordedWitnessCore  # noqa: PLC0415 - the same
 
-    RecordedCore.journal = FileJournal(os.environ["RECORD_INTO"])
-    anchor.raft.Raft = RecordedCore  # type: ignore[misc]  # replaced on purpose
+    RecordedWitnessCore.journal = FileJournal(os.environ["RECORD_INTO"])
+    anchor.raft.Raft = RecordedWitnessCore  # type: ignore[misc]  # replaced on purpose
     replica.Replica = RecordedReplica  # type: ignore[misc]  # the same
     from anchor.__main__ import main as start  # noqa: PLC0415 - must see the substitutes
 

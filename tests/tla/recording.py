@@ -2,7 +2,7 @@
 
 A subclass overrides the core's public methods and replaces it in the nodes under test. Actions that
 the specification does not model are not recorded: pre-votes, heartbeats without new information,
-reads, flow control and learner status.
+flow control and learner status. ``witness_recording.py`` adds the steps of a witness.
 """
 
 from __future__ import annotations
@@ -115,21 +115,22 @@ class RecordedCore(Raft):
 
     def _describe(self, entries: Iterable[Entry]) -> list[list[object]]:
         return [
-            [entry.term, crc32(entry.payload, entry.kind) >> 1, self._voters(entry)]
+            [entry.term, crc32(entry.payload, entry.kind) >> 1, *self._membership(entry)]
             for entry in entries
         ]
 
-    def _voters(self, entry: Entry) -> list[list[str]]:
-        """Return the voter sets of a configuration entry; empty for other entries."""
+    def _membership(self, entry: Entry) -> list[object]:
+        """Return an entry's voter sets, followed by the ID of its witness if it has one."""
         if not _is_configuration(entry):
-            return []
+            return [[]]
         configuration = Configuration.decode(entry.payload)
         members = configuration.members
-        return [
+        voter_sets = [
             sorted(disk_name(voter, members[voter].incarnation) for voter in voters)
             for voters in (configuration.voters, configuration.voters_outgoing)
             if voters
         ]
+        return [voter_sets, configuration.witness.id] if configuration.witness else [voter_sets]
 
     def _record_proposals(self) -> None:
         """Record the entries that a leader has appended since the last step."""
@@ -166,8 +167,11 @@ class RecordedCore(Raft):
 
     def become_leader(self) -> None:
         self._matches.clear()
-        self._record("become leader", term=self.term)
+        self._record(self._election_action(), term=self.term)
         super().become_leader()
+
+    def _election_action(self) -> str:
+        return "become leader"
 
     def vote_for(self, candidate: str) -> None:
         super().vote_for(candidate)
@@ -268,8 +272,11 @@ class RecordedCore(Raft):
                 self._record_proposals()
             else:
                 self._record_accepted()
-            self._record("commit", index=index)
+            self._record(self._commit_action(index), index=index)
         super().commit_to(index)
+
+    def _commit_action(self, _index: int) -> str:
+        return "commit"
 
     def install_snapshot(self, message: InstallSnapshot) -> None:
         super().install_snapshot(message)

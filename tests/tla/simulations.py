@@ -9,8 +9,9 @@ from tests.simulation.faults.rollback import DiskRollback
 from tests.simulation.plan import generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
 from tests.simulation.world import node as nodes
-from tests.tla.recording import RecordedCore, RecordedReplica
-from tests.tla.traces import Trace, with_bootstrap_steps
+from tests.tla.recording import RecordedReplica
+from tests.tla.traces import Trace, completed
+from tests.tla.witness_recording import RecordedWitnessCore
 
 if TYPE_CHECKING:
     from tests.simulation.plan import Plan
@@ -28,7 +29,7 @@ def record_with_failure(plan: Plan) -> tuple[Trace, SimulationFailed | None]:
     """Run a simulation and return its trace together with its failure, if any."""
     trace = Trace()
 
-    class Core(RecordedCore, nodes.ObservedRaft):
+    class Core(RecordedWitnessCore, nodes.ObservedRaft):
         journal = trace
 
     failure = None
@@ -37,7 +38,7 @@ def record_with_failure(plan: Plan) -> tuple[Trace, SimulationFailed | None]:
             Simulation(plan).run()
         except SimulationFailed as error:
             failure = error
-    return with_bootstrap_steps(trace), failure
+    return completed(trace), failure
 
 
 def is_covered_by_specification(plan: Plan) -> bool:

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from tests.tla.traces import Trace
+from tests.tla.traces import NIL, Trace
 
 SERVERS = ("n1", "n2", "n3")
 
 
 class TraceBuilder(Trace):
-    """A trace of three servers, with methods that append steps and track the servers' state."""
+    """A trace of a few servers, with methods that append steps and track the servers' state."""
 
-    def __init__(self) -> None:
-        first = [1, 0, [list(SERVERS)]]
-        self.logs: dict[str, list[list[object]]] = {server: [first] for server in SERVERS}
-        self.terms = dict.fromkeys(SERVERS, 1)
-        self.roles = dict.fromkeys(SERVERS, "follower")
-        self.voted = dict.fromkeys(SERVERS, False)
-        self.commits = dict.fromkeys(SERVERS, 0)
-        for server in SERVERS:
+    def __init__(self, servers: tuple[str, ...] = SERVERS, witness: str = NIL) -> None:
+        first = [1, 0, [list(servers)], witness]
+        self.logs: dict[str, list[list[object]]] = {server: [first] for server in servers}
+        self.terms = dict.fromkeys(servers, 1)
+        self.roles = dict.fromkeys(servers, "follower")
+        self.voted = dict.fromkeys(servers, False)
+        self.commits = dict.fromkeys(servers, 0)
+        for server in servers:
             self(server, "bootstrap", entries=[first])
             self.save(server)
 
@@ -62,14 +62,18 @@ class TraceBuilder(Trace):
         self.voted[server] = True
         self(server, "vote", **self._request(candidate))
 
-    def elect(self, candidate: str, voter: str) -> None:
-        """Elect a candidate with two of three votes."""
-        self.campaign(candidate)
+    def support(self, voter: str, candidate: str) -> None:
+        """Vote for a candidate, and deliver the vote."""
         self.follow(voter, candidate)
         self.vote(voter, candidate)
         self.save(voter)
         self(voter, "send vote", term=self.terms[voter], **{"for": candidate})
         self(candidate, "receive vote", of=voter)
+
+    def elect(self, candidate: str, voter: str) -> None:
+        """Elect a candidate with two votes."""
+        self.campaign(candidate)
+        self.support(voter, candidate)
         self.roles[candidate] = "leader"
         self(candidate, "become leader", term=self.terms[candidate])
 

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+NIL = "nil"
+
 
 class Step(NamedTuple):
     """One step of the server ``by``."""
@@ -30,7 +32,12 @@ class Trace(list[Step]):
         self.append(Step(by, action, fields))
 
 
-def with_bootstrap_steps(steps: Iterable[Step]) -> Trace:
+def completed(steps: Iterable[Step]) -> Trace:
+    """Insert the steps that no core can record."""
+    return _with_storage_steps(_with_bootstrap_steps(steps))
+
+
+def _with_bootstrap_steps(steps: Iterable[Step]) -> Trace:
     """Insert bootstrap steps for servers that already had an entry when they first started."""
     trace, known = Trace(), set()
     for step in steps:
@@ -40,6 +47,32 @@ def with_bootstrap_steps(steps: Iterable[Step]) -> Trace:
             trace(step.by, "persist", count=1)
         known.add(step.by)
         trace.append(step)
+    return trace
+
+
+def _with_storage_steps(steps: Iterable[Step]) -> Trace:
+    """Insert an ``apply`` step where a server first learns that a swap has taken effect.
+
+    TLC accepts it only for a swap that was issued, and that replaces the newest record. A swap
+    whose result nobody sees has no effect on any server, and is left out.
+    """
+    trace, stored = Trace(), []
+    candidates: dict[tuple[object, ...], str] = {}  # a record's vote has no incarnation
+    for step in steps:
+        if "record" not in step.fields:
+            trace.append(step)
+            continue
+        record = cast("dict[str, object]", step.fields["record"])
+        vote = (record["id"], record["term"], record["vote"])
+        if step.action == "ask for vote":
+            candidates.setdefault(vote, step.by)
+        record = record | {"vote": candidates.get(vote, record["vote"])}
+        if step.action in {"observe", "confirm"} and record not in stored:
+            stored.append(record)
+            trace(step.by, "locate", witness=record["id"])
+            if record["version"] != 1:
+                trace(step.by, "apply", record=record)
+        trace(step.by, step.action, record=record)
     return trace
 
 
@@ -60,7 +93,7 @@ class Translator:
         """Return the module's text."""
         traces = [f"<<{_rows(map(self._record, steps))}>>" for steps in self._traces]
         parts = {
-            "Servers": f"{{{', '.join(map(self._name, self._names))}}}",
+            "Servers": self._set(self._names),
             "Entries": f"<<{_rows(self._entries)}>>",
             "Traces": f"<<{_rows(traces)}>>",
         }
@@ -68,12 +101,20 @@ class Translator:
         return f"---- MODULE Steps ----\n{''.join(definitions)}====\n"
 
     def _record(self, step: Step) -> str:
-        fields = {"action": step.action, "by": step.by, **step.fields}
+        return self._fields({"action": step.action, "by": step.by, **step.fields})
+
+    def _fields(self, fields: dict[str, object]) -> str:
         return f"[{', '.join(f'{name} |-> {self._field(name, fields[name])}' for name in fields)}]"
 
     def _field(self, name: str, value: object) -> str:
-        if name in {"by", "for", "of"}:
-            return self._name(str(value))
+        if name in {"by", "for", "of", "vote"}:
+            return self._name(str(value or NIL))
+        if name in {"holders", "servers"}:
+            return self._set(cast("list[str]", value))
+        if name == "record":
+            return self._fields(cast("dict[str, object]", value))
+        if name == "floor":
+            return "<<{}, {}>>".format(*cast("list[int]", value))
         if name == "entries":
             return f"<<{', '.join(map(self._entry, cast('list[list[object]]', value)))}>>"
         return json.dumps(value).upper() if isinstance(value, bool) else json.dumps(value)
@@ -81,13 +122,16 @@ class Translator:
     def _name(self, disk: str) -> str:
         return f'"{self._names.get(disk, disk)}"'
 
+    def _set(self, disks: Iterable[str]) -> str:
+        return f"{{{', '.join(map(self._name, disks))}}}"
+
     def _entry(self, entry: list[object]) -> str:
         """Return an entry's number. Identical entries share one."""
-        term, value, voters = entry
-        sets = (
-            f"{{{', '.join(map(self._name, each))}}}" for each in cast("list[list[str]]", voters)
+        term, value, voters, witness, *_ = *entry, NIL
+        sets = ", ".join(map(self._set, cast("list[list[str]]", voters)))
+        written = (
+            f'[term |-> {term}, value |-> {value}, voters |-> {{{sets}}}, witness |-> "{witness}"]'
         )
-        written = f"[term |-> {term}, value |-> {value}, voters |-> {{{', '.join(sets)}}}]"
         return str(self._entries.setdefault(written, len(self._entries) + 1))
 
 
