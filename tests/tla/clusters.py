@@ -6,35 +6,43 @@ import itertools
 import json
 import os
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from http.client import HTTPException
 from pathlib import Path
 from typing import TYPE_CHECKING
 from unittest import mock
 
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import eventually, running_cluster
 from tests.tla.traces import Step, Trace, completed
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
-    from tests.cluster.processes import NodeProcess
+    from tests.cluster.processes import Cluster, NodeProcess
 
 RECORDED_NODE = Path(__file__).with_name("recorded_node.py")
 CLIENTS = 3
 TIMEOUT_SECONDS = 6.0
+SHORT_TIMEOUTS = ("--election-timeout=400ms", "--heartbeat=40ms", "--request-timeout=1s")
 
 
-def record(directory: Path, rounds: int, writes: int) -> Trace:
-    """Kill and pause the leader of three nodes ``rounds`` times while clients write."""
+@contextmanager
+def _recorded_cluster(directory: Path, count: int, *flags: str) -> Iterator[Cluster]:
     journals = directory / "journals"
     journals.mkdir()
     recorded = {"FILE_UNDER_TEST": str(RECORDED_NODE), "RECORD_INTO": str(journals)}
     # Frequent snapshots, so that a node that was down receives one.
     with (
         mock.patch.dict(os.environ, recorded),
-        running_cluster(directory, 3, "--snapshot-entries", "40") as cluster,
+        running_cluster(directory, count, "--snapshot-entries", "40", *flags) as cluster,
     ):
+        yield cluster
+
+
+def record(directory: Path, rounds: int, writes: int) -> Trace:
+    """Kill and pause the leader of three nodes ``rounds`` times while clients write."""
+    with _recorded_cluster(directory, 3) as cluster:
         write(cluster.nodes, "first", writes)
         for number in range(rounds):
             leader = cluster.leader()
@@ -50,7 +58,51 @@ def record(directory: Path, rounds: int, writes: int) -> Trace:
             leader.resume()
             write(cluster.nodes, f"back{number}", writes)
         cluster.wait_until_caught_up()
-    return read(journals)
+    return read(directory / "journals")
+
+
+def record_pair(directory: Path, rounds: int, writes: int) -> Trace:
+    """Fail over between two nodes with a witness ``rounds`` times while clients write and read.
+
+    Each round kills the leader, restarts the survivor, and later pauses the leader.
+    """
+    flags = (f"--witness={directory / 'witness'}", *SHORT_TIMEOUTS)
+    with _recorded_cluster(directory, 2, *flags) as cluster:
+        for number in range(rounds):
+            leader, other = _redundant_pair(cluster)
+            _write_and_read(other, f"both{number}", writes)
+            leader.kill()
+            _write_and_read(other, f"killed{number}", writes)
+            other.kill()
+            other.start()
+            eventually("the survivor responds", other.status)
+            _write_and_read(other, f"restarted{number}", writes)
+            leader.start()
+            leader, other = _redundant_pair(cluster)
+            leader.pause()
+            _write_and_read(other, f"stopped{number}", writes)
+            leader.resume()
+        _redundant_pair(cluster)
+    return read(directory / "journals")
+
+
+def _redundant_pair(cluster: Cluster) -> list[NodeProcess]:
+    """Wait until both nodes trust the witness and know of no holders. The leader comes first."""
+
+    def is_redundant(node: NodeProcess) -> bool:
+        witness = (node.status() or {}).get("witness") or {}
+        return witness.get("state") == "ok" and not witness["degraded"]
+
+    eventually("the pair is redundant", lambda: all(map(is_redundant, cluster.nodes)))
+    leader = cluster.leader()
+    return sorted(cluster.nodes, key=lambda node: node is not leader)
+
+
+def _write_and_read(node: NodeProcess, prefix: str, writes: int) -> None:
+    write([node], prefix, writes)
+    for consistency in ("linearizable", "lease"):
+        path = f"/kv/{prefix}-0-0?consistency={consistency}"
+        eventually(f"GET {path} succeeds", lambda path=path: node.request("GET", path)[0] == 200)
 
 
 def write(nodes: Sequence[NodeProcess], prefix: str, writes: int) -> None:

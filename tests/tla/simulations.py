@@ -8,6 +8,7 @@ from unittest import mock
 from tests.simulation.faults.rollback import DiskRollback
 from tests.simulation.plan import generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
+from tests.simulation.witness_plan import generate_witness_plan
 from tests.simulation.world import node as nodes
 from tests.tla.recording import RecordedReplica
 from tests.tla.traces import Trace, completed
@@ -46,7 +47,8 @@ def is_covered_by_specification(plan: Plan) -> bool:
     return not any(isinstance(fault, DiskRollback) for fault in plan.faults)
 
 
-def covered_plans(seeds: range) -> dict[int, Plan]:
+def covered_plans(seeds: range, *, witness: bool = False) -> dict[int, Plan]:
     """Return the plans of those seeds that the specification covers."""
-    plans = {seed: generate_plan(seed) for seed in seeds}
+    generate = generate_witness_plan if witness else generate_plan
+    plans = {seed: generate(seed) for seed in seeds}
     return {seed: plan for seed, plan in plans.items() if is_covered_by_specification(plan)}

@@ -7,13 +7,24 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.simulation.plan import generate_plan
+from tests.simulation.witness_plan import generate_witness_plan
 from tests.tla import clusters, simulations
 from tests.tla.checker import NoCheckerError, explain, invalid_traces, programs
+from tests.tla.traces import witness_events
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 SEEDS = (9, 13, 16)  # lost disks, membership changes, snapshots, leadership transfers
+WITNESS_SEEDS = (0, 1)
+WITNESS_EVENTS = {
+    "degradation",
+    "become leader with witness",
+    "commit with holders",
+    "serve read with holders",
+    "use lease with holders",
+    "restoration",
+}
 
 
 @pytest.fixture(autouse=True)
@@ -36,3 +47,16 @@ def test_real_cluster_traces_satisfy_the_specification(tmp_path: Path) -> None:
     assert sum(line.action == "become leader" for line in trace) >= 3, "no failover happened"
     if invalid_traces([trace]):
         pytest.fail(explain(trace), pytrace=False)
+
+
+def test_traces_with_a_witness_satisfy_the_specification(tmp_path: Path) -> None:
+    """A real pair and the simulations share one run of TLC, whose start takes seconds."""
+    simulated = {
+        f"seed {seed}": simulations.record(generate_witness_plan(seed)) for seed in WITNESS_SEEDS
+    }
+    pair = clusters.record_pair(tmp_path, rounds=1, writes=3)
+    names, traces = [*simulated, "the real pair"], [*simulated.values(), pair]
+    for number in invalid_traces(traces):
+        pytest.fail(f"{names[number]}:\n{explain(traces[number])}", pytrace=False)
+    assert set(witness_events(pair)) == WITNESS_EVENTS
+    assert set().union(*map(witness_events, simulated.values())) == WITNESS_EVENTS

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 if TYPE_CHECKING:
@@ -74,6 +74,27 @@ def _with_storage_steps(steps: Iterable[Step]) -> Trace:
                 trace(step.by, "apply", record=record)
         trace(step.by, step.action, record=record)
     return trace
+
+
+def witness_events(steps: Iterable[Step]) -> Counter[str]:
+    """Count the events in a trace that only a witness makes possible."""
+    events: Counter[str] = Counter()
+    holders: dict[str, list[str]] = {}  # those that each server has recorded last
+    is_degraded: dict[str, bool] = {}  # by witness ID
+    for by, action, fields in steps:
+        match action, fields:
+            case "apply", {"record": {"id": witness, "holders": new}}:
+                if bool(new) != is_degraded.get(witness, False):
+                    is_degraded[witness] = bool(new)
+                    events["degradation" if new else "restoration"] += 1
+            case "record holders", {"record": {"holders": new}}:
+                holders[by] = sorted(new)
+            case "serve read" | "use lease", {"servers": servers}:
+                if sorted(servers) == holders.get(by):
+                    events[f"{action} with holders"] += 1
+            case "become leader with witness" | "commit with holders", _:
+                events[action] += 1
+    return events
 
 
 class Translator:
