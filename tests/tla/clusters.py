@@ -101,8 +101,14 @@ def _redundant_pair(cluster: Cluster) -> list[NodeProcess]:
 def _write_and_read(node: NodeProcess, prefix: str, writes: int) -> None:
     write([node], prefix, writes)
     for consistency in ("linearizable", "lease"):
-        path = f"/kv/{prefix}-0-0?consistency={consistency}"
-        eventually(f"GET {path} succeeds", lambda path=path: node.request("GET", path)[0] == 200)
+        get = partial(_is_read, node, f"/kv/{prefix}-0-0", consistency)
+        eventually(f"a {consistency} read succeeds", get)
+
+
+def _is_read(node: NodeProcess, path: str, consistency: str) -> bool:
+    status, _, body = node.request("GET", path, headers={"X-Consistency": consistency})
+    assert status == 200 or status > 500, body
+    return status == 200
 
 
 def write(nodes: Sequence[NodeProcess], prefix: str, writes: int) -> None:
