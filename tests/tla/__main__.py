@@ -57,7 +57,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("--rounds", type=int, default=5, help="leader kills and pauses per cluster")
     parser.add_argument("--workers", type=int, default=1, help="TLC threads")
     parser.add_argument(
-        "--witness", action="store_true", help="use a witness, and real pairs instead of three nodes"
+        "--witness",
+        action="store_true",
+        help="use a witness, and real pairs instead of three nodes",
     )
     arguments = parser.parse_args(argv)
     seeds = range(*map(int, arguments.seeds.split(":")))
