@@ -50,7 +50,8 @@ def server_killed(target: Target) -> Iterator[None]:
 def replaced(target: Target) -> Iterator[None]:
     """Move the witness to a new location."""
     location = target.hosts.new_location()
-    assert _change(target, "PUT", "/witness", {"location": location})["location"] == location
+    witness = _change(target, "PUT", "/witness", {"location": location})
+    assert witness["location"] == location, f"the witness is not at {location}: {witness}"
     yield
 
 
@@ -66,20 +67,23 @@ def _change(target: Target, method: str, path: str, body: dict[str, str]) -> dic
     old_ids = {host.witness().get("id") for host in target.hosts.all}
     responses = []
 
-    def attempt() -> dict[str, object] | None:
+    def attempt() -> bool:
         with suppress(OSError, http.client.HTTPException):
             host = target.rng.choice(target.hosts.all)
             status, _, response = host.request(method, path, json.dumps(body).encode())
             responses.append((status, response))
-            return json.loads(response) if status == 200 else None
-        return None
+            return status == 200
+        return False
+
+    def new_witness() -> dict[str, object] | None:
+        views = (host.witness() for host in target.hosts.all)
+        return next((view for view in views if view.get("id") not in {None, *old_ids}), None)
 
     try:
-        witness = eventually(f"{method} {path}", attempt, HANG_TIMEOUT_SECONDS, RETRY_SECONDS)
+        eventually(f"{method} {path}", attempt, HANG_TIMEOUT_SECONDS, RETRY_SECONDS)
     except AssertionError as error:
         raise AssertionError(f"{error}; the last responses were {responses[-3:]}") from None
-    assert witness["id"] not in {None, *old_ids}, f"{method} {path} returned {witness}"
-    return witness
+    return eventually("a node reports the new witness", new_witness, HANG_TIMEOUT_SECONDS)
 
 
 _BEHAVIOURS = {"fail": "fails", "hang": "hangs", "slow": "is slow", "lose": "loses responses"}
