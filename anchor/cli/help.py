@@ -46,6 +46,7 @@ _SWITCH_HELP = {
     "--json": "print JSON instead of text",
     "--show": "show the node's state without changing anything",
     "--yes": "do not ask for confirmation",
+    "--no-fence": "leave the witness to the old cluster",
     "--skip-hash-check": "accept an etcd database that has no hash",
     "--version": "print the version",
     "--help": "print the help text",
@@ -218,6 +219,9 @@ ID, which rejects members of the old one. Wipe the other nodes' data directories
 and join them again. If it lists several nodes, the others keep their data and
 follow this one; never start the omitted members again. Recover only one node.
 
+If the cluster has a witness, recover fences it, so that an omitted member
+cannot lead again. Pass the node's --witness flags and AWS_* variables.
+
 Step-by-step instructions: {program} help backups
 
 Options
@@ -301,6 +305,7 @@ def offline_help(name: str, program: str) -> str:
         ("--show", _SWITCH_HELP["--show"]),
         ("--json", "with --show: print JSON"),
         ("--yes", _SWITCH_HELP["--yes"]),
+        ("--no-fence", _SWITCH_HELP["--no-fence"]),
     ]
     options = f"{directory}\n{_format_options(RECOVER_OPTIONS)}\n{_format_columns(switches)}"
     return _RECOVER_HELP.format(program=program, options=options, exit_codes=_EXIT_CODES)

@@ -76,10 +76,9 @@ def commands() -> dict[str, Command]:
         "help": Command("show the manual", ()),
     }
     restore = (*_without(node, "cluster", *tables.JOIN_OPTIONS), *tables.RESTORE_OPTIONS)
-    directory = [option for option in node if option.name == "dir"]
     own_flags = {
         "recover": _flags(
-            (*directory, *tables.RECOVER_OPTIONS), "--json", *tables.RECOVER_SWITCHES
+            (*tables.RECOVER_NODE_OPTIONS, *tables.RECOVER_OPTIONS), "--json", *tables.RECOVER_SWITCHES
         ),
         "install": _flags(_without(node, "cluster", "tui")),
     }

@@ -12,6 +12,7 @@ import textwrap
 import uuid
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.recover_witness import WitnessReport
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.help import WIDTH
@@ -31,16 +32,19 @@ def run(plan: RunRecover) -> int:
     os.umask(0o077)
     try:
         state = examine(plan.directory)
+        witness = WitnessReport.read(state, plan.witness_credentials)
         if plan.show:
-            print(_as_json(state) if plan.as_json else _describe(state), flush=True)
+            print((_as_json if plan.as_json else _describe)(state, witness), flush=True)
             return OK
         if errors := validate_members(state, plan.members):
             return _fail(USAGE, (f"--members: {message}" for message in errors))
         if not plan.confirmed and not sys.stdin.isatty():
             return _fail(USAGE, ["cannot ask for confirmation without a terminal; pass --yes"])
-        print(_describe(state), _warning(state, plan), sep="\n\n", flush=True)
+        print(_describe(state, witness), _warning(state, witness, plan), sep="\n\n", flush=True)
         if not plan.confirmed and not _is_confirmed(state):
             return _fail(ERROR, ["not confirmed; nothing was changed"])
+        if witness is not None and plan.may_fence:
+            witness.fence()  # first, because the recovered directory no longer knows the witness
         recovered = recover(state, plan.members, uuid.uuid4().hex)
     except StorageError as error:
         return _fail(ERROR, [str(error)])
@@ -56,9 +60,9 @@ def _is_confirmed(state: Survivor) -> bool:
         return False
 
 
-def _as_json(state: Survivor) -> str:
+def _as_json(state: Survivor, witness: WitnessReport | None) -> str:
     configuration = state.configuration
-    fields = {
+    fields: dict[str, object] = {
         "directory": str(state.path),
         "node_id": state.identity.node_id,
         "cluster_id": state.identity.cluster_id,
@@ -73,6 +77,8 @@ def _as_json(state: Survivor) -> str:
             for _, member in sorted(configuration.members.items())
         ],
     }
+    if witness is not None:
+        fields["witness"] = witness.as_json()
     return json.dumps(fields, indent=2)
 
 
@@ -83,7 +89,7 @@ def _role(state: Survivor, member_id: str) -> str:
     return "voter" if member_id in configuration.voters else "leaving"
 
 
-def _describe(state: Survivor) -> str:
+def _describe(state: Survivor, witness: WitnessReport | None) -> str:
     identity = state.identity
     members = [
         (
@@ -104,11 +110,12 @@ def _describe(state: Survivor) -> str:
                 [(state.last_term, state.last_index, committed, state.term)],
             ),
             table(("MEMBER", "ADDRESS", "PART", ""), members).rstrip(),
+            *(() if witness is None else ("", _wrap(witness.describe()))),
         )
     )
 
 
-def _warning(state: Survivor, plan: RunRecover) -> str:
+def _warning(state: Survivor, witness: WitnessReport | None, plan: RunRecover) -> str:
     """Describe the recovery and the writes that it may lose."""
     index, term, committed = state.last_index, state.last_term, state.applied_index
     removed = sorted(state.configuration.members.keys() - plan.members.keys())
@@ -137,18 +144,22 @@ def _warning(state: Survivor, plan: RunRecover) -> str:
             f"{removal} and cannot join the new cluster with the current data. Wipe the data "
             "directories, then join the nodes again."
         )
-    return "\n".join(textwrap.fill(line, WIDTH, break_long_words=False) for line in lines)
+    if witness is not None:
+        lines.append(witness.warning(removed, may_fence=plan.may_fence))
+    return "\n".join(map(_wrap, lines))
+
+
+def _wrap(paragraph: str) -> str:
+    return textwrap.fill(paragraph, WIDTH, break_long_words=False, break_on_hyphens=False)
 
 
 def _next_steps(recovered: Survivor) -> str:
     members = recovered.configuration.members
     own = members[recovered.identity.node_id]
-    return textwrap.fill(
+    return _wrap(
         f"Recovered cluster {recovered.identity.cluster_id} at entry {recovered.last_index} "
         f"of term {recovered.last_term}, with the members {', '.join(sorted(members))}. "
-        f"Start {own.id} with the peer address {own.address}.",
-        WIDTH,
-        break_long_words=False,
+        f"Start {own.id} with the peer address {own.address}."
     )
 
 

@@ -374,7 +374,11 @@ RECOVER_OPTIONS: tuple[Option, ...] = (
     Option("members", "ID=HOST:PORT,...", value_types.members, "Recovery",
            "the new set of voters, including this node; usually only this node", "list"),
 )  # fmt: skip
-RECOVER_SWITCHES = ("--show", "--yes")
+RECOVER_SWITCHES = ("--show", "--yes", "--no-fence")
+# ``recover`` takes these node options, to find the data and the credentials for its witness.
+RECOVER_NODE_OPTIONS = tuple(
+    option for option in NODE_OPTIONS if option.name == "dir" or option.name.startswith("witness")
+)
 
 # For ``snapshot info`` and ``snapshot restore``, as in etcdutl.
 SKIP_HASH_SWITCH = "--skip-hash-check"

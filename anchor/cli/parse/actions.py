@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.client.history.points import Point
+    from anchor.security.witness_location import WitnessCredentials
     from anchor.settings import Settings
 
 
@@ -114,9 +115,11 @@ class RunRecover:
 
     directory: Path
     members: Mapping[str, str]
+    witness_credentials: WitnessCredentials
     show: bool = False
     as_json: bool = False
     confirmed: bool = False
+    may_fence: bool = True
     warnings: tuple[str, ...] = ()
 
 

@@ -16,6 +16,7 @@ from anchor.cli.config.options import (
     JOIN_OPTIONS,
     NODE_CONFIG_OPTION,
     NODE_OPTIONS,
+    RECOVER_NODE_OPTIONS,
     RECOVER_OPTIONS,
     RECOVER_SWITCHES,
     RESTORE_OPTIONS,
@@ -28,17 +29,17 @@ from anchor.cli.parse.actions import Plan, RunRecover, RunSnapshot, RunSubcomman
 from anchor.cli.parse.archives import with_location
 from anchor.cli.parse.client_commands import option_fields
 from anchor.cli.parse.file_names import looks_like_prefix
-from anchor.cli.parse.node import plan_node
+from anchor.cli.parse.node import COMMON_SETTINGS, plan_node
 from anchor.cli.parse.points import unquoted_times
 from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, client_sources, merge_sources
-from anchor.settings import S3_SCHEME
+from anchor.security.witness_location import WitnessCredentials
+from anchor.settings import S3_SCHEME, Settings
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from anchor.cli.config.options import Option
 
-_DIRECTORY = tuple(option for option in NODE_OPTIONS if option.name == "dir")
 _ACTIONS = ("save", "info", "restore")
 
 
@@ -62,11 +63,11 @@ _HELP = Show("")
 def _recover(
     arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    options = (*_DIRECTORY, *RECOVER_OPTIONS)
+    options = (*RECOVER_NODE_OPTIONS, *RECOVER_OPTIONS)
     flags = _read_flags(arguments, options, ("--json", *RECOVER_SWITCHES), problems, "recover")
     if flags.switches & {"--help", "-h"}:
         return _HELP
-    from_environment = read_environment(environ, _DIRECTORY, problems, flags.options)
+    from_environment = read_environment(environ, RECOVER_NODE_OPTIONS, problems, flags.options)
     sources = Sources({**from_environment, **flags.options})
     show, yes = "--show" in flags.switches, "--yes" in flags.switches
     problems += [
@@ -88,11 +89,18 @@ def _recover(
     return RunRecover(
         sources.get("dir"),
         MappingProxyType(sources.get("members", {})),
+        _witness_credentials(sources),
         show,
         "--json" in flags.switches,
         yes,
+        "--no-fence" not in flags.switches,
         tuple(unknown_variables(environ)),
     )
+
+
+def _witness_credentials(sources: Sources) -> WitnessCredentials:
+    given = {COMMON_SETTINGS[name]: sources.get(name) for name in sources.given if "witness" in name}
+    return WitnessCredentials.from_settings(Settings("", 0, sources.get("dir"), **given))
 
 
 def _snapshot(

@@ -146,7 +146,7 @@ _SUBCOMMAND_FLAGS = {
     for option in SUBCOMMAND_OPTIONS
 } | {
     "--json": f"applies to {JSON_SUBCOMMANDS}",
-    **{f"--{name}": "applies to recover" for name in ("members", "show", "yes")},
+    **{f"--{name}": "applies to recover" for name in ("members", "show", "yes", "no-fence")},
 }
 
 

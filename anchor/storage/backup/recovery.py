@@ -34,6 +34,8 @@ Guarantees that are lost
   they start. The operator must then ensure that no excluded member ever starts again. Only one
   member may be recovered. If two are, they choose different terms, so their logs never conflict at
   the same index and term, and the higher term wins.
+- **The witness.** The new configuration has none and never had one, so ``--witness`` adds another.
+  The caller fences the old one (:mod:`anchor.node.witness.fencing`).
 """
 
 from __future__ import annotations

@@ -1,0 +1,97 @@
+"""``recover`` and ``snapshot restore`` for a cluster that has a witness."""
+
+import json
+import shutil
+
+import pytest
+
+from anchor.raft import WitnessRecord
+from tests.cluster.backups.test_save_and_restore import run_cli
+from tests.cluster.processes import eventually
+from tests.witness.pair import SHORT_TIMEOUTS, Pair, running_pair
+
+pytestmark = pytest.mark.system
+
+
+def recover(directory, *flags):
+    """Run ``recover`` and return its output as one line."""
+    result = run_cli("recover", "--dir", directory, *flags)
+    assert (result.returncode, result.stderr) == (0, "")
+    return " ".join(result.stdout.split())
+
+
+def recover_alone(node, *flags, directory=None):
+    members = f"--members={node.node_id}={node.address}"
+    return recover(directory or node.directory, members, "--yes", *flags)
+
+
+def test_recovery_of_the_stale_node_fences_the_survivor(tmp_path):
+    with running_pair(tmp_path, *SHORT_TIMEOUTS) as pair:
+        stale = pair.nodes[0]
+        stale.write("before")
+        survivor = pair.degrade(stale)
+        old_id = survivor.witness()["id"]
+        shown = json.loads(recover(stale.directory, "--show", "--json"))["witness"]
+        assert (shown["holders"], shown["stale"], shown["fenced"]) == (["node2"], True, False)
+
+        # A recovery that cannot or may not fence says so, and leaves the record alone.
+        copies = [shutil.copytree(stale.directory, tmp_path / name) for name in ("copy1", "copy2")]
+        assert "NOT be fenced" in recover_alone(stale, "--no-fence", directory=copies[0])
+        with pair.witness_outage():
+            output = recover_alone(stale, directory=copies[1])
+        assert "cannot be read" in output
+        assert "NOT be fenced. If node node2 runs again" in output
+        assert not WitnessRecord.decode(pair.stored_record()).is_fenced
+
+        output = recover_alone(stale)
+        assert "node node2 continued without node1. A recovery of node1 LOSES" in output
+        assert "The witness will be fenced" in output
+        eventually("the survivor steps down", lambda: survivor.status()["leader_id"] is None)
+        assert survivor.witness()["state"] == "fenced"
+        assert not survivor.put("refused")
+        survivor.kill()
+
+        stale.start()
+        assert stale.lacks(["before", "degraded"]) == ["degraded"]
+        eventually("it has a new witness", lambda: stale.witness().get("state") == "ok")
+        assert stale.witness()["id"] != old_id
+        survivor.start()
+        eventually("it distrusts the record", lambda: survivor.witness().get("state") == "foreign")
+        assert not survivor.put("refused")
+
+        survivor.lose_disk()
+        pair.restore_redundancy()
+        assert pair.degrade(stale).lacks(["before"]) == []
+        assert survivor.stop() == 0
+        assert "It needs no recovery" in recover(survivor.directory, "--show")
+
+
+def test_restored_cluster_never_uses_the_record_of_the_original(tmp_path):
+    backup, elsewhere = tmp_path / "all.backup", tmp_path / "restored"
+    elsewhere.mkdir()
+    with running_pair(tmp_path, *SHORT_TIMEOUTS) as original:
+        survivor = original.degrade(original.nodes[0])
+        backup.write_bytes(survivor.request("GET", "/snapshot")[2])
+        cluster_id = survivor.status()["cluster_id"]
+        survivor.kill()
+        record = original.stored_record()
+
+        restored = Pair(elsewhere, *SHORT_TIMEOUTS, location=original.location)
+        first, second = restored.nodes
+        flags = f"--id={first.node_id}", f"--port={first.port}", f"--dir={first.directory}"
+        assert run_cli("snapshot", "restore", backup, *flags).returncode == 0
+        try:
+            first.start()
+            second.start()
+            assert second.lacks(["degraded"]) == []
+            error = eventually("it gives up", lambda: restored.leader().witness().get("error"))
+            assert f"is the witness of cluster {cluster_id}" in error
+
+            own = {"location": str(restored.storage / "witness")}
+            eventually("it is set", lambda: first.call("PUT", "/witness", own)[0] == 200)
+            restored.restore_redundancy()
+            restored.degrade(first)
+        finally:
+            print(restored.logs())
+            restored.kill_all()
+        assert original.stored_record() == record
