@@ -44,6 +44,7 @@ from anchor.node.diagnostics.inspection import Inspection
 from anchor.node.diagnostics.load.report import create_meter
 from anchor.node.diskspace.manager import DiskSpaceManager
 from anchor.node.diskspace.storage_load import DirectoryLoad
+from anchor.node.follower_probe import FollowerProbe
 from anchor.node.leader_probe import LeaderProbe
 from anchor.node.log_sync import LogSyncer
 from anchor.node.membership.membership import Membership
@@ -150,6 +151,9 @@ class Node(Queries):
             self.replica, deps.transport, lambda: self.space.needs_cleanup, shared_rounds.add
         )
         self._leader_probe = LeaderProbe(deps.raft, deps.transport)
+        self._follower_probe = FollowerProbe(
+            deps.raft, deps.transport, deps.election_timeout_seconds, loop.wake
+        )
         self.membership = Membership(loop, deps)
         self.inspection = Inspection(deps.raft, deps.transport)
         self.inspection.register("status", lambda _parameters: self.status())
@@ -389,6 +393,7 @@ class Node(Queries):
             self._wan_pipelining.record_timer_lag(lag_seconds)
             loop.advance_clock()
             self._leader_probe.poll()
+            self._follower_probe.poll()
             if time.monotonic() >= self._next_sweep:
                 self._next_sweep = time.monotonic() + SWEEP_SECONDS / 2
                 self._sweep()
@@ -582,4 +587,5 @@ class Node(Queries):
         """Handle the loss of the stream to a member."""
         self.stats.round_trips.disconnected(member_id)
         self.raft.disconnected(member_id)
+        self._follower_probe.poll()
         self.loop.wake()

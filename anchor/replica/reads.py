@@ -36,7 +36,7 @@ class ReadQueue:
 
     def __init__(self, policy: BatchPolicy = IMMEDIATE, lease: BatchPolicy = IMMEDIATE) -> None:
         self.max_rounds = 1  # requests in flight at once; each kind of read may always have one
-        self.bootstrap_reason = ""  # what the bootstrap is waiting for, used in timeout errors
+        self.waiting_reason = ""  # what this node needs before it can serve, for timeout errors
         self._policies = {False: policy, True: lease}
         self._queued: dict[bool, list[Pending]] = {False: [], True: []}  # by lease
         self._in_flight: dict[int, ReadIndexRequest] = {}
@@ -143,8 +143,8 @@ class ReadQueue:
         return [*self._queued.values(), *in_flight, *(entry[2] for entry in self._confirmed)]
 
     def _timeout_error(self, leader_known: Callable[[], bool]) -> NodeError:
-        if self.bootstrap_reason and not leader_known():
-            return NoLeader(f"{self.bootstrap_reason}; nothing was read")
+        if self.waiting_reason and not leader_known():
+            return NoLeader(f"{self.waiting_reason}; nothing was read")
         if leader_known():
             return RequestTimeout("the leader did not confirm the read in time")
         return NoLeader("no leader was known in time; nothing was read")

@@ -35,7 +35,7 @@ from anchor.replica.batch_policy import IMMEDIATE
 from anchor.replica.errors import DiskFull, PermissionsChanged
 from anchor.replica.leader_clock import LeaderClock
 from anchor.replica.reads import ReadQueue
-from anchor.replica.step_down import give_up_leadership
+from anchor.replica.step_down import give_up_leadership, is_outpaced
 from anchor.replica.wall_clock import WallClock
 from anchor.replica.writes import Batch, Pending, WriteQueue
 from anchor.system.failpoints import point
@@ -188,7 +188,7 @@ class Replica:
         """Advance time. Requests that the leader rejected may be sent again from now on."""
         self._retry_after_tick = False
         self._syncing_ticks += elapsed_ticks
-        if self.raft.commit_index > self.raft.log.persisted_index:
+        if self._syncing and is_outpaced(self.raft):
             self._outpaced_ticks += elapsed_ticks
         rejects_writes = self.back_pressure.is_full or self.raft.rejects_proposals
         self.clock.tick(elapsed_ticks, rejects_writes=rejects_writes)
@@ -218,8 +218,8 @@ class Replica:
         is_hung = self._syncing_ticks > HUNG_ELECTION_TIMEOUTS * timeout_ticks
         # After a switch to a new WAL file, one sync of the log is four syncs of the disk.
         allowance_ticks = 3 * min(self._last_sync_ticks, timeout_ticks)
-        is_outpaced = self._outpaced_ticks > timeout_ticks + allowance_ticks
-        return self.back_pressure.is_stuck or (self._syncing > 0 and (is_hung or is_outpaced))
+        is_slow = self._outpaced_ticks > timeout_ticks + allowance_ticks
+        return self.back_pressure.is_stuck or (self._syncing > 0 and (is_hung or is_slow))
 
     def _leader_known(self) -> bool:
         return self.raft.leader_id is not None

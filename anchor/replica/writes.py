@@ -181,7 +181,7 @@ class WriteQueue:
         replaced_bytes: Callable[[bytes], int] = lambda _: 0,
     ) -> None:
         """``replaced_bytes`` estimates the size of the value that a write of a key replaces."""
-        self.bootstrap_reason = ""  # what the bootstrap is waiting for, used in timeout errors
+        self.waiting_reason = ""  # what this node needs before it can serve, for timeout errors
         self.sends_authors = False  # Members before protocol 5 cannot decode them.
         self._replaced_bytes = replaced_bytes
         self._origin = origin
@@ -503,8 +503,8 @@ class WriteQueue:
     def _timeout_error(self, batch: Batch, leader_known: Callable[[], bool]) -> NodeError:
         if batch.in_doubt:
             return CommitUnknown("the write was sent to the leader, and its outcome is unknown")
-        if self.bootstrap_reason:
-            return NoLeader(f"{self.bootstrap_reason}; nothing was written")
+        if self.waiting_reason:
+            return NoLeader(f"{self.waiting_reason}; nothing was written")
         if leader_known():
             return Overloaded("the leader did not accept the write in time; nothing was written")
         return NoLeader("no leader was known in time; nothing was written")

@@ -104,9 +104,12 @@ class WanPipelining:
         """Return the round trip to the leader plus that to a majority, as far as they are known.
 
         The majority is the one nearest to this node. The leader's may differ, but is hardly nearer.
+        A degraded leader waits only for the holders.
         """
         if not raft.configuration.voters:
             return 0
+        if raft.sole_holders:
+            return max(map(self._ping_us, raft.sole_holders))
         to_majority_us = -raft.configuration.quorum_value(lambda member: -self._ping_us(member))
         return to_majority_us + (0 if raft.leader_id is None else self._ping_us(raft.leader_id))
 

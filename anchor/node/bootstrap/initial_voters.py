@@ -52,7 +52,8 @@ class BootstrapState:
                 "without --bootstrap-expect"
             )
         configuration = raft.configuration
-        if self._expect and len(configuration.voters) == 1 and raft.is_learner:
+        may_be_restored = self._expect and configuration.witness is None
+        if may_be_restored and len(configuration.voters) == 1 and raft.is_learner:
             return (
                 "this node is a learner and waits for its promotion; a restored cluster accepts "
                 f"writes once {self._expect} members vote"
@@ -70,7 +71,10 @@ class BootstrapState:
         if self._directory.identity.restored and not depends_on_one_voter:
             self._directory.finish_restore()
         # Another member can become the leader during the joint phase, and it was not restored.
-        is_growing = self._directory.identity.restored or configuration.is_joint
+        # With a witness, an ordinary promotion has a joint phase too.
+        is_growing = self._directory.identity.restored or (
+            configuration.is_joint and configuration.witness is None
+        )
         self._raft.rejects_proposals = bool(self._expect) and depends_on_one_voter and is_growing
 
     def promote(self) -> bool:

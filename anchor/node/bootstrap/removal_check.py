@@ -18,6 +18,9 @@ every quorum of C (thesis §4.1, §4.3), and this voter would have reported the 
 So C was the latest committed configuration when the node sent its requests, and the node is not in
 C. Lagging peers prove nothing, because no quorum reports an outdated configuration.
 
+A witness knows no configuration, so only a majority of nodes counts here. That majority also shares
+a voter with any half of C that has committed a change with the witness.
+
 The node may be added again a moment later with its existing data. A leader then contacts it, and
 the conclusion, which is held only in memory, is dropped (``Raft.mark_removed``). An outdated
 conclusion harms no other node: a member that does not campaign still votes and follows.
@@ -116,8 +119,8 @@ class RemovalCheck:
         unchanged = raft.leader_id is None and before == (raft.term, raft.configuration_index)
         if unchanged and proves_removal(self._local, reports):
             self._raft.mark_removed()
-            witnesses = ", ".join(sorted(report.member_id for report in reports))
-            message = f"this node was removed while it was down, according to {witnesses}"
+            reporters = ", ".join(sorted(report.member_id for report in reports))
+            message = f"this node was removed while it was down, according to {reporters}"
             self._events.emit("membership", message, logging.WARNING)
 
     def _collect_reports(self) -> list[ConfigurationReport]:
@@ -156,16 +159,16 @@ def parse_report(identity: Identification, cluster_id: str) -> ConfigurationRepo
 
 def proves_removal(local: Member, reports: Sequence[ConfigurationReport]) -> bool:
     """Return whether the reports prove that the node was removed (see the module docstring)."""
-    for witness in reports:
-        configuration = witness.configuration
+    for claim in reports:
+        configuration = claim.configuration
         agreeing = {
             report.member_id
             for report in reports
-            if (report.index, report.configuration) == (witness.index, configuration)
+            if (report.index, report.configuration) == (claim.index, configuration)
             and configuration.has_incarnation(report.member_id, report.incarnation)
         }
         if (
-            witness.committed
+            claim.committed
             and not configuration.has_incarnation(local.id, local.incarnation)
             and configuration.is_quorum(agreeing)
         ):

@@ -17,7 +17,8 @@ But each peer records the votes and acknowledgements that it has received since 
    it has caught up.
 
 A rollback goes undetected in a single-node cluster, if all members are rolled back together, or if
-all peers that knew the newer state were lost or restarted since.
+all peers that knew the newer state were lost or restarted since. No peer knows what a degraded
+leader has committed alone.
 
 A copy that is started while the original is running is detected even if it is not stale, because
 another node responds with its id and incarnation.

@@ -15,6 +15,9 @@ new majorities overlap (thesis §4.1), and the new node votes only after catchin
 the transport drops messages from the old incarnation. The old node must be unreachable, and the
 other voters must form a quorum without it.
 
+With a witness, every change of voters is joint. The old voter is still an outgoing voter then, and
+the empty disk must not vote in its name. So one change removes it, and a second adds the learner.
+
 A removed node
 ==============
 
@@ -31,6 +34,7 @@ from typing import TYPE_CHECKING
 from anchor.node.membership.coordinator import call_leader
 from anchor.node.membership.probe import try_identify
 from anchor.node.membership.protocol_version import check_joiner_protocol
+from anchor.node.membership.remove import without_member
 from anchor.raft import Member
 from anchor.replica.errors import INCARNATION_CONFLICT, UNREACHABLE, WRONG_NODE, MembershipError
 from anchor.transport import Identification, JoinRequest, JoinResponse, TransportError
@@ -84,7 +88,7 @@ class MemberAdder:
         while True:
             configuration = self._raft.committed_configuration
             member = configuration.members.get(member_id)
-            if member is not None and not member.promote:
+            if member is not None and not member.promote and not configuration.is_joint:
                 break
             self._coordinator.pause(deadline, f"{member_id} was added, but has not caught up yet")
         if request.voter and member_id in configuration.learners:
@@ -130,6 +134,8 @@ class MemberAdder:
                 return configuration
             if joining.id in configuration.members:
                 self._remover.check(joining.id, configuration)
+                if configuration.witness is not None and configuration.has_vote(joining.id):
+                    return without_member(configuration, joining.id)
             return replace(
                 configuration,
                 members={**configuration.members, joining.id: joining},

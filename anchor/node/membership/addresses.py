@@ -12,7 +12,8 @@ once, and then no leader exists to record it. So:
 
 A moved member does not campaign until a peer has reached it (duty 10 of :mod:`anchor.raft`), so a
 wrong ``--advertise`` affects only that node. A node that has long had no leader also announces its
-address even if its own log agrees, because the peers' logs may be newer.
+address even if its own log agrees, because the peers' logs may be newer. If the only other voter
+does not respond and there is a witness, the moved member campaigns and records its own address.
 
 The client address is announced and recorded in the same way. An operator may also record a move in
 advance (``Member.next_address``). That address is listed, but not dialed before the member
@@ -165,7 +166,7 @@ class AddressAnnouncer:
     def _announce(self, *, warn: bool) -> None:
         local, raft = self._local, self._raft
         move = admin_requests.Move(local.id, local.incarnation, local.address, local.http_address)
-        if raft.role is Role.LEADER and not self._must_be_found:
+        if raft.role is Role.LEADER and (not self._must_be_found or raft.sole_holders == {raft.id}):
             with suppress(NodeError):  # the next round tries again
                 self.on_announcement(move, time.monotonic() + RPC_TIMEOUT_SECONDS, forwarded=True)
             return
@@ -178,7 +179,8 @@ class AddressAnnouncer:
             (o.detail for o in results.values() if o.code == RUNS_TWICE), ""
         ):
             self._die(duplicate_error)
-        if any(result.reached for result in results.values()) or self._has_remote_leader():
+        is_reached = any(result.reached for result in results.values()) or self._has_remote_leader()
+        if is_reached or self._may_serve_alone(results):
             raft.set_reachable(True)
             self.reason = ""
         elif warn and self._must_be_found:
@@ -186,6 +188,10 @@ class AddressAnnouncer:
             if self.reason not in self._logged:
                 self._logged.add(self.reason)
                 self._deps.events.emit("membership", self.reason, logging.WARNING)
+
+    def _may_serve_alone(self, results: dict[str, AnnounceResult]) -> bool:
+        """Return whether no peer has objected, and the witness can replace the other voter."""
+        return not results and self._raft.configuration.is_quorum_with_witness({self._local.id})
 
     def _has_remote_leader(self) -> bool:
         """Return whether another node is the leader and reaches this node."""

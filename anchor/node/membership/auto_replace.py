@@ -33,7 +33,8 @@ it helped to commit, it has nothing that they lack. Its match index is included 
 may still count it to commit entries.
 
 If two disks are lost at once, each waits for the other, and an operator must use ``--replace``. In
-a cluster of two, the remaining member is not a majority, so nothing is replaced.
+a cluster of two, the remaining member is not a majority, so nothing is replaced. With a witness
+it can lead alone, but only if it has every committed entry, so the same conditions suffice.
 
 If the old disk comes back, the members ignore it, and it detects its removal like any other removed
 member.
@@ -113,13 +114,13 @@ class AutoReplaceCheck:
                 return
             self._coordinator.pause(deadline, timeout_message)
 
-    def _is_alive(self, member_id: str, witnesses: Iterable[Identification]) -> bool:
-        """Return whether this node or a witness recently received a message from the old disk."""
+    def _is_alive(self, member_id: str, peers: Iterable[Identification]) -> bool:
+        """Return whether this node or a peer recently received a message from the old disk."""
         own = self._transport.seconds_since_contact(member_id)
         ages = [] if own is None else [own]
         ages += [
             age_ms / 1000
-            for each in witnesses
+            for each in peers
             for i, age_ms in each.last_contacts
             if i == member_id
         ]

@@ -19,7 +19,8 @@ The conditions are stricter than for a removal by an operator:
    up, or is dead too. So no member is removed while a node is restarting, is being upgraded, or has
    just failed.
 2. The responding voters are a majority even when the dead member is counted. After the removal, the
-   cluster tolerates as many further failures as before, or one more.
+   cluster tolerates as many further failures as before, or one more. A witness does not count: a
+   degraded cluster keeps its failed voters, so that redundancy returns when they do.
 3. The membership has not changed for an hour, which limits removals to one per hour. Every member
    sees changes in its log, so a new leader knows of them; a restarted node counts from its start.
    There is no wait if the log goes back to the bootstrap and shows that no member ever left.

@@ -8,8 +8,8 @@ already done.
 3. The new nodes are added as learners and catch up. The voters are unchanged so far.
 4. A leader that will lose its vote transfers leadership to a voter that remains, if there is one.
    The new leader continues from here.
-5. One change sets the target configuration: directly if at most one voter differs, otherwise
-   through a joint configuration. This step is atomic, even across crashes.
+5. One change sets the target configuration: directly if at most one voter differs and there is no
+   witness, otherwise through a joint configuration. This step is atomic, even across crashes.
 
 If the request times out or loses its leader, the added nodes remain learners. The operator can
 repeat the request or remove them.
@@ -25,7 +25,7 @@ import gevent
 
 from anchor.node.membership.promotion import is_caught_up
 from anchor.node.membership.protocol_version import check_joiner_protocol
-from anchor.raft import Configuration, Member, NotLeader, Role
+from anchor.raft import Member, NotLeader, Role
 from anchor.replica.errors import CHANGE_IN_PROGRESS, MembershipError
 from anchor.transport import Identification, JoinRequest
 
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.node.membership.leader_transfer import LeaderTransfer
     from anchor.node.membership.remove import MemberRemover
+    from anchor.raft import Configuration
     from anchor.transport import TargetMember
 
 
@@ -185,7 +186,10 @@ def _new_member(target: TargetMember, identity: Identification) -> Member:
 def target_configuration(
     configuration: Configuration, targets: Sequence[TargetMember]
 ) -> Configuration:
-    """Return the configuration with these members and roles. All must be members already."""
+    """Return the configuration with these members and roles, and all else unchanged.
+
+    The targets must be members already.
+    """
     known = configuration.members
     members = {
         target.id: replace(
@@ -196,11 +200,12 @@ def target_configuration(
         for target in targets
     }
     voters = frozenset(target.id for target in targets if target.voter)
-    return Configuration(
-        members,
-        voters,
+    return replace(
+        configuration,
+        members=members,
+        voters=voters,
+        voters_outgoing=frozenset(),
         learners=frozenset(members) - voters,
-        protocol_version=configuration.protocol_version,
     )
 
 

@@ -25,6 +25,7 @@ from anchor.node.membership.leader_transfer import POLL_SECONDS, LeaderTransfer
 from anchor.node.membership.protocol_version import ProtocolNegotiator
 from anchor.node.membership.remove import MemberRemover
 from anchor.node.membership.views import leader_view, members_view
+from anchor.node.witness.status import waiting_reason
 from anchor.raft import Configuration, Member, Role
 from anchor.replica.errors import (
     NOT_A_MEMBER,
@@ -253,7 +254,8 @@ class Membership:
         """Promote a learner and wait until it is a voter. Raises a NodeError."""
         deadline = time.monotonic() + timeout_seconds
         self._submit(admin_requests.Promote(member_id), deadline)
-        while member_id not in self._raft.committed_configuration.voters:
+        raft = self._raft
+        while member_id not in (done := raft.committed_configuration).voters or done.is_joint:
             self.coordinator.pause(deadline, f"{member_id} has not caught up yet")
 
     def replace_members(
@@ -399,7 +401,8 @@ class Membership:
             gevent.sleep(aligned_timers.until(MAINTENANCE_SECONDS))
             self.single_node.poll()
             replica = self._loop.replica
-            replica.writes.bootstrap_reason = replica.reads.bootstrap_reason = self.bootstrap.reason
+            reason = self.bootstrap.reason or waiting_reason(self._raft)
+            replica.writes.waiting_reason = replica.reads.waiting_reason = reason
             if self._recently_removed:
                 self._update_transport()
             if self._raft.role is not Role.LEADER:

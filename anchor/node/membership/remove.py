@@ -1,4 +1,8 @@
-"""Removes members. The leader transfers leadership before it removes itself."""
+"""Removes members. The leader transfers leadership before it removes itself.
+
+A majority of the remaining voters must be reachable. A witness does not count, so a removal never
+makes a cluster degraded.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,16 @@ if TYPE_CHECKING:
     from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.node.membership.leader_transfer import LeaderTransfer
     from anchor.raft import Configuration, Member
+
+
+def without_member(configuration: Configuration, member_id: str) -> Configuration:
+    """Return the configuration without this voter or learner."""
+    return replace(
+        configuration,
+        members={i: m for i, m in configuration.members.items() if i != member_id},
+        voters=configuration.voters - {member_id},
+        learners=configuration.learners - {member_id},
+    )
 
 
 class MemberRemover:
@@ -58,12 +72,7 @@ class MemberRemover:
         def without(configuration: Configuration) -> Configuration:
             self._coordinator.check_not_busy()
             self.check(member_id, configuration)
-            return replace(
-                configuration,
-                members={i: m for i, m in configuration.members.items() if i != member_id},
-                voters=configuration.voters - {member_id},
-                learners=configuration.learners - {member_id},
-            )
+            return without_member(configuration, member_id)
 
         self._coordinator.commit_change(
             without, lambda committed: member_id not in committed.members, deadline

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.node.bootstrap.initial_voters import describe_join_state
 from anchor.node.membership.views import role_of
+from anchor.node.witness.status import waiting_reason
 from anchor.raft import FreeSpace
 from anchor.replica.errors import WrongCluster
 from anchor.system.plurals import counted
@@ -37,13 +38,14 @@ def members_out_of_space(node: NodeView) -> list[str]:
     """Return the members whose lack of space makes this node reject writes.
 
     That is the node itself, if it is over its quota or its disk is full. On the leader, it is also
-    the voters with full disks, once the others are no quorum.
+    the voters with full disks, once the others are no quorum, not even with the witness.
     """
     raft = node.raft
     full = {raft.id} if node.space.rejects_writes else set()
     voters = raft.configuration.voters | raft.configuration.voters_outgoing
     followers = {i for i, each in raft.progress.items() if each.free_space < FreeSpace.PLENTY}
-    if not raft.configuration.is_quorum(voters - followers):
+    has_holders = bool(raft.sole_holders) and raft.sole_holders.isdisjoint(followers)
+    if not (has_holders or raft.configuration.is_quorum(voters - followers)):
         full |= followers & voters
     return sorted(full)
 
@@ -78,7 +80,11 @@ def _check_leader(node: NodeView) -> Check:
     leader_id, term = node.raft.leader_id, node.raft.term
     advice = f"; {node.timeouts.advice}" if node.timeouts.advice else ""
     if leader_id is None:
-        reason = node.membership.addresses.reason or "no leader is known here"
+        reason = (
+            node.membership.addresses.reason
+            or waiting_reason(node.raft)
+            or "no leader is known here"
+        )
         return Check("leader", False, f"{reason}{advice}", "no_leader")
     if node.stats.elections.is_flapping:
         reason = f"leadership is unstable: {leader_id} leads term {term} for now"

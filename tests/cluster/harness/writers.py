@@ -112,7 +112,7 @@ class Writers:
         return min(times, default=None)
 
     def _connect(self, node: NodeProcess) -> http.client.HTTPConnection:
-        address = "127.0.0.1", node.http_port
+        address = node.host, node.http_port
         if self._tls_context is None:
             return http.client.HTTPConnection(*address, timeout=RESPONSE_SECONDS)
         return http.client.HTTPSConnection(
@@ -168,7 +168,7 @@ class Writers:
 
 def missing_keys(node: NodeProcess, keys: list[str]) -> list[str]:
     """Return the keys that a linearizable read through this node does not find."""
-    connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=RESPONSE_SECONDS)
+    connection = http.client.HTTPConnection(node.host, node.http_port, timeout=RESPONSE_SECONDS)
     lost = []
     try:
         for key in keys:

@@ -196,8 +196,8 @@ MEMBERSHIP = (
         "restored-node-writes-alone",
         "a restored node acknowledges writes before the expected members vote",
         "node/bootstrap/initial_voters.py",
-        "self._directory.identity.restored or configuration.is_joint",
-        "configuration.is_joint",
+        "is_growing = self._directory.identity.restored or (",
+        "is_growing = (",
         Tested(
             "tests/node/bootstrap/test_initial_voters.py"
             "::test_a_restored_node_rejects_writes_until_all_expected_members_vote"

@@ -1,0 +1,228 @@
+"""What two real nodes with a witness do when a node, the link or the witness fails."""
+
+import json
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from anchor.client import Client
+from anchor.node.witness.stores.directory import RECORD_DIRECTORY
+from anchor.raft import WitnessRecord
+from anchor.storage.backup.recovery import examine
+from tests.cluster.backups.test_save_and_restore import run_cli
+from tests.cluster.harness.network import unavailable_reason
+from tests.cluster.processes import children_of, eventually, is_running
+from tests.cluster.shims import compile_shim
+from tests.witness.pair import SHORT_TIMEOUTS, running_pair, running_pair_with_link
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture(scope="module")
+def shared_pair(tmp_path_factory):
+    with running_pair(tmp_path_factory.mktemp("pair"), *SHORT_TIMEOUTS) as pair:
+        yield pair
+
+
+@pytest.fixture
+def pair(shared_pair):
+    shared_pair.restore_redundancy()
+    yield shared_pair
+    print(shared_pair.logs())
+
+
+def endpoint(node):
+    return f"{node.host}:{node.http_port}"
+
+
+def assert_serves_nothing(node):
+    eventually("the node has no leader", lambda: (node.status() or {}).get("leader_id", 0) is None)
+    for method, consistency in (("PUT", {}), ("GET", {}), ("GET", {"X-Consistency": "lease"})):
+        status, _, body = node.request(method, "/kv/refused", headers=consistency)
+        assert (status, json.loads(body)["code"]) == (503, "no_leader")
+
+
+def test_every_write_is_on_both_disks(pair):
+    def write_while_redundant():
+        pair.restore_redundancy()
+        leader = pair.leader()
+        version = leader.witness()["version"]
+        statuses = [leader.request("PUT", f"/kv/both/{n}")[0] for n in range(20)]
+        status = leader.status()
+        # A busy machine can stall the follower, which degrades the cluster and changes the record.
+        is_undisturbed = status["witness"]["version"] == version and set(statuses) == {200}
+        return is_undisturbed and not status["witness"]["degraded"] and status["commit_index"]
+
+    committed = eventually("writes leave the record unchanged", write_while_redundant)
+    children = [child for node in pair.nodes for child in children_of(node.process.pid)]
+    pair.kill_all()
+    eventually("the nodes have exited", lambda: not any(map(is_running, children)))
+    assert all(examine(node.directory).last_index >= committed for node in pair.nodes)
+
+
+def test_witness_outage_causes_only_a_warning(pair):
+    leader, follower = pair.leader_first()
+    logged = len(leader.log_path.read_text())
+    with pair.witness_outage(), pair.checked_writes("outage"):
+        for node in pair.nodes:
+            eventually("it notices", lambda node=node: node.witness()["state"] == "unreachable")
+            node.wait_until_ready()
+            assert node.lacks([]) == []
+        leader.change("/leader", {"id": follower.node_id})  # elections need no witness either
+        follower.write("outage")
+        assert not follower.witness()["degraded"]
+    lines = leader.log_path.read_text()[logged:].splitlines()
+    assert any('"warning"' in line and "witness" in line for line in lines)
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause", "stop"])
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_other_node_serves_until_the_failed_one_returns(pair, role, fault):
+    failing, survivor = pair.leader_first()[:: 1 if role == "leader" else -1]
+    key = f"{role}-{fault}"
+    with pair.checked_writes(key):
+        getattr(failing, fault)()
+        try:
+            survivor.write(key)
+            survivor.wait_until_ready()
+            assert survivor.lacks([key]) == []
+            view = survivor.witness()
+            assert (view["degraded"], view["holders"]) == (True, [survivor.node_id])
+        finally:
+            if fault == "pause":
+                failing.resume()
+        # A former leader must not answer from its old lease.
+        if fault == "pause":
+            assert failing.request("GET", f"/kv/{key}", None, {"X-Consistency": "lease"})[0] != 404
+        pair.restore_redundancy()
+    if fault == "kill":  # the redundancy is real: the returned node can go on alone
+        assert pair.degrade(survivor).lacks([key]) == []
+
+
+def test_exactly_one_node_serves_while_the_link_is_down(tmp_path):
+    if reason := unavailable_reason():
+        pytest.skip(reason)
+    shim = compile_shim("own_address", tmp_path)
+    with (
+        running_pair_with_link(tmp_path, shim, *SHORT_TIMEOUTS) as pair,
+        pair.checked_writes("link") as writers,
+    ):
+        with pair.link_failure():
+            winner = eventually("one serves", lambda: [n for n in pair.nodes if n.put("cut")])[0]
+            since = time.monotonic()
+            (loser,) = set(pair.nodes) - {winner}
+            eventually("the other waits", lambda: loser.witness()["waiting_for"])
+            assert_serves_nothing(loser)
+            assert winner.lacks(["cut"]) == []
+            assert writers.acknowledged_after(since, except_node=winner.node_id) is None
+        pair.restore_redundancy()
+        assert loser.lacks(["cut"]) == []
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_node_without_its_peer_and_the_witness_takes_no_writes(pair, role):
+    remaining, failing = pair.leader_first()[:: 1 if role == "leader" else -1]
+    with pair.witness_outage():
+        failing.kill()
+        assert_serves_nothing(remaining)
+    remaining.write("witness-is-back")
+
+
+def test_recorded_survivor_needs_the_witness_no_longer(pair):
+    survivor = pair.degrade(pair.nodes[0])
+    with pair.witness_outage():
+        eventually("it notices", lambda: survivor.witness()["state"] == "unreachable")
+        survivor.write("alone")
+        assert survivor.lacks(["alone"]) == []
+        survivor.wait_until_ready()
+
+
+def test_stale_node_waits_for_the_survivor(pair):
+    stale = pair.leader()
+    survivor = pair.degrade(stale)
+    survivor.write("only-on-the-survivor")
+    survivor.kill()
+    stale.start()
+    eventually("it waits", lambda: stale.witness().get("waiting_for") == [survivor.node_id])
+    assert_serves_nothing(stale)
+    waiting = f"waiting for node {survivor.node_id}"
+    assert waiting in stale.readiness()
+    assert waiting in stale.call("PUT", "/kv/refused")[1]
+    assert waiting in stale.log_path.read_text()
+    pair.restore_redundancy()
+    assert stale.lacks(["only-on-the-survivor"]) == []
+
+
+def test_lock_and_fencing_tokens_survive_a_failover(pair):
+    leader, survivor = pair.leader_first()
+    endpoints = [endpoint(node) for node in pair.nodes]
+    with Client(endpoints, timeout=60) as client, ThreadPoolExecutor(1) as pool:
+
+        def next_token():
+            with client.lock("primary", ttl=60) as lock:
+                return lock.token
+
+        with client.lock("primary", ttl=60) as lock:
+            held = lock.token
+            waiter = pool.submit(next_token)
+            eventually("the waiter is queued", lambda: len(client.keys("primary/").entries) == 2)
+            pair.degrade(leader)
+            assert not lock.lost
+            assert not waiter.done()
+        granted_while_degraded = waiter.result()
+        pair.restore_redundancy()
+        pair.degrade(survivor)
+        assert held < granted_while_degraded < next_token()
+
+
+def delete(pair, _earlier):
+    shutil.rmtree(pair.location / RECORD_DIRECTORY)
+
+
+def damage(pair, _earlier):
+    for path in pair.location.rglob("record.json"):
+        path.write_bytes(path.read_bytes()[:-9])
+
+
+def roll_back(pair, earlier):
+    for path in pair.location.rglob("record.json"):
+        path.write_bytes(earlier)
+
+
+def overwrite_with_another_clusters(pair, _earlier):
+    roll_back(pair, WitnessRecord("other-witness", "other-cluster").encode())
+
+
+@pytest.mark.parametrize(
+    ("state", "spoil"),
+    [
+        ("missing", delete),
+        ("damaged", damage),
+        ("rolled_back", roll_back),
+        ("foreign", overwrite_with_another_clusters),
+    ],
+)
+def test_spoiled_record_is_neither_trusted_nor_recreated_until_a_reset(pair, state, spoil):
+    earlier, old_id = pair.stored_record(), pair.leader().witness()["id"]
+    stale = pair.nodes[0]
+    survivor = pair.degrade(stale)
+    assert survivor.stop() == 0
+    spoil(pair, earlier)
+    spoiled = pair.stored_record()
+
+    survivor.start()
+    eventually(f"it is {state}", lambda: survivor.witness().get("state") == state)
+    assert not survivor.put("refused")
+    stale.start()
+    pair.wait_until_healthy()
+    assert stale.lacks(["degraded"]) == []
+    assert pair.stored_record() == spoiled
+
+    force = ["--force"] if state == "foreign" else []
+    result = run_cli("witness", "reset", *force, "--endpoints", endpoint(survivor))
+    assert result.returncode == 0, result.stderr
+    pair.restore_redundancy()
+    assert survivor.witness()["id"] != old_id
+    pair.degrade(survivor)
