@@ -78,7 +78,9 @@ def commands() -> dict[str, Command]:
     restore = (*_without(node, "cluster", *tables.JOIN_OPTIONS), *tables.RESTORE_OPTIONS)
     own_flags = {
         "recover": _flags(
-            (*tables.RECOVER_NODE_OPTIONS, *tables.RECOVER_OPTIONS), "--json", *tables.RECOVER_SWITCHES
+            (*tables.RECOVER_NODE_OPTIONS, *tables.RECOVER_OPTIONS),
+            "--json",
+            *tables.RECOVER_SWITCHES,
         ),
         "install": _flags(_without(node, "cluster", "tui")),
     }

@@ -32,7 +32,9 @@ def survivor(pair):
 def test_survivor_is_healthy_and_serves_every_api(survivor):
     survivor.wait_until_ready()
     assert json.loads(survivor.call("GET", "/health")[1])["health"] == "true"
-    assert "alarms" not in json.loads(survivor.call("POST", "/v3/maintenance/alarm", {"action": 0})[1])
+    assert "alarms" not in json.loads(
+        survivor.call("POST", "/v3/maintenance/alarm", {"action": 0})[1]
+    )
     for consistency in ("linearizable", "lease", "stale"):
         response = survivor.request("GET", "/kv/degraded", None, {"X-Consistency": consistency})
         assert response[::2] == (200, b"degraded")
@@ -72,7 +74,9 @@ def test_survivor_restarts_alone_at_another_address(pair, survivor):
     survivor.move()
     survivor.start()
     survivor.write("moved")
-    eventually("it records the address", lambda: survivor.address in survivor.call("GET", "/members")[1])
+    eventually(
+        "it records the address", lambda: survivor.address in survivor.call("GET", "/members")[1]
+    )
     pair.restore_redundancy()
     failed = pair.nodes[0]
     assert failed.lacks(["moved"]) == []

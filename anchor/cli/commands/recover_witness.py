@@ -60,7 +60,9 @@ class WitnessReport:
                 f"acknowledged writes without {node_id}."
             )
         if record.is_fenced:
-            return f"{subject} is fenced: a recovery has been started before. Recover only one node."
+            return (
+                f"{subject} is fenced: a recovery has been started before. Recover only one node."
+            )
         if self._is_stale(record):
             holders = [printable(i) for i in record.holder_ids if i != node_id]
             return (

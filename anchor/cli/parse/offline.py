@@ -99,7 +99,9 @@ def _recover(
 
 
 def _witness_credentials(sources: Sources) -> WitnessCredentials:
-    given = {COMMON_SETTINGS[name]: sources.get(name) for name in sources.given if "witness" in name}
+    given = {
+        COMMON_SETTINGS[name]: sources.get(name) for name in sources.given if "witness" in name
+    }
     return WitnessCredentials.from_settings(Settings("", 0, sources.get("dir"), **given))
 
 

@@ -119,10 +119,7 @@ class AutoReplaceCheck:
         own = self._transport.seconds_since_contact(member_id)
         ages = [] if own is None else [own]
         ages += [
-            age_ms / 1000
-            for each in peers
-            for i, age_ms in each.last_contacts
-            if i == member_id
+            age_ms / 1000 for each in peers for i, age_ms in each.last_contacts if i == member_id
         ]
         return min(ages, default=self._quiet_seconds) < self._quiet_seconds
 
