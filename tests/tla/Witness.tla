@@ -57,10 +57,12 @@ Trusts(i, stored) ==
     /\ Rule("own record", stored.id = WitnessIn(server[i].log))
     /\ Rule("no rollback", ~IsRolledBack(stored, seen[i]))
 
+\* A server has one request at a time, so a read means that it has given up on its swap.
 Observe(i, stored) ==
     /\ Trusts(i, stored)
     /\ seen' = [seen EXCEPT ![i] = stored]
-    /\ UNCHANGED <<vars, record, swaps, attempt, confirmed>>
+    /\ attempt' = [attempt EXCEPT ![i] = NoAttempt]
+    /\ UNCHANGED <<vars, record, swaps, confirmed>>
 
 \* Once a swap is issued, the server can no longer rely on the record that it replaces.
 Issue(i, from, changed) ==

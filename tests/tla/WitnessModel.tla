@@ -124,7 +124,7 @@ BadStorage ==
     /\ \/ \E i \in Server : Observe(i, record)
        \/ /\ \/ record' = None
              \/ record' = Blank("foreign")
-             \/ /\ \A i \in Server : seen[i] = record
+             \/ /\ record # None /\ \A i \in Server : seen[i] = record
                 /\ record' \in {swap.from : swap \in swaps}
           /\ UNCHANGED <<vars, swaps, attempt, confirmed, seen>>
 

@@ -8,14 +8,15 @@ from anchor.raft.progress import ProgressState
 
 if TYPE_CHECKING:
     from anchor.raft.interface import Options
+    from anchor.raft.messages import FreeSpace
     from anchor.raft.progress import Progress
 
 
 class FollowerHealth:
     """Watches a follower's ``Progress`` once per tick, so that messages cost nothing more.
 
-    A follower fails if it is silent, has no disk space, or needs two election timeouts to store
-    what the leader has stored. It recovers once it needs at most one.
+    A follower fails if it is silent, is short of disk space while the leader is not, or needs two
+    election timeouts to store what the leader has stored. It recovers once it needs at most one.
     """
 
     def __init__(self, progress: Progress, options: Options) -> None:
@@ -34,7 +35,7 @@ class FollowerHealth:
         self._round, self._ticks_to_respond = after_round, min(ticks, self._ticks_to_respond)
         self.is_healthy &= ticks > 0
 
-    def tick(self, leader_index: int) -> None:
+    def tick(self, leader_index: int, leader_space: FreeSpace) -> None:
         """Advance by one tick. ``leader_index`` is the leader's last durable entry."""
         progress = self.progress
         self._ticks_to_respond -= 1
@@ -46,7 +47,7 @@ class FollowerHealth:
             is_prompt = self._lag_ticks <= self._timeout_ticks
             self._target_index, self._lag_ticks = leader_index, 0
         is_behind = self._lag_ticks >= 2 * self._timeout_ticks
-        if self._ticks_to_respond <= 0 or is_behind or not progress.has_space:
+        if self._ticks_to_respond <= 0 or is_behind or progress.free_space < leader_space:
             self.is_healthy = False
         elif is_prompt and progress.state is ProgressState.REPLICATE:
             self.is_healthy = True

@@ -56,7 +56,7 @@ class Holders:
     def tick(self) -> None:
         """Advance by one tick."""
         for health in self._health.values():
-            health.tick(self._core.log.persisted_index)
+            health.tick(self._core.log.persisted_index, self._core.free_space)
         self._update()
 
     def suffice_within(self, member_ids: Collection[str]) -> bool:

@@ -126,14 +126,22 @@ def test_a_follower_whose_disk_hangs_is_left_behind_until_it_keeps_up(cluster):
     cluster.run_until(lambda: not cluster.record.holders)
 
 
-def test_a_follower_with_a_full_disk_is_left_behind(cluster):
-    cluster["n2"].raft.set_free_space(FreeSpace.LOW)
+@pytest.mark.parametrize("level", [FreeSpace.LOW, FreeSpace.VOTES_ONLY])
+def test_a_follower_with_a_full_disk_is_left_behind(cluster, level):
+    cluster["n2"].raft.set_free_space(level)
+    cluster.run(TIMEOUT)
+    assert cluster.can_commit("n1")
+    cluster["n2"].raft.set_free_space(FreeSpace.PLENTY)
+    cluster.run_until(lambda: not cluster.record.holders)
+
+
+def test_two_full_disks_reject_writes_and_keep_their_redundancy(cluster):
+    for server in cluster.up():
+        server.raft.set_free_space(FreeSpace.LOW)
     cluster.run(TIMEOUT)
     with pytest.raises(NoSpace):
         cluster["n1"].propose(b"x")
-    cluster["n2"].raft.set_free_space(FreeSpace.VOTES_ONLY)
-    cluster.run(TIMEOUT)
-    assert cluster.can_commit("n1")
+    assert cluster.record.version == 1
 
 
 def test_a_follower_that_is_reported_down_is_replaced_at_once(cluster):
