@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import http.client
 import time
+import uuid
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
@@ -42,8 +43,9 @@ STALE = Kind("stale", 0.5, 4.0)
 
 def accepts_write(host: PairHost) -> bool:
     """Return whether a write through this node is acknowledged."""
+    key = f"{OTHERS}probe/{uuid.uuid4().hex}"  # the watchers expect no key of an earlier round
     try:
-        return host.request("PUT", f"/kv/{OTHERS}probe", b"probe")[0] in {200, 201}
+        return host.request("PUT", f"/kv/{key}", b"probe")[0] in {200, 201}
     except (OSError, http.client.HTTPException):
         return False
 
