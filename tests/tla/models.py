@@ -1,6 +1,7 @@
 """Checks bounded models of Raft with a witness exhaustively.
 
-``python -m tests.tla.models [NAME ...]`` checks the named models, by default all of them.
+``python -m tests.tla.models [NAME ...]`` checks the named models. By default it checks all of them,
+and then that each rule is needed.
 """
 
 from __future__ import annotations
@@ -57,22 +58,22 @@ _GROWTH = replace(_CHANGE, servers="abc", changes=((("ab", "abc"), "first"), (("
 _RESET = replace(_CHANGE, changes=((("ab",), "nil"), (("ab",), "second")))
 _SHRINK = replace(_CHANGE, changes=((("ab", "a"), "first"), (("a",), "first")))
 
-# The test suite checks these.
+# The test suite checks these, and a share of the controls.
 MODELS = {
     "failover": replace(_FAILOVER, features=_READS),
     "race": replace(_RACE, candidates=("ab", "ab"), max_length=2),
-    "bad storage": _BAD_STORAGE,
     "reset": _RESET,
 }
 
 # These take minutes each.
 LARGE_MODELS = {
     "pair": Model(features=_READS, candidates=("ab", "ab")),
+    "bad storage": _BAD_STORAGE,
     "three terms": Model(candidates=("a", "b", "a"), max_length=4, max_version=5),
     "growth": _GROWTH,
     "shrinking": replace(_SHRINK, features=_READS),
     "race of four": replace(_FOUR, candidates=("ac",)),
-    "two plus two": replace(_FOUR, features=_READS),
+    "two plus two": replace(_FOUR, features=("reads",)),
 }
 
 
@@ -189,6 +190,11 @@ def check(model: Model, invariants: tuple[str, ...] = INVARIANTS, *, workers: in
     return Result(violation[1] if violation else None, states, output)
 
 
+def check_without(rule: str, invariant: str, model: Model) -> Result:
+    """Search for a violation of one invariant, with one rule switched off."""
+    return check(replace(model, removed=(rule,)), (invariant,))
+
+
 def _constants(model: Model) -> dict[str, object]:
     changes = (
         f'<<{{{", ".join(map(_set, voter_sets))}}}, "{witness}">>'
@@ -226,6 +232,11 @@ def main() -> int:
             return 1
         seconds = time.monotonic() - started_at
         print(f"{name}: no violation in {result.states:,} states, {seconds:.0f} s", flush=True)
+    for rule, invariant, model in () if arguments.names else CONTROLS:
+        if check_without(rule, invariant, model).violated is None:
+            print(f"without the rule {rule!r}, {invariant} still holds")
+            return 1
+        print(f"without the rule {rule!r}, {invariant} is violated", flush=True)
     return 0
 
 

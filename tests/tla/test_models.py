@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
+from tests.rotation import share_of_this_commit
 from tests.tla.checker import NoCheckerError, programs
-from tests.tla.models import CONTROLS, MODELS, check
+from tests.tla.models import CONTROLS, MODELS, check, check_without
 
 pytestmark = pytest.mark.system
+
+BY_NAME = {f"{control[0]}: {control[1]}": control for control in CONTROLS}
 
 
 @pytest.fixture(autouse=True)
@@ -27,6 +28,7 @@ def test_the_model_violates_no_invariant(name):
     assert result.states > 1000
 
 
-@pytest.mark.parametrize(("rule", "invariant", "model"), CONTROLS, ids=[c[0] for c in CONTROLS])
-def test_an_invariant_is_violated_without_the_rule(rule, invariant, model):
-    assert check(replace(model, removed=(rule,)), (invariant,)).violated == invariant
+@pytest.mark.parametrize("name", share_of_this_commit(list(BY_NAME), 3))
+def test_an_invariant_is_violated_without_the_rule(name):
+    rule, invariant, model = BY_NAME[name]
+    assert check_without(rule, invariant, model).violated == invariant
