@@ -23,8 +23,9 @@ if TYPE_CHECKING:
     from tests.simulation.faults.basic import Fault
     from tests.simulation.plan import FaultFactory, Plan
 
-FAULT_PHASE_MS = 8000.0
+FAULT_PHASE_MS = 6000.0
 ELECTION_TICKS = 10  # short, so that a run has many failovers
+_FAILURES = (basic.Crash, witness.Kill, witness.Kill, basic.Partition, basic.Partition, basic.Pause)
 _TRIGGERS = (
     *[Trigger.SWAPPING, Trigger.DEGRADED] * 3,
     *[Trigger.RESTORING] * 2,
@@ -37,21 +38,21 @@ _TRIGGERS = (
 def generate_witness_plan(seed: int) -> Plan:
     """Generate the plan for a seed: an ordinary one, with fewer clients and other faults."""
     rng, plan = random.Random(f"{seed} witness plan"), generate_plan(seed)
-    voters = rng.choice((2, 2, 2, 2, 4))
-    kinds = [kind for kind in sorted(_KINDS) if rng.random() < _PROBABILITIES.get(kind, 0.2)]
+    voters = rng.choice((2, 2, 2, 2, 2, 4))
+    kinds = [kind for kind in sorted(_KINDS) if rng.random() < _PROBABILITIES.get(kind, 0.1)]
     changes_members = not {"members", "join", "change while degraded"}.isdisjoint(kinds)
     faults = _draw_failures(rng, voters) + _draw_faults(rng, kinds or ["witness cut"])
     starts_with_witness = rng.random() < 0.9
     if not starts_with_witness:
         faults.append(witness.ChangeWitness(0.0, duration_ms=FAULT_PHASE_MS))
-    extra = rng.choice(("locks", "locks", "ttl", "etcd", "watch", "ticks", *[""] * 6))
+    extra = rng.choice(("locks", "locks", "ttl", "etcd", "watch", "ticks", *[""] * 9))
     return replace(
         plan,
         voters=voters,
         spares=rng.choice((1, 1, 2)) if changes_members else 0,
         witness=_draw_conditions(rng) if rng.random() < 0.6 else WitnessConditions(),
         starts_with_witness=starts_with_witness,
-        ends_with_failover=rng.random() < 0.3,
+        ends_with_failover=rng.random() < 0.2 and extra != "watch",  # a watcher must end connected
         faults=tuple(sorted(faults, key=lambda fault: fault.at_ms)),
         fault_phase_ms=FAULT_PHASE_MS,
         election_ticks=ELECTION_TICKS,
@@ -59,7 +60,7 @@ def generate_witness_plan(seed: int) -> Plan:
         network=plan.network if rng.random() < 0.6 else RELIABLE,
         distance_ms=rng.choice((0.0, 0.0, 0.0, 20.0)),
         clients=rng.choice((2, 3)),
-        think_ms=rng.choice((100.0, 200.0, 400.0)),
+        think_ms=rng.choice((150.0, 300.0, 500.0)),
         lease_read_ratio=0.5 if plan.drift < 0.1 else 0.0,
         lock_clients=2 * (extra == "locks"),
         lock_ttl_ms=1500,
@@ -74,17 +75,17 @@ def generate_witness_plan(seed: int) -> Plan:
 def _draw_failures(rng: random.Random, voters: int) -> list[Fault]:
     """Draw failures that each take away half of the voters."""
     drawn: list[Fault] = []
-    at_ms = rng.uniform(200, 900)
-    while at_ms < FAULT_PHASE_MS - 500:
-        target, duration_ms = rng.choice((LEADER, FOLLOWER)), rng.uniform(500, 2200)
-        kind = rng.choice((basic.Crash, basic.Crash, basic.Partition, basic.Partition, basic.Pause))
+    at_ms = rng.uniform(200, 600)
+    while at_ms < FAULT_PHASE_MS - 800:
+        target, duration_ms = rng.choice((LEADER, FOLLOWER)), rng.uniform(400, 1800)
+        kind = rng.choice(_FAILURES)
         if kind is basic.Partition:
             drawn.append(basic.Partition(at_ms, target, duration_ms, voters // 2 - 1))
         else:
             drawn += [
                 kind(at_ms + i, ANY if i else target, duration_ms) for i in range(voters // 2)
             ]
-        at_ms += duration_ms + rng.uniform(-300, 700)
+        at_ms += duration_ms + rng.uniform(-200, 600)
     return drawn
 
 
@@ -92,7 +93,7 @@ def _draw_faults(rng: random.Random, kinds: list[str]) -> list[Fault]:
     triggers = list(_TRIGGERS)
     if not {"members", "change while degraded", "witness change", "lost host"}.isdisjoint(kinds):
         triggers += [Trigger.CHANGING, Trigger.JOINT] * 2
-    pause_ms = rng.choice((500.0, 1000.0, 2000.0))
+    pause_ms = rng.choice((500.0, 1000.0, 1500.0))
     drawn: list[Fault] = []
     at_ms = 1000.0 * rng.random()
     while at_ms < FAULT_PHASE_MS:
@@ -112,7 +113,17 @@ def _draw_conditions(rng: random.Random) -> WitnessConditions:
     return WitnessConditions(latency_ms, *probabilities)
 
 
-_PROBABILITIES = {"witness cut": 0.5, "unreliable witness": 0.4, "crash": 0.4}  # the default is 0.2
+_PROBABILITIES = {
+    "change while degraded": 0.3,
+    "crash": 0.3,
+    "lost host": 0.15,
+    "lost record": 0.25,
+    "partition": 0.2,
+    "unreliable witness": 0.35,
+    "witness change": 0.2,
+    "witness cut": 0.45,
+    "witness outage": 0.15,
+}  # the default is 0.1
 _KINDS: dict[str, FaultFactory] = {
     **FAULT_KINDS,
     "crash": with_duration(basic.Crash, 0, 800),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
+from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
 from anchor.raft import RejectedError, WitnessRecord
@@ -12,6 +13,7 @@ from tests.simulation.faults.admin import RETRY_INTERVAL_MS, ChangeMembers
 from tests.simulation.faults.basic import Fault
 from tests.simulation.faults.lost_disk import replace_disk
 from tests.simulation.world.identity import OTHER_CLUSTER_ID
+from tests.simulation.world.network import RESET_MS
 from tests.simulation.world.witness import FIRST_LOCATION, HEALTHY_WITNESS, can_detect
 
 if TYPE_CHECKING:
@@ -72,6 +74,21 @@ class UnreliableWitness(Fault):
         cluster.later(self.duration_ms, cluster.witness.conditions.override(self.conditions))
 
 
+@dataclass(frozen=True, slots=True)
+class Kill(Fault):
+    """A process ends and its port refuses connections, so the leader does not wait for it."""
+
+    name: ClassVar[str] = "kill"
+
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        node = self.find_target(cluster, rng)
+        node.crash(keep=rng.choice((0, 5)))
+        cluster.later(self.duration_ms, node.start)
+        for other in cluster.nodes.values():
+            if other is not node:
+                other.after(RESET_MS, partial(other.raft.expect_response, node.id))
+
+
 class Loss(Enum):
     """The ways in which a record is lost. The values are the states that members report."""
 
@@ -101,6 +118,7 @@ class LostRecord(Fault):
             return
         original = storage.locations[witness.location]
         if not self._overwrite(cluster, witness, rng):
+            cluster.later(RETRY_INTERVAL_MS, self.inject, cluster, rng)
             return
         cluster.trace.fault("", f"the witness record is {self.loss.value}")
         if self.returns:

@@ -38,7 +38,7 @@ from tests.simulation.faults.triggers import Trigger
 class Cluster:
     """One simulated world. ``voters`` nodes form the initial cluster; ``spares`` start empty."""
 
-    def __init__(  # noqa: PLR0913 - the parameters of a plan
+    def __init__(
         self,
         seed: int,
         voters: int,
