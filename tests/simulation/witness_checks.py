@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.raft import Configuration
 from tests.raft.invariants import Checker, CommittedEntries, require
 
 if TYPE_CHECKING:
@@ -25,14 +26,24 @@ class CommittedWithWitness(CommittedEntries):
         super().__init__(nodes)
         self._storage = storage
         self._trace = trace
+        self._checked_index = 0
 
     def _check_quorum(self, leader: Node, commit: int) -> None:
-        configuration, term = leader.raft.configuration, leader.raft.term
-        if configuration.witness is None:
+        raft, log = leader.raft, leader.disk.written
+        if raft.configuration.witness is None:
             super()._check_quorum(leader, commit)
             return
-        is_current = leader.disk.written.term(commit) == term
+        is_current = log.term(commit) == raft.term
         require(is_current, "committed by counting an old term", leader.id, commit)
+        self._check_disks(leader, commit, raft.configuration)
+        # The step that commits a joint configuration also leaves it.
+        for entry in log.configurations[-2:-1]:
+            if self._checked_index < entry.index <= commit and entry.term == raft.term:
+                self._check_disks(leader, entry.index, Configuration.decode(entry.payload))
+        self._checked_index = commit
+
+    def _check_disks(self, leader: Node, commit: int, configuration: Configuration) -> None:
+        term = leader.raft.term
         disks = {i for i, node in self._servers.items() if node.disk.durable.contains(commit, term)}
         voter_sets = [
             each for each in (configuration.voters, configuration.voters_outgoing) if each
@@ -40,6 +51,7 @@ class CommittedWithWitness(CommittedEntries):
         if all(2 * len(voters & disks) > len(voters) for voters in voter_sets):
             return
         has_half = all(2 * len(voters & disks) >= len(voters) for voters in voter_sets)
+        has_half &= configuration.witness is not None
         require(has_half, "committed without a quorum", leader.id, commit, sorted(disks))
         # A deposed leader can still receive acknowledgements from its own term.
         records = self._storage.records[configuration.witness.id]

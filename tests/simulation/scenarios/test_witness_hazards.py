@@ -55,7 +55,7 @@ def test_leader_continues_alone_while_the_followers_disk_hangs():
         scenario.until(lambda: not holders(scenario), within_ms=20_000.0)
 
 
-@pytest.mark.parametrize("space", [FreeSpace.VOTES_ONLY, FreeSpace.NONE])
+@pytest.mark.parametrize("space", [FreeSpace.LOW, FreeSpace.VOTES_ONLY, FreeSpace.NONE])
 def test_leader_continues_alone_while_the_followers_disk_is_full(space):
     with with_witness() as scenario:
         follower = scenario.node("n2")
