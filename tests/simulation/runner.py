@@ -6,6 +6,7 @@ This is separate from ``__main__.py``, which spawned workers (the default on mac
 
 from __future__ import annotations
 
+import gc
 import time
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 SEEDS_PER_BATCH = 20  # seeds per worker task
+GC_THRESHOLD = 50_000  # allocations; with the default, the collector takes 6% of the time
 
 
 class BatchResult(NamedTuple):
@@ -64,7 +66,8 @@ def run_in_parallel(
     batches = [
         seeds[start : start + SEEDS_PER_BATCH] for start in range(0, len(seeds), SEEDS_PER_BATCH)
     ]
-    with ProcessPoolExecutor(min(jobs, len(batches) or 1)) as pool:
+    workers = min(jobs, len(batches) or 1)
+    with ProcessPoolExecutor(workers, initializer=gc.set_threshold, initargs=(GC_THRESHOLD,)) as pool:
         try:
             yield from pool.map(run, batches)
         finally:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 FAULT_PHASE_MS = 6000.0
 ELECTION_TICKS = 10  # short, so that a run has many failovers
 _FAILURES = (basic.Crash, witness.Kill, witness.Kill, basic.Partition, basic.Partition, basic.Pause)
+_EXTRA_WORKLOADS = {"none": 67, "locks": 15, "ttl": 5, "etcd": 5, "watch": 6, "ticks": 2}  # percent
 _TRIGGERS = (
     *[Trigger.SWAPPING, Trigger.DEGRADED] * 3,
     *[Trigger.RESTORING] * 2,
@@ -45,7 +46,7 @@ def generate_witness_plan(seed: int) -> Plan:
     starts_with_witness = rng.random() < 0.9
     if not starts_with_witness:
         faults.append(witness.ChangeWitness(0.0, duration_ms=FAULT_PHASE_MS))
-    extra = rng.choice(("locks", "locks", "ttl", "etcd", "watch", "ticks", *[""] * 9))
+    extra = rng.choices(list(_EXTRA_WORKLOADS), list(_EXTRA_WORKLOADS.values()))[0]
     return replace(
         plan,
         voters=voters,
