@@ -67,7 +67,9 @@ def run_in_parallel(
         seeds[start : start + SEEDS_PER_BATCH] for start in range(0, len(seeds), SEEDS_PER_BATCH)
     ]
     workers = min(jobs, len(batches) or 1)
-    with ProcessPoolExecutor(workers, initializer=gc.set_threshold, initargs=(GC_THRESHOLD,)) as pool:
+    with ProcessPoolExecutor(
+        workers, initializer=gc.set_threshold, initargs=(GC_THRESHOLD,)
+    ) as pool:
         try:
             yield from pool.map(run, batches)
         finally:
