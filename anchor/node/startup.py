@@ -173,6 +173,8 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
     reporter = doctor.Reporter(node, transport, settings, credentials, launch)
     node.inspection.register(doctor.TOPIC, reporter)
     node.membership.single_node.check_peers(identifications)
+    if raft.configuration.witness is not None:
+        node.witness.learn_from(identifications)
     handler.attach(node)
     transport.start()
     node.start()

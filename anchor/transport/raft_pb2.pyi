@@ -338,7 +338,7 @@ class IdentifyRequest(_message.Message):
     def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., sender: _Optional[str] = ..., sender_incarnation: _Optional[int] = ...) -> None: ...
 
 class IdentifyResponse(_message.Message):
-    __slots__ = ("protocol_version", "id", "incarnation", "cluster_id", "address", "http_address", "version", "configuration", "configuration_index", "configuration_committed", "founders", "oldest_protocol", "newest_protocol", "remembered_term", "remembered_match_index", "remembered_committed_index", "election_timeout_ms", "heard")
+    __slots__ = ("protocol_version", "id", "incarnation", "cluster_id", "address", "http_address", "version", "configuration", "configuration_index", "configuration_committed", "founders", "oldest_protocol", "newest_protocol", "remembered_term", "remembered_match_index", "remembered_committed_index", "election_timeout_ms", "heard", "witness_record")
     class Heard(_message.Message):
         __slots__ = ("id", "ago_ms")
         ID_FIELD_NUMBER: _ClassVar[int]
@@ -364,6 +364,7 @@ class IdentifyResponse(_message.Message):
     REMEMBERED_COMMITTED_INDEX_FIELD_NUMBER: _ClassVar[int]
     ELECTION_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     HEARD_FIELD_NUMBER: _ClassVar[int]
+    WITNESS_RECORD_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
     id: str
     incarnation: int
@@ -382,7 +383,8 @@ class IdentifyResponse(_message.Message):
     remembered_committed_index: int
     election_timeout_ms: int
     heard: _containers.RepeatedCompositeFieldContainer[IdentifyResponse.Heard]
-    def __init__(self, protocol_version: _Optional[int] = ..., id: _Optional[str] = ..., incarnation: _Optional[int] = ..., cluster_id: _Optional[str] = ..., address: _Optional[str] = ..., http_address: _Optional[str] = ..., version: _Optional[str] = ..., configuration: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., configuration_committed: _Optional[bool] = ..., founders: _Optional[_Iterable[str]] = ..., oldest_protocol: _Optional[int] = ..., newest_protocol: _Optional[int] = ..., remembered_term: _Optional[int] = ..., remembered_match_index: _Optional[int] = ..., remembered_committed_index: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., heard: _Optional[_Iterable[_Union[IdentifyResponse.Heard, _Mapping]]] = ...) -> None: ...
+    witness_record: bytes
+    def __init__(self, protocol_version: _Optional[int] = ..., id: _Optional[str] = ..., incarnation: _Optional[int] = ..., cluster_id: _Optional[str] = ..., address: _Optional[str] = ..., http_address: _Optional[str] = ..., version: _Optional[str] = ..., configuration: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., configuration_committed: _Optional[bool] = ..., founders: _Optional[_Iterable[str]] = ..., oldest_protocol: _Optional[int] = ..., newest_protocol: _Optional[int] = ..., remembered_term: _Optional[int] = ..., remembered_match_index: _Optional[int] = ..., remembered_committed_index: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., heard: _Optional[_Iterable[_Union[IdentifyResponse.Heard, _Mapping]]] = ..., witness_record: _Optional[bytes] = ...) -> None: ...
 
 class CompareDigestRequest(_message.Message):
     __slots__ = ("header", "applied_index", "majority_digest", "held_by")

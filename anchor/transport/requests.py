@@ -31,6 +31,7 @@ class Identification:
     election_timeout_ms: int = 0  # 0 if not reported
     # (member ID, ms since the last contact) since the node started; older versions omit this.
     last_contacts: tuple[tuple[str, int], ...] = ()
+    witness_record: bytes = b""  # the newest one that the node has seen, encoded; or empty
 
 
 @dataclass(frozen=True, slots=True)

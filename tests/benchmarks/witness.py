@@ -1,8 +1,8 @@
 """``python -m tests.benchmarks.witness``: how long a fault interrupts two nodes with a witness.
 
 The nodes run with their default settings, and the witness is a directory. One client on each node
-writes continuously. The result is the longest time between two acknowledged writes. The link
-failure needs root and a C compiler.
+writes continuously. The result is the longest time between two acknowledged writes. The faults
+of the link and the disks need root and a C compiler.
 """
 
 import argparse
@@ -16,8 +16,7 @@ from statistics import median
 from tests.cluster.harness.network import unavailable_reason
 from tests.cluster.harness.writers import Writers
 from tests.cluster.processes import eventually
-from tests.cluster.shims import compile_shim
-from tests.witness.pair import running_pair, running_pair_with_link
+from tests.witness.pair import running_fragile_pair, running_pair
 
 PAUSE_SECONDS = 0.005  # between a client's writes, and so the resolution
 
@@ -47,6 +46,10 @@ def link_down(pair, _node):
     return pair.link_failure()
 
 
+def disk_hangs(_pair, node):
+    return node.hung_disk()
+
+
 FAULTS = {
     "The leader is killed": (killed, 0),
     "The follower is killed": (killed, 1),
@@ -54,6 +57,8 @@ FAULTS = {
     "The follower is frozen": (frozen, 1),
     "The leader is stopped": (stopped, 0),
     "The follower is stopped": (stopped, 1),
+    "The leader's disk hangs": (disk_hangs, 0),
+    "The follower's disk hangs": (disk_hangs, 1),
     "The link fails": (link_down, 0),
 }
 
@@ -77,18 +82,14 @@ def main():
     runs = parser.parse_args().runs
     with tempfile.TemporaryDirectory() as name:
         directory, reason = Path(name), unavailable_reason()
-        if reason:
-            running = running_pair(directory)
-        else:
-            running = running_pair_with_link(directory, compile_shim("own_address", directory))
-        with running as pair:
+        with (running_pair if reason else running_fragile_pair)(directory) as pair:
             for title, (fault, position) in FAULTS.items():
-                if fault is link_down and reason:
-                    print(f"{title:24} not measured: {reason}")
+                if fault in {link_down, disk_hangs} and reason:
+                    print(f"{title:26} not measured: {reason}")
                     continue
                 gaps = [longest_gap_seconds(pair, fault, position) for _ in range(runs)]
                 print(
-                    f"{title:24} median {median(gaps):.2f} s, worst {max(gaps):.2f} s", flush=True
+                    f"{title:26} median {median(gaps):.2f} s, worst {max(gaps):.2f} s", flush=True
                 )
 
 

@@ -7,8 +7,10 @@ from anchor.node.witness.stores.directory import DirectoryBackend
 from tests.cluster.harness.network import Network
 from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import Cluster, NodeProcess, eventually
+from tests.cluster.shims import compile_shim
 from tests.ports import free_ports
 
+SHIMS = ("own_address", "fsync_faults")
 SHORT_TIMEOUTS = ("--election-timeout=400ms", "--heartbeat=40ms", "--request-timeout=1s")
 
 
@@ -27,6 +29,16 @@ class Host(NodeProcess):
     def move(self):
         """Give the stopped node other ports."""
         self.port, self.http_port = free_ports(2)
+
+    @contextmanager
+    def hung_disk(self):
+        """Block the syncs of a node of ``running_fragile_pair``."""
+        fault = self.directory.with_suffix(".fault")
+        fault.write_text("hang")
+        try:
+            yield
+        finally:
+            fault.unlink()
 
     def witness(self):
         """Return the ``witness`` field of the status, or an empty dictionary."""
@@ -74,7 +86,7 @@ class Host(NodeProcess):
 class Pair(Cluster):
     """A cluster with a witness. With a ``network``, each node has an address of its own."""
 
-    def __init__(self, directory, *flags, count=2, location=None, network=None, shim=None):
+    def __init__(self, directory, *flags, count=2, location=None, network=None):
         super().__init__(directory, 0)
         self.directory = directory
         self.storage = directory / "nas"
@@ -82,7 +94,7 @@ class Pair(Cluster):
         (self.storage / "witness").mkdir()
         self.location = location or self.storage / "witness"
         self.flags = (f"--witness={self.location}", *flags)
-        self._network, self._shim = network, shim
+        self._network = network
         self._started = []
         hosts = [network.address(n + 1) if network else "127.0.0.1" for n in range(count)]
         ports = [tuple(free_ports(2)) for _ in hosts]
@@ -94,7 +106,11 @@ class Pair(Cluster):
         name = f"node{len(self._started) + 1}"
         node = Host(name, ports, self.directory / name, peers, *flags, *self.flags, host=host)
         if self._network:
-            node.environment = {"LD_PRELOAD": str(self._shim), "OWN_ADDRESS": host}
+            node.environment = {
+                "LD_PRELOAD": ":".join(str(self.directory / f"{shim}.so") for shim in SHIMS),
+                "OWN_ADDRESS": host,
+                "FSYNC_FAULT": str(node.directory.with_suffix(".fault")),
+            }
         self._started.append(node)
         self.nodes.append(node)
         return node
@@ -193,7 +209,9 @@ def running_pair(directory, *flags, **options):
 
 
 @contextmanager
-def running_pair_with_link(directory, shim, *flags):
-    """Like ``running_pair``, with a link that can fail. ``shim`` is ``own_address.c``, compiled."""
-    with Network() as network, running_pair(directory, *flags, network=network, shim=shim) as pair:
+def running_fragile_pair(directory, *flags):
+    """Like ``running_pair``, with a link and disks that can fail. Needs root and a C compiler."""
+    for name in SHIMS:
+        compile_shim(name, directory)
+    with Network() as network, running_pair(directory, *flags, network=network) as pair:
         yield pair

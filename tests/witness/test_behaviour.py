@@ -14,8 +14,9 @@ from anchor.storage.backup.recovery import examine
 from tests.cluster.backups.test_save_and_restore import run_cli
 from tests.cluster.harness.network import unavailable_reason
 from tests.cluster.processes import children_of, eventually, is_running
-from tests.cluster.shims import compile_shim
-from tests.witness.pair import SHORT_TIMEOUTS, running_pair, running_pair_with_link
+from tests.seaweedfs import WRITER, use_environment
+from tests.witness.pair import SHORT_TIMEOUTS, Pair, running_fragile_pair, running_pair
+from tests.witness.stores.http_server import FaultyS3, serving
 
 pytestmark = pytest.mark.system
 
@@ -31,6 +32,14 @@ def pair(shared_pair):
     shared_pair.restore_redundancy()
     yield shared_pair
     print(shared_pair.logs())
+
+
+@pytest.fixture(scope="module")
+def fragile_pair(tmp_path_factory):
+    if reason := unavailable_reason():
+        pytest.skip(reason)
+    with running_fragile_pair(tmp_path_factory.mktemp("fragile"), *SHORT_TIMEOUTS) as pair:
+        yield pair
 
 
 def endpoint(node):
@@ -101,14 +110,9 @@ def test_other_node_serves_until_the_failed_one_returns(pair, role, fault):
         assert pair.degrade(survivor).lacks([key]) == []
 
 
-def test_exactly_one_node_serves_while_the_link_is_down(tmp_path):
-    if reason := unavailable_reason():
-        pytest.skip(reason)
-    shim = compile_shim("own_address", tmp_path)
-    with (
-        running_pair_with_link(tmp_path, shim, *SHORT_TIMEOUTS) as pair,
-        pair.checked_writes("link") as writers,
-    ):
+def test_exactly_one_node_serves_while_the_link_is_down(fragile_pair):
+    pair = fragile_pair
+    with pair.checked_writes("link") as writers:
         with pair.link_failure():
             winner = eventually("one serves", lambda: [n for n in pair.nodes if n.put("cut")])[0]
             since = time.monotonic()
@@ -119,6 +123,19 @@ def test_exactly_one_node_serves_while_the_link_is_down(tmp_path):
             assert writers.acknowledged_after(since, except_node=winner.node_id) is None
         pair.restore_redundancy()
         assert loser.lacks(["cut"]) == []
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_other_node_serves_while_a_disk_hangs(fragile_pair, role):
+    pair = fragile_pair
+    failing, survivor = pair.leader_first()[:: 1 if role == "leader" else -1]
+    with pair.checked_writes(f"hung-{role}"):
+        with failing.hung_disk():
+            eventually(
+                "it is degraded", lambda: survivor.witness()["holders"] == [survivor.node_id]
+            )
+            survivor.write("hung")
+        pair.restore_redundancy()
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
@@ -208,6 +225,7 @@ def test_spoiled_record_is_neither_trusted_nor_recreated_until_a_reset(pair, sta
     earlier, old_id = pair.stored_record(), pair.leader().witness()["id"]
     stale = pair.nodes[0]
     survivor = pair.degrade(stale)
+    survivor.write(state)
     assert survivor.stop() == 0
     spoil(pair, earlier)
     spoiled = pair.stored_record()
@@ -216,8 +234,9 @@ def test_spoiled_record_is_neither_trusted_nor_recreated_until_a_reset(pair, sta
     eventually(f"it is {state}", lambda: survivor.witness().get("state") == state)
     assert not survivor.put("refused")
     stale.start()
+    eventually("the stale node notices too", lambda: stale.witness().get("state") == state)
     pair.wait_until_healthy()
-    assert stale.lacks(["degraded"]) == []
+    assert stale.lacks([state]) == []
     assert pair.stored_record() == spoiled
 
     force = ["--force"] if state == "foreign" else []
@@ -226,3 +245,24 @@ def test_spoiled_record_is_neither_trusted_nor_recreated_until_a_reset(pair, sta
     pair.restore_redundancy()
     assert survivor.witness()["id"] != old_id
     pair.degrade(survivor)
+
+
+def test_storage_without_atomic_writes_is_refused_at_setup(tmp_path, monkeypatch):
+    storage = FaultyS3("ignores If-Match")
+    with serving(storage) as server:
+        use_environment(monkeypatch, {"AWS_ENDPOINT_URL": server.origin, **WRITER})
+        pair = Pair(tmp_path, *SHORT_TIMEOUTS, location="s3://bucket/witness")
+        try:
+            pair.start()
+            for node in pair.nodes:
+                eventually(
+                    "it reports the refusal",
+                    lambda node=node: (
+                        "atomic conditional writes" in (node.witness()["error"] or "")
+                    ),
+                )
+                assert node.witness()["state"] == "pending"
+                node.write("served")
+        finally:
+            pair.kill_all()
+    assert not any(path.endswith("/witness") for path in storage.objects)

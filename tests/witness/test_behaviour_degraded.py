@@ -6,9 +6,11 @@ import time
 
 import pytest
 
+from anchor.etcd import etcd_pb2 as pb
 from anchor.node.backups.directory import list_backups
 from tests.cluster.backups.test_continuous import await_archived
 from tests.cluster.processes import eventually
+from tests.etcd.servers import Stubs
 from tests.witness.pair import SHORT_TIMEOUTS, running_pair
 
 pytestmark = pytest.mark.system
@@ -41,6 +43,9 @@ def test_survivor_is_healthy_and_serves_every_api(survivor):
     key = base64.b64encode(b"etcd").decode()
     assert survivor.call("POST", "/v3/kv/put", {"key": key, "value": key})[0] == 200
     assert json.loads(survivor.call("POST", "/v3/kv/range", {"key": key})[1])["count"] == "1"
+    with Stubs(f"{survivor.host}:{survivor.http_port}") as grpc:
+        grpc.call(pb.PutRequest(key=b"grpc"))
+        assert grpc.call(pb.RangeRequest(key=b"grpc")).count == 1
     assert survivor.request("GET", "/snapshot")[0] == 200
 
 

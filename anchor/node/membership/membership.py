@@ -133,6 +133,7 @@ class Membership:
             raft.acked_state(incarnation),
             round(self._election_timeout_seconds * 1000),
             self._last_contacts(),
+            b"" if raft.witness.record is None else raft.witness.record.encode(),
         )
 
     def _last_contacts(self) -> tuple[tuple[str, int], ...]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import time
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -24,7 +25,7 @@ from anchor.node.witness.reporter import WitnessReporter
 from anchor.node.witness.slot import StoreSlot
 from anchor.node.witness.status import PENDING, witness_status
 from anchor.node.witness.vetting import Vetting
-from anchor.raft import WitnessState
+from anchor.raft import WitnessRecord, WitnessState
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
     WITNESS_CONFLICT,
@@ -38,11 +39,14 @@ from anchor.transport import AdminRequest, AdminResponse
 from anchor.transport.admin_requests import ChangeWitness, WitnessAction
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.diagnostics.inspection import Inspection
     from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.node.work_loop import WorkLoop
     from anchor.raft import Member
+    from anchor.transport import Identification
 
 POLL_SECONDS = 0.2
 ATTEMPT_SECONDS = 30.0
@@ -84,6 +88,20 @@ class WitnessService:
         self._tasks.kill(block=False)
         for slot in self._slots:
             slot.close()
+
+    def learn_from(self, peers: Iterable[Identification]) -> None:
+        """Before the first read, adopt a newer record that a peer has seen.
+
+        A node that was down cannot otherwise tell that the record was rolled back meanwhile, and
+        could be elected over the peer that has the later writes.
+        """
+        self.configuration_changed()
+        core = self._raft.witness
+        for peer in peers:
+            with suppress(ValueError):  # the peer has seen none
+                record = WitnessRecord.decode(peer.witness_record)
+                if core.record is None or record.version > core.record.version:
+                    core.remember(record)  # ignores the record of another witness
 
     def configuration_changed(self) -> None:
         """Tell the core what this node saw before it was restarted."""

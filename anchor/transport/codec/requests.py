@@ -232,6 +232,7 @@ def encode_identification(identification: Identification) -> bytes:
         remembered_committed_index=identification.remembered.committed_index,
         election_timeout_ms=identification.election_timeout_ms,
         heard=[_LastContact(id=i, ago_ms=ago_ms) for i, ago_ms in identification.last_contacts],
+        witness_record=identification.witness_record,
     ).SerializeToString()
 
 
@@ -266,6 +267,7 @@ def decode_identification(wire: bytes) -> Identification:
         remembered,
         response.election_timeout_ms,
         tuple((each.id, each.ago_ms) for each in response.heard),
+        response.witness_record,
     )
 
 
