@@ -1,4 +1,4 @@
-"""Every report about a real pair with a witness: healthy, degraded, waiting, and its record lost."""
+"""Every report about a real pair: healthy, degraded, waiting, and without its witness record."""
 
 import json
 import shutil
