@@ -1,7 +1,7 @@
 """``python -m tests.tla``: validates traces of simulations and real clusters with TLC.
 
-Every recorded step must be allowed by ``Witness.tla``, which includes ``Raft.tla``. Prints the number
-of steps, and where each invalid trace departs from the specification.
+Every recorded step must be allowed by ``Witness.tla``, which includes ``Raft.tla``. Prints the
+number of steps, and where each invalid trace departs from the specification.
 """
 
 from __future__ import annotations

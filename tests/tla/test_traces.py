@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 SEEDS = (9, 13, 16)  # lost disks, membership changes, snapshots, leadership transfers
-WITNESS_SEEDS = (1, 2, 5, 7, 8)  # two and four voters, a lost host, a changed witness
+WITNESS_SEEDS = (2, 7, 8, 66, 70)  # four voters, a lost host, joint changes, a replaced witness
 WITNESS_EVENTS = {
     "degradation",
     "become leader with witness",
