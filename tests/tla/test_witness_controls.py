@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 
+from anchor.raft import WitnessRecord
+from tests.simulation.witness_plan import generate_witness_plan
 from tests.tla.checker import NoCheckerError, invalid_traces, programs
+from tests.tla.simulations import record_with_failure
 from tests.tla.trace_builder import TraceBuilder
 
 FOUR = ("a", "b", "c", "d")
@@ -296,6 +301,20 @@ def lease_after_the_holders_are_released():
     return trace
 
 
+# --------------------------------------------------------------------- a faulty core
+
+
+def core_that_ignores_the_holders():
+    """The first simulation in which the fault shows, up to the stale server's request."""
+    with mock.patch.object(WitnessRecord, "needs_holder_vote", return_value=False):
+        for seed in range(20):
+            trace, failure = record_with_failure(generate_witness_plan(seed))
+            asked = [number for number, step in enumerate(trace) if step.action == "ask for vote"]
+            if failure is not None:
+                return trace[: asked[-1] + 1]
+    pytest.fail("no simulation exposes the fault")
+
+
 FAULTS = [
     foreign_record_trusted,
     rolled_back_record_trusted,
@@ -321,6 +340,7 @@ FAULTS = [
     read_without_one_of_the_holders,
     read_that_misses_a_commit,
     lease_after_the_holders_are_released,
+    core_that_ignores_the_holders,
 ]
 
 
