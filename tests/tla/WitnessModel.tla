@@ -60,12 +60,13 @@ Elect(i) ==
               server[i].vote = Nil /\ Vote(i, RequestVote(j, server[j].term, server[j].log))
        \/ BecomeLeader(i)
 
-\* A leader's first entry is a no-op, which is like any other command.
+\* A leader's first entry is a no-op. Where there are changes, they stand in for later commands.
 Replicate(i) ==
     LET own == server[i] IN
     \/ /\ own.role = "leader" /\ Len(own.log) < MaxLength
        /\ \E change \in Changes \cup {<<{}, Nil>>} :
               /\ <<Voters(own.log), WitnessIn(own.log)>> # change
+              /\ change[1] # {} \/ Changes = {} \/ LastTerm(own.log) < own.term
               /\ ProposeWithWitness(i, <<Entry(own.term, change[1], change[2])>>)
     \/ /\ own.term \in DOMAIN leaderLog \ {1}
        /\ \E last \in 2..Len(leaderLog[own.term]) :
@@ -156,11 +157,18 @@ Step ==
     \/ /\ (\E swap \in swaps : Apply(swap)) \/ Reset \/ BadStorage
        /\ UNCHANGED <<commits, readVars>>
 
-\* A server need not use a confirmation, so it can get it at once.
+\* This server has entered its term, but has neither voted nor accepted an entry in it.
+IsIdle(i) ==
+    LET own == server[i] IN own.vote = Nil /\ LastTerm(own.log) < own.term
+
+\* A server need not use a confirmation, so it can get it at once. Entering a term only disables
+\* steps, so a server can put it off until just before its first step in that term.
 Next ==
     IF \E i \in Server : attempt[i].isApplied
     THEN \E i \in Server : Confirm(i) /\ UNCHANGED <<commits, readVars>>
-    ELSE Step
+    ELSE /\ Step
+         /\ Features \cap {"reads", "leases"} = {} =>
+                \A i \in Server : IsIdle(i) => server'[i] # server[i]
 
 \* The state without what can no longer have an effect.
 Relevant ==

@@ -73,7 +73,7 @@ LARGE_MODELS = {
     "growth": _GROWTH,
     "shrinking": replace(_SHRINK, features=_READS),
     "race of four": replace(_FOUR, candidates=("ac",)),
-    "two plus two": replace(_FOUR, features=("reads",)),
+    "two plus two": _FOUR,
 }
 
 
