@@ -47,10 +47,11 @@ first, and the new one has a new ID, like a server that has lost its disk.
 Bad storage
 -----------
 
-A record that is missing, damaged or another witness's grants nothing and is never overwritten.
-Nobody else can get its vote either, so a degraded leader continues. A record that is older than one
-that this member has seen could elect a stale member, so a degraded leader stops at once. A rollback
-of a record that a member has never seen is invisible to it.
+A member never uses or overwrites a record that is missing, damaged, another witness's, fenced, or
+older than one that it has seen. A missing or damaged record elects nobody, so a degraded leader
+continues. In the other cases it stops at once: an older record could elect a stale member, and a
+recovery from that member's data fences the record and then replaces it. The rollback of a record
+that a member has never seen is invisible to it.
 
 Modules
 =======

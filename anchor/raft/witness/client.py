@@ -31,6 +31,7 @@ class WitnessState(Enum):
 
 
 FINAL_STATES = frozenset({WitnessState.ROLLED_BACK, WitnessState.FENCED})
+RIVAL_STATES = FINAL_STATES | {WitnessState.FOREIGN}  # another member could be serving
 
 
 class WitnessClient:
@@ -181,5 +182,5 @@ class WitnessClient:
 
     def _fail(self, state: WitnessState, error: str) -> None:
         self.state, self.error = state, error
-        if state in FINAL_STATES and self._core.sole_holders:
+        if state in RIVAL_STATES and self._core.sole_holders:
             self._core.step_down()

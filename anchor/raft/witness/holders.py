@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.raft.witness.client import FINAL_STATES, WitnessState
+from anchor.raft.witness.client import RIVAL_STATES, WitnessState
 from anchor.raft.witness.health import FollowerHealth
 
 if TYPE_CHECKING:
@@ -125,6 +125,8 @@ class Holders:
             self._leader.advance_commit()
 
     def _choose(self) -> None:
+        if self._core.witness.state in RIVAL_STATES:
+            self._confirmed = None
         holders = self._recorded()
         if holders and self._core.configuration.is_quorum(self._healthy()):
             holders = NOBODY
@@ -138,10 +140,8 @@ class Holders:
         configuration = core.configuration
         if record is None or configuration.witness is None:
             return NOBODY
-        is_valid = (
-            record.witness_id == configuration.witness.id
-            and core.witness.state not in FINAL_STATES
-            and all(configuration.has_incarnation(*holder) for holder in record.holders)
+        is_valid = record.witness_id == configuration.witness.id and all(
+            configuration.has_incarnation(*holder) for holder in record.holders
         )
         return frozenset(record.holder_ids) if is_valid else NOBODY
 

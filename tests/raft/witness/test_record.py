@@ -88,7 +88,7 @@ def test_an_untrusted_record_elects_nobody_and_is_not_overwritten(state):
     cluster.run_until(lambda: cluster.can_commit("n2"))
 
 
-@pytest.mark.parametrize("state", UNTRUSTED)
+@pytest.mark.parametrize("state", [WitnessState.MISSING, WitnessState.DAMAGED])
 def test_a_degraded_leader_continues_with_a_record_that_elects_nobody(state):
     cluster = WitnessCluster()
     cluster.degrade()
@@ -96,6 +96,32 @@ def test_a_degraded_leader_continues_with_a_record_that_elects_nobody(state):
     cluster.run(CHECK)
     assert cluster["n1"].raft.witness.state is state
     assert cluster.can_commit("n1")
+
+
+def test_a_degraded_leader_stops_while_another_witness_has_its_location():
+    cluster = WitnessCluster()
+    cluster.degrade()
+    own, cluster.data = cluster.data, UNTRUSTED[WitnessState.FOREIGN]
+    cluster.run_until(lambda: cluster["n1"].raft.witness.state is WitnessState.FOREIGN)
+    assert not cluster.leaders()
+    cluster.data = own
+    cluster.run_until(lambda: cluster.can_commit("n1"))
+
+
+def test_a_leader_does_not_return_to_holders_whose_record_was_replaced():
+    cluster = WitnessCluster()
+    cluster.degrade()
+    cluster.unserved.add("n1")
+    cluster.restart("n2")
+    cluster.run_until(lambda: not cluster["n1"].raft.sole_holders)
+    cluster.data = UNTRUSTED[WitnessState.FOREIGN]
+    cluster.unserved.clear()
+    cluster.run(TIMEOUT)
+    assert cluster.can_commit("n1")
+    cluster.refused.add("n1")
+    cluster.run(TIMEOUT)
+    cluster.crash("n2")
+    cluster.run_until(lambda: not cluster.leaders())
 
 
 @pytest.mark.parametrize("state", [WitnessState.ROLLED_BACK, WitnessState.FENCED])
