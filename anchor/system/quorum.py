@@ -26,6 +26,20 @@ _PROBLEMS = {
     "fenced": "the witness was fenced by 'recover'",
 }
 
+_RESET = "check the storage, then run 'witness reset' while all voters are up"
+
+WITNESS_ADVICE = {
+    "unreachable": "check the network, the mount and the credentials",
+    "missing": "if the other nodes still read it, give this node the same storage; otherwise "
+    + _RESET,
+    "damaged": _RESET,
+    "rolled_back": _RESET,
+    "foreign": "if 'recover' has replaced this cluster, stop this node; if another cluster uses "
+    f"the location, move the witness with 'witness set LOCATION'; otherwise {_RESET}",
+    "fenced": "stop this node, and join it to the recovered cluster with an empty data directory",
+}
+"""What the operator should do about a node that reports the state."""
+
 
 class WitnessStatus(NamedTuple):
     """The ``witness`` field of ``/status``."""

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import gevent
 import pytest
 
+from anchor.cli.commands import witness as witness_command
 from anchor.node.events import Events
 from anchor.node.witness import memory
 from anchor.node.witness.memory import Seen, WitnessMemory
@@ -13,6 +14,7 @@ from anchor.node.witness.status import holders_of
 from anchor.node.witness.stores import UnsafeStorageError
 from anchor.node.witness.vetting import Vetting
 from anchor.raft import Configuration, Witness, WitnessRecord, WitnessState
+from tests.diagnostics.doctor.reports import witness_field
 
 RECORD = WitnessRecord("w", "c")
 
@@ -110,3 +112,23 @@ def test_storage_that_failed_the_probe_gets_another_only_from_an_operator():
         for is_automatic in (True, True, False, True)
     ]
     assert results == [True, True, None, None]
+
+
+@pytest.mark.parametrize(
+    ("view", "advice"),
+    [
+        ({"state": "unreachable"}, "check the network"),
+        ({"state": "missing"}, "the same storage"),
+        ({"state": "damaged"}, "'witness reset'"),
+        ({"state": "rolled_back"}, "'witness reset'"),
+        ({"state": "foreign"}, "'witness set LOCATION'"),
+        ({"state": "fenced"}, "stop this node"),
+        ({"holders": ["b"], "waiting_for": ["b"]}, "waits for b. Start that node."),
+    ],
+)
+def test_status_command_says_what_to_do(view, advice, monkeypatch, capfd):
+    field = witness_field(error="why" if "state" in view else None, **view)
+    document = {"members": [{"id": "a", "witness": field}], "missing": []}
+    monkeypatch.setattr(witness_command, "fetch", lambda *_: document)
+    assert witness_command.status(None, SimpleNamespace(as_json=False)) == 1
+    assert advice in capfd.readouterr().out

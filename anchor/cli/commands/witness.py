@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.config.value_types import printable
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.output import ERROR, NOT_FOUND, OK, print_ok, table, write, write_json
+from anchor.system.quorum import WITNESS_ADVICE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -36,14 +37,19 @@ def _describe(document: Mapping[str, Any], views: Mapping[str, Any]) -> str:
         for name, view in views.items()
     ]
     rows += [(each["id"], f"no response: {each['detail']}") for each in document["missing"]]
-    notes = [f"{name}: {view['error']}" for name, view in views.items() if view["error"]]
+    notes = []
+    for name, view in views.items():
+        if view["error"]:
+            advice = WITNESS_ADVICE.get(view["state"])
+            notes.append(f"{name}: {view['error']}" + (f"; {advice}" if advice else ""))
     for name, view in views.items():
         if view["degraded"]:
             notes.append(f"Degraded: writes are only on {' and '.join(view['holders'])}.")
         if view["waiting_for"]:
-            notes.append(f"{name} lacks writes, and waits for {' or '.join(view['waiting_for'])}.")
-        if view["state"] in {"missing", "damaged", "foreign", "rolled_back"}:
-            notes.append("Check the storage, then run 'witness reset' while all voters are up.")
+            notes.append(
+                f"{name} lacks writes, and waits for {' or '.join(view['waiting_for'])}. Start "
+                "that node. If its data is lost for good, see 'help witness'."
+            )
         if view["id"] and not view["votes"]:
             notes.append("The witness has no vote, because the number of voters is odd.")
     headings = ("NODE", "STATE", "VERSION", "TERM", "LOCATION")

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.node.witness.status import holders_of, is_current, waiting_reason
 from anchor.raft import WitnessState
+from anchor.system.quorum import WITNESS_ADVICE
 
 if TYPE_CHECKING:
     from anchor.node.events import Events
@@ -83,11 +84,7 @@ class WitnessReporter:
             )
             self._emit(message, logging.WARNING, state.value)
         elif state in UNTRUSTED:
-            advice = (
-                "join this node to the recovered cluster with an empty data directory"
-                if state is WitnessState.FENCED
-                else "check the storage, then run 'witness reset' while all voters are up"
-            )
+            advice = WITNESS_ADVICE[state.value]
             message = f"the witness record at {location} {UNTRUSTED[state]}, and is not trusted"
             self._emit(f"{message}; {advice}", logging.ERROR, state.value)
         elif before is not WitnessState.UNKNOWN:

@@ -67,6 +67,11 @@ def test_a_node_that_cannot_lead_alone_gives_the_reason(witness, message):
     assert finding.fix.command.startswith(START)
 
 
+def test_removal_of_a_member_is_advised_only_if_there_is_a_leader():
+    assert "member remove node2" in found(DEGRADED | {"node2": "unreachable"})["members"].fix.advice
+    assert "member remove" not in found(ALONE)["members"].fix.advice
+
+
 def test_two_voters_are_advised_to_add_a_witness():
     assert MOVE in found({"*.status.witness": None})["spare_members"].fix.command
 

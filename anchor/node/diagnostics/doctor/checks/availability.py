@@ -74,6 +74,8 @@ def check_members(cluster: Cluster) -> list[Finding]:
             advice = (
                 f"If {member_id} is gone for good, use 'member remove {member_id}'. Otherwise "
                 "check the network. "
+                if cluster.leader_id  # a removal needs one
+                else "Check the network. "
             )
         fix = start_fix(cluster, member_id, advice)
         silent_ms = cluster.members[member_id].get("last_contact_ms") or 0  # none if it is new
