@@ -60,9 +60,7 @@ _CONSISTENCY_LINES = {
 _RAW_LINE = b"Content-Type: application/octet-stream\r\nX-Content-Type-Options: nosniff\r\n"
 _JSON_LINE = b"Content-Type: application/json\r\n"
 # The raw value and its JSON form share an ETag; the Accept header tells them apart.
-_READ_LINES = (
-    b'%sCache-Control: no-store\r\nVary: Accept\r\nETag: "%d"\r\nX-Applied-Index: %d\r\n%s%s'
-)
+_READ_LINES = b'%sCache-Control: no-store\r\nVary: Accept\r\nETag: "%d"\r\n%s%s'
 _DONE, _ABORTED = Status.DONE, Status.ABORTED
 _NOT_IN_A_HEADER = re.compile(r"[^\x21-\x7e]")
 
@@ -88,7 +86,7 @@ class SingleKeyHandler:
         self._limits = limits
         self._supports_conditions = False  # once all members do, that never changes
         self._leader: tuple[str | None, int] = (None, -1)
-        self._revision = -1
+        self._revision = self._applied_index = -1
         self._leader_lines = self._lines = b""
 
     def handle(
@@ -195,9 +193,8 @@ class SingleKeyHandler:
         more_lines = b'ETag: "%d"\r\n' % mod_index if is_put else b""
         if replayed:
             more_lines += REPLAYED_HEADER
-        headers = b"Content-Type: text/plain; charset=utf-8\r\n%sX-Applied-Index: %d\r\n%s" % (
+        headers = b"Content-Type: text/plain; charset=utf-8\r\n%s%s" % (
             more_lines,
-            self._node.applied_index,
             self._state_lines(revision),
         )
         response: Response = make_named_tuple(Response, (200, headers, b"OK"))
@@ -217,10 +214,7 @@ class SingleKeyHandler:
                 None
             )  # an unauthenticated client learns nothing about the cluster
         response = problem.to_response(store.leader_id)
-        state = b"X-Applied-Index: %d\r\n%s" % (
-            store.applied_index,
-            self._state_lines(problem.revision or store.revision),
-        )
+        state = self._state_lines(problem.revision or store.revision)
         return response._replace(headers=response.headers + state)
 
     def read_response(
@@ -244,7 +238,6 @@ class SingleKeyHandler:
         headers = _READ_LINES % (
             type_line,
             found.mod_index,
-            self._node.applied_index,
             self._state_lines(revision),
             _CONSISTENCY_LINES[consistency],
         )
@@ -252,16 +245,21 @@ class SingleKeyHandler:
         return response
 
     def _state_lines(self, revision: int) -> bytes:
-        """Return the headers for the revision, leader and term, which are cached."""
+        """Return the headers for the applied index, revision, leader and term, which are cached."""
         store = self._node
         leader = store.leader_id, store.term
         if leader != self._leader:
             name = _NOT_IN_A_HEADER.sub("?", leader[0] or "")
             self._leader_lines = f"X-Raft-Leader: {name}\r\nX-Raft-Term: {leader[1]}\r\n".encode()
             self._leader, self._revision = leader, -1
-        if revision != self._revision:
-            self._lines = revision_header(revision) + self._leader_lines
-            self._revision = revision
+        index = store.applied_index
+        if revision != self._revision or index != self._applied_index:
+            self._revision, self._applied_index = revision, index
+            self._lines = b"X-Applied-Index: %d\r\n%s%s" % (
+                index,
+                revision_header(revision),
+                self._leader_lines,
+            )
         return self._lines
 
 

@@ -333,8 +333,11 @@ class Connection:
         """Send a whole response. Raises Problem, with nothing sent, if the budget is exhausted."""
         size = len(payload)
         if size <= SMALL_BYTES:
-            with Sending():
-                self._send(payload)
+            self.sending = True
+            if (sent := self.send_now(payload)) < size:
+                with Sending():
+                    self._send(payload[sent:])
+            self.deadline = NEVER
             return
         if not self.reserved_bytes:
             self.reserve_response(size)

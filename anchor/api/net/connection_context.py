@@ -10,6 +10,7 @@ expensive part of a send, and a client woken by the first response is still awak
 
 from __future__ import annotations
 
+from time import monotonic
 from typing import TYPE_CHECKING, Protocol
 
 from gevent import get_hub
@@ -41,6 +42,7 @@ class ConnectionContext:
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
         self.now = 0.0
+        self.batch_started_at = 0.0  # of the input that is being handled, on the monotonic clock
         self.request_budget = BodyBudget(limits.max_bodies_bytes, lambda: self.now)
         self.response_budget = BodyBudget(limits.max_responses_bytes, lambda: self.now)
         self._unflushed: list[Flushable] = []  # connections with a buffered response
@@ -56,6 +58,7 @@ class ConnectionContext:
 
     def _handle(self) -> None:
         unhandled, self._unhandled = self._unhandled, []
+        self.batch_started_at = monotonic()
         for connection, received in unhandled:
             connection.handle(received)
 

@@ -121,7 +121,7 @@ class Dispatcher:
         request, encode = self._key_values.decode(
             method, target, options, lambda: data[head_bytes:], connection.host, message
         )
-        connection.submitted_at = monotonic()
+        connection.submitted_at = self.connections.batch_started_at
         on_done = partial(self._respond_from_loop, connection, data, method, encode)
         if self._submit_as is None:
             self._store.submit(request, on_done)

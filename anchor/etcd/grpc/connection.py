@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
-from time import monotonic, perf_counter
+from time import monotonic
 from typing import TYPE_CHECKING, Protocol
 
 from gevent import get_hub
@@ -90,7 +90,7 @@ class Connection(ReceiveFlowControl):
         self._server = server
         self._refusals = 0
         self._closed = Event()
-        self._slice_ends_at = 0.0
+        self.slice_started_at = self._slice_ends_at = 0.0  # on the monotonic clock
         loop = get_hub().loop
         self._readable = loop.io(client.socket.fileno(), _READ)
         self._resume_timer = loop.timer(MIN_SLEEP_SECONDS)
@@ -220,7 +220,8 @@ class Connection(ReceiveFlowControl):
         if self.blocked:
             self._pings.hurry()
         self._is_corked = True
-        self._slice_ends_at = perf_counter() + YIELD_INTERVAL_SECONDS
+        self.slice_started_at = now = monotonic()
+        self._slice_ends_at = now + YIELD_INTERVAL_SECONDS
         try:
             if not http.receive(data, self._should_pause) and not self.is_closed:
                 self._readable.stop()
@@ -238,7 +239,7 @@ class Connection(ReceiveFlowControl):
             self.client.flush_soon(self)
 
     def _should_pause(self) -> bool:
-        return self.is_closed or perf_counter() > self._slice_ends_at
+        return self.is_closed or monotonic() > self._slice_ends_at
 
     # --- HTTP/2 events ---
 

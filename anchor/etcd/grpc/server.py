@@ -178,9 +178,8 @@ class GrpcServer:
             return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
-        call = Call(
-            handler, deadline, head.requires_leader, head.token, head.history_message, monotonic()
-        )
+        call = Call(handler, deadline, head.requires_leader, head.token, head.history_message)
+        call.started_at = connection.slice_started_at
         if not head.is_ordinary:
             call.assembler = RequestBody(head.content_length, head.encoding)
         connection.add_call(call, stream_id)

@@ -83,7 +83,7 @@ def encode_key_values(batch: Iterable[Record]) -> bytes:
             b"\x10", created_bytes,
             b"\x18", modified_bytes,
             b"\x20", short[version] if version < _SHORT else varint(version),
-            _value_prefix(value_bytes),
+            value_prefix(value_bytes),
         ))  # fmt: skip
         size = len(head) + value_bytes + len(lease)
         parts += BLOCK_TAG, short[size] if size < _SHORT else varint(size), head, value, lease
@@ -131,7 +131,8 @@ def _short_varints() -> tuple[list[bytes], list[bytes]]:
 
 
 @lru_cache(maxsize=4096)
-def _value_prefix(size: int) -> bytes:
+def value_prefix(size: int) -> bytes:
+    """Return the tag and length that precede a value of this size in a ``KeyValue``."""
     return b"\x2a" + varint(size) if size else b""
 
 

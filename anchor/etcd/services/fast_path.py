@@ -18,6 +18,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.etcd.responses.key_values import value_prefix
 from anchor.etcd.services.kv import abort_error
 from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.txn_limits import parse_txn
@@ -246,7 +247,7 @@ def _encode_found(header: bytes, key: bytes, found: KeyValue) -> bytes:
     value, _, _, version, created, modified, expiry = found
     head = b"\x0a%c%b\x10%b\x18%b\x20%b%b" % (
         len(key), key, varint(created), varint(modified), varint(version),
-        b"\x2a" + varint(len(value)) if value else b"",
+        value_prefix(len(value)),
     )  # fmt: skip
     lease = b"\x30" + varint(expiry.lease % 2**64) if expiry and expiry.lease else b""
     size = varint(len(head) + len(value) + len(lease))

@@ -30,6 +30,7 @@ DIGEST_TAG, FINGERPRINT_TAG, OTHER_DIGEST_TAG = 0x0A, 0x11, 0x1A
 TTL_TAG, SESSION_TAG = 0x61, 0x6A
 
 _SHORT = 0x80  # a length below it takes one byte
+_MEDIUM = _SHORT**2  # a length below it takes two bytes
 _ONE_BYTE = [bytes((number,)) for number in range(_SHORT)]
 
 # A short write starts with six bytes: the tag and length of the command, of the operation and of
@@ -78,7 +79,7 @@ def varint(number: int) -> bytes:
     """Encode ``number`` in base 128, least significant digit first."""
     if number < _SHORT:
         return _ONE_BYTE[number]
-    if number < _SHORT**2:
+    if number < _MEDIUM:
         return bytes((number & 0x7F | 0x80, number >> 7))
     encoded = bytearray()
     while number >= _SHORT:
@@ -94,7 +95,7 @@ def encode_put(key: bytes, value: bytes) -> bytes:
     put_bytes = key_bytes + value_bytes + 4
     if put_bytes < _SHORT and key and value:
         return b"\x0a%c\x0a%c%b\x12%c%b" % (put_bytes, key_bytes, key, value_bytes, value)
-    if key_bytes < _SHORT <= value_bytes < _SHORT**2 and key:
+    if key_bytes < _SHORT <= value_bytes < _MEDIUM and key:
         sizes = varint(put_bytes + 1), key_bytes, key, varint(value_bytes)
         return b"\x0a%b\x0a%c%b\x12%b%b" % (*sizes, value)
     head = _field(KEY_TAG, key)
@@ -242,7 +243,7 @@ def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
     size, put_bytes, key_bytes = map(_read_varint, found.groups())
     left_bytes = put_bytes - (len(head) - (found.end(2) - begin)) - key_bytes
     # The value has a tag, and a length of one to three bytes.
-    value_bytes = left_bytes - 2 - (left_bytes > _SHORT + 1) - (left_bytes > _SHORT**2 + 2)
+    value_bytes = left_bytes - 2 - (left_bytes > _SHORT + 1) - (left_bytes > _MEDIUM + 2)
     if value_bytes < 1:
         return None
     value_head = _ONE_BYTE[VALUE_TAG] + varint(value_bytes)
