@@ -12,13 +12,16 @@ from anchor.transport import ProbeResult
 from tests.raft.witness.harness import TIMEOUT, WitnessCluster
 
 
-@pytest.mark.parametrize(("space", "alarms"), [(FreeSpace.LOW, ["n2"]), (FreeSpace.VOTES_ONLY, [])])
-def test_full_follower_raises_an_alarm_only_while_writes_need_it(space, alarms):
+def test_full_follower_raises_an_alarm_only_while_writes_need_it():
     cluster = WitnessCluster()
-    cluster["n2"].raft.set_free_space(space)
-    cluster.run(TIMEOUT)
     node = SimpleNamespace(raft=cluster["n1"].raft, space=SimpleNamespace(rejects_writes=False))
-    assert members_out_of_space(node) == alarms
+    cluster.refused.add("n1")
+    cluster["n2"].raft.set_free_space(FreeSpace.LOW)
+    cluster.run(TIMEOUT)
+    assert members_out_of_space(node) == ["n2"]
+    cluster.refused.clear()
+    cluster.run(2 * TIMEOUT)
+    assert members_out_of_space(node) == []
 
 
 def test_sole_holder_keeps_leading_with_a_slow_disk():

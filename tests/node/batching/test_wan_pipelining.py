@@ -31,6 +31,7 @@ class Site:
         members = {i: Member(i, "here:1", "here:2") for i in voters} if distances_ms else {}
         configuration = Configuration(members, voters if distances_ms else frozenset())
         self.raft = SimpleNamespace(id="n1", leader_id=leader_id, configuration=configuration)
+        self.raft.sole_holders = frozenset()
         self.max_rounds = 0
         self.policy = IntervalPolicy(ImmediatePolicy(), lambda: None)
         transport = SimpleNamespace(min_rtt_seconds=lambda i: distances_ms[i] / 1000)
@@ -118,3 +119,11 @@ def test_the_wrapped_policy_decides_unless_there_is_an_interval() -> None:
     assert policy.may_begin(1)
     policy.round_ended(2, 3)
     assert ended == [(2, 3)]
+
+
+def test_a_degraded_leader_ignores_the_distance_to_the_failed_site():
+    site = Site("n1", n2=0.1, n3=100, n4=100)
+    assert site.policy.interval_seconds
+    site.raft.sole_holders = frozenset({"n1", "n2"})
+    site.pipelining.update()
+    assert not site.policy.interval_seconds
