@@ -165,3 +165,8 @@ class Database:
     def is_synchronous(self) -> bool:
         """Whether this is a synchronous standby, and so eligible for failover."""
         return self.request("GET", "/synchronous")[0] == 200
+
+    @property
+    def has_synchronous_standby(self) -> bool:
+        """Whether a standby is streaming synchronously. Its own view may be outdated."""
+        return any(each["sync_state"] == "sync" for each in self.status().get("replication", ()))

@@ -71,7 +71,7 @@ class Replication:
         wait_until(
             "one leads and the other follows",
             lambda: (
-                any(each.is_primary for each in self.databases)
+                any(each.is_primary and each.has_synchronous_standby for each in self.databases)
                 and any(each.is_synchronous for each in self.databases)
             ),
         )

@@ -6,6 +6,7 @@ run elsewhere and always reach both hosts.
 
 from __future__ import annotations
 
+import json
 import time
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, NamedTuple
@@ -95,6 +96,17 @@ class TwoHosts(Replication):
         for monitor in self._monitors:
             monitor.stop()
         super().stop()
+
+    def wait_until_healthy(self) -> None:
+        """Also wait until the store names the standby. Only then may Patroni promote it."""
+
+        def names_standby(database: Database) -> bool:
+            status, response = database.request("GET", "/cluster")
+            members = json.loads(response)["members"] if status == 200 else ()
+            return any(member["role"] == "sync_standby" for member in members)
+
+        super().wait_until_healthy()
+        wait_until("the store names the standby", lambda: names_standby(self.primary()))
 
     def fail(self, failure: str, roles: Roles, *, returns: bool = True) -> Outcome:
         """Fail the host with these roles until rows are written again. Then it may return."""
