@@ -255,7 +255,11 @@ def test_stalled_watchers_of_every_api_are_listed_until_they_leave(nodes, certif
         revision = int(node.request("GET", "/kv?prefix=none")[1]["X-Revision"])
         while pb.WatchResponse.FromString(next(stream)).header.revision < revision:
             pass
-        eventually("the stream has caught up", lambda: len(top(node, "w/")["watchers"]) == 2)
+        # The others may catch up too, if the kernel enlarges their sockets' buffers.
+        eventually(
+            "the stream has caught up",
+            lambda: all(row["api"] != "grpc" for row in top(node, "w/")["watchers"]),
+        )
     eventually("the others have left", lambda: not top(node, "w/")["watchers"])
 
 
