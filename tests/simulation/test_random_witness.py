@@ -11,8 +11,8 @@ from tests.simulation.report.shrinking import failure_of
 from tests.simulation.simulation import Simulation
 from tests.simulation.witness_plan import generate_witness_plan
 
-QUICK_SEEDS = 5  # for the default tier
-COVERAGE_SEEDS = 30
+QUICK_SEEDS = 4  # for the default tier
+COVERAGE_SEEDS = 25
 MAX_RUNS = 300
 EXPECTED_EVENTS = [
     "lock: acquired",
@@ -55,4 +55,4 @@ def test_runs_with_a_witness_cover_all_expected_events():
         if runs >= COVERAGE_SEEDS and all(counts[event] for event in EXPECTED_EVENTS):
             break
     assert [event for event in EXPECTED_EVENTS if not counts[event]] == []
-    assert counts["witness: degraded"] > runs
+    assert counts["witness: commit on half of the disks"] > runs

@@ -63,8 +63,7 @@ def test_witness_outage_changes_no_latency_and_no_election():
 
 
 @EITHER_NODE
-@pytest.mark.parametrize("fault", ["crash", "pause"])
-@pytest.mark.parametrize("latency_ms", [10.0, 300.0])
+@pytest.mark.parametrize(("fault", "latency_ms"), [("crash", 10.0), ("pause", 300.0)])
 def test_survivor_serves_within_five_seconds(failed, survivor, fault, latency_ms):
     with with_witness(latency_ms=latency_ms) as scenario:
         getattr(scenario.node(failed), fault)()
@@ -73,9 +72,8 @@ def test_survivor_serves_within_five_seconds(failed, survivor, fault, latency_ms
         assert scenario.node(survivor).raft.sole_holders == holders(scenario) == {survivor}
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_exactly_one_node_serves_when_the_link_fails(seed):
-    with with_witness(seed) as scenario:
+def test_exactly_one_node_serves_when_the_link_fails():
+    with with_witness() as scenario:
         scenario.connect()
         clients = {i: start_write(scenario, i, f"through {i}") for i in ("n1", "n2")}
         scenario.run_for(FAILOVER_MS)

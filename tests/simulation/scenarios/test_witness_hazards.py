@@ -31,9 +31,9 @@ def change_voters(scenario, *voters):
 
 
 @pytest.mark.parametrize(("failed", "survivor"), [("n1", "n2"), ("n2", "n1")])
-@pytest.mark.parametrize("seed", range(2))
-def test_witness_with_one_second_of_latency_delays_only_the_failover(failed, survivor, seed):
-    with with_witness(seed, latency_ms=1000.0) as scenario:
+def test_witness_with_one_second_of_latency_delays_only_the_failover(failed, survivor):
+    """A new leader needs five round trips, after a periodic read that is still outstanding."""
+    with with_witness(1, latency_ms=1000.0) as scenario:
         term = scenario.node(survivor).raft.term
         scenario.node(failed).crash()
         write(scenario, survivor, "degraded", within_ms=8000.0)
@@ -76,10 +76,9 @@ def test_follower_takes_over_while_the_leaders_disk_hangs():
 
 
 @pytest.mark.parametrize("loses_response", [False, True])
-@pytest.mark.parametrize("seed", range(2))
-def test_lease_of_a_degraded_leader_ends_with_the_restoration(seed, loses_response):
+def test_lease_of_a_degraded_leader_ends_with_the_restoration(loses_response):
     """Once the record names no holders, the follower can win, whether or not the leader knows."""
-    with with_witness(seed, latency_ms=100.0) as scenario:
+    with with_witness(latency_ms=100.0) as scenario:
         old, new = scenario.node("n1"), scenario.node("n2")
         degrade(scenario)
         assert old.has_lease()

@@ -10,7 +10,7 @@ from tests.simulation.workloads.requests import Deduplication
 from tests.simulation.world.witness import FIRST_LOCATION, WitnessConditions
 
 FAILOVER_MS = 5000.0
-LONG_MS = 8000.0  # longer than any timeout, and than the interval between checks of the record
+LONG_MS = 6000.0  # longer than any timeout, and than the interval between checks of the record
 
 
 @contextmanager
