@@ -8,7 +8,7 @@ import pytest
 
 from anchor.raft import FreeSpace, WitnessRecord
 from tests.simulation.faults.admin import ChangeMembers
-from tests.simulation.faults.witness import OTHER_LOCATION, ChangeWitness
+from tests.simulation.faults.witness import OTHER_LOCATION, ChangeWitness, Loss, LostRecord
 from tests.simulation.scenarios.witness_scenario import (
     FAILOVER_MS,
     assert_unavailable,
@@ -132,6 +132,22 @@ def test_leader_does_not_commit_alone_before_its_swap_is_confirmed():
         assert writer.response() is None
         scenario.cluster.witness.heal()
         scenario.until(writer.response)
+
+
+@pytest.mark.parametrize("loss", Loss)
+def test_degraded_leader_stops_only_if_the_record_could_elect_another(loss):
+    with with_witness() as scenario:
+        leader = scenario.node("n1")
+        degrade(scenario, failed="n1", survivor="n2")  # so that both can detect a rollback
+        leader.start()
+        scenario.until(lambda: leader.disk.witness_memory[0].version > 1 and not holders(scenario))
+        degrade(scenario)
+        LostRecord(0, duration_ms=1e9, loss=loss).inject(scenario.cluster, random.Random(0))
+        scenario.until(lambda: leader.raft.witness.state.value == loss.value, within_ms=1100.0)
+        scenario.run_for(100.0)
+        writer = start_write(scenario, "n1", "after the loss")
+        scenario.run_for(500.0)
+        assert bool(writer.response()) == (loss in {Loss.DELETED, Loss.DAMAGED})
 
 
 def test_removed_stale_node_never_leads_after_the_survivor_has_a_new_partner():
