@@ -144,6 +144,11 @@ def test_node_without_its_peer_and_the_witness_takes_no_writes(pair, role):
     with pair.witness_outage():
         failing.kill()
         assert_serves_nothing(remaining)
+        for method, path in (("GET", "/readyz"), ("PUT", "/kv/alone")):
+            eventually(
+                "its errors name the witness",
+                lambda m=method, p=path: "state is unreachable" in str(remaining.request(m, p)),
+            )
     remaining.write("witness-is-back")
 
 

@@ -25,7 +25,7 @@ from anchor.node.membership.leader_transfer import POLL_SECONDS, LeaderTransfer
 from anchor.node.membership.protocol_version import ProtocolNegotiator
 from anchor.node.membership.remove import MemberRemover
 from anchor.node.membership.views import leader_view, members_view
-from anchor.node.witness.status import waiting_reason
+from anchor.node.witness.status import leaderless_reason
 from anchor.raft import Configuration, Member, Role
 from anchor.replica.errors import (
     NOT_A_MEMBER,
@@ -402,7 +402,7 @@ class Membership:
             gevent.sleep(aligned_timers.until(MAINTENANCE_SECONDS))
             self.single_node.poll()
             replica = self._loop.replica
-            reason = self.bootstrap.reason or waiting_reason(self._raft)
+            reason = self.bootstrap.reason or leaderless_reason(self._raft)
             replica.writes.waiting_reason = replica.reads.waiting_reason = reason
             if self._recently_removed:
                 self._update_transport()

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.node.bootstrap.initial_voters import describe_join_state
 from anchor.node.membership.views import role_of
-from anchor.node.witness.status import waiting_reason
+from anchor.node.witness.status import leaderless_reason
 from anchor.raft import FreeSpace
 from anchor.replica.errors import WrongCluster
 from anchor.system.plurals import counted
@@ -82,7 +82,7 @@ def _check_leader(node: NodeView) -> Check:
     if leader_id is None:
         reason = (
             node.membership.addresses.reason
-            or waiting_reason(node.raft)
+            or leaderless_reason(node.raft)
             or "no leader is known here"
         )
         return Check("leader", False, f"{reason}{advice}", "no_leader")

@@ -75,6 +75,21 @@ def waiting_reason(raft: Raft) -> str:
     return f"waiting for {name_nodes(awaited, 'or')}, which {verb} writes that this node lacks"
 
 
+def leaderless_reason(raft: Raft) -> str:
+    """Return what the witness has to do with the lack of a leader, or "" if nothing.
+
+    Any client can see it, so it has neither the location nor the storage's error.
+    """
+    if raft.leader_id is None and raft.configuration.witness_votes:
+        state = raft.witness.state
+        if state not in {WitnessState.OK, WitnessState.UNKNOWN} and not raft.witness.awaited:
+            return (
+                f"no leader is known here, and the witness's state is {state.value} "
+                "(see 'witness status')"
+            )
+    return waiting_reason(raft)
+
+
 def name_nodes(member_ids: Sequence[str], conjunction: str = "and") -> str:
     """Return "node a" or "nodes a and b"."""
     return f"node{'s' * (len(member_ids) > 1)} {f' {conjunction} '.join(member_ids)}"
