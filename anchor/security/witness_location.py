@@ -23,7 +23,7 @@ _DEFAULT_PORTS = {"http": 80, "https": 443}
 class WitnessCredentials:
     """The files for a witness in another cluster. Empty means none.
 
-    Whoever may change the witness chooses its URL. The token and the client certificate therefore
+    A user who changes the witness chooses its URL. The token and the client certificate therefore
     go only to ``origins``, which the operator of this node has named.
     """
 

@@ -101,7 +101,8 @@ class Holders:
     def _due_holders(self) -> frozenset[str] | None:
         """Return the holders to record now, or None to leave the record alone.
 
-        Whoever takes over must already have the floor, or it could not be elected after a crash.
+        The holders, or a majority, must already have the floor. Otherwise a crash could leave no
+        member that can be elected.
         """
         core, healthy, match_index_of = self._core, self._healthy(), self._leader.match_index_of
         configuration, record = core.configuration, core.witness.record
