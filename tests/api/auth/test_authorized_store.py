@@ -79,6 +79,7 @@ AUTHORIZED_ELSEWHERE = {
     "sessions_from",  # by owner
     "watches",  # has its own wrapper
     # These are authorized per route.
+    "change_witness",
     "events",
     "inspection",
     "load_meter",
