@@ -117,8 +117,8 @@ def test_manual_documents_exactly_the_status_fields(cluster: Cluster) -> None:
     )
     cells = re.findall(r"^\| (`[^|]*`) \|", page, re.MULTILINE)
     explained = {name for cell in cells for name in re.findall(r"`(\w+)`", cell)}
-    tls_only = {"certificate_days_left"}
-    assert explained == {name for part in parts for name in part} | tls_only
+    optional = {"certificate_days_left", "witness"}
+    assert explained == {name for part in parts for name in part} | optional
 
 
 def error_of(response: tuple[int, dict[str, str], bytes]) -> tuple[int, str]:
