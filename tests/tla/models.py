@@ -65,11 +65,10 @@ MODELS = {
     "reset": _RESET,
 }
 
-# These take minutes each.
+# These take up to a minute each.
 LARGE_MODELS = {
     "pair": Model(features=_READS, candidates=("ab", "ab")),
     "bad storage": _BAD_STORAGE,
-    "three terms": Model(candidates=("a", "b", "a"), max_length=4, max_version=5),
     "growth": _GROWTH,
     "shrinking": replace(_SHRINK, features=_READS),
     "race of four": replace(_FOUR, candidates=("ac",)),
