@@ -67,6 +67,8 @@ ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
 
 # Omitted from the archive: files that only developers of these packages use, …
 UNWANTED_TREES = (
+    "asciimatics/renderers",  # the dashboard uses only the screen and its events
+    "asciimatics/widgets",
     "bin",
     "cffi",  # cryptography needs only the compiled backend, which is outside this directory
     "falcon/asgi",
@@ -87,6 +89,9 @@ UNWANTED_TREES = (
 # … gevent's unused alternative backends, wcwidth's optional extension and its tables for rare
 # characters, and all of packaging that Gunicorn does not need to compare versions, …
 UNWANTED_FILES = (
+    "asciimatics/effects.py",  # animations, which need the renderers
+    "asciimatics/particles.py",
+    "asciimatics/sprites.py",
     "falcon/cyutil/reader.*",  # speeds up multipart forms, which anchor does not read
     "gevent/libev/_corecffi*",
     "gevent/resolver/cares*",
