@@ -211,9 +211,9 @@ class Node(Queries):
         )
         # The store's local lookups are those of the state machine.
         machine = deps.machine
-        self.can_read, self.get_as_of = machine.can_read, machine.get_as_of
-        self.last_deletion = machine.last_deletion
-        self.history_bytes, self.replaced_at = machine.history_bytes, machine.replaced_at
+        self.can_read, self.get_as_of = machine.can_read, loop.guard_read(machine.get_as_of)
+        self.last_deletion = loop.guard_read(machine.last_deletion)
+        self.replaced_at = loop.guard_read(machine.replaced_at)
         self.session, self.sessions = machine.session, machine.sessions
         self.sessions_from = partial(sessions_from, machine)
         self.election_timeout_seconds = deps.election_timeout_seconds
@@ -503,7 +503,7 @@ class Node(Queries):
 
     def metrics(self) -> list[Family]:
         """The metrics: see :mod:`anchor.node.monitoring.metrics`."""
-        return collect_metrics(self._view)
+        return self.loop.guard_read(collect_metrics)(self._view)
 
     # ----------------------------------------------------------------- replica.ReplicaHost
 

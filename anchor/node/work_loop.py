@@ -14,13 +14,13 @@ from __future__ import annotations
 import logging
 import time
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
 from anchor.node.diagnostics.slow.timeline import Timeline
 from anchor.raft import Role
 from anchor.replica.errors import NodeError, Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE
-from anchor.storage import DiskFullError
+from anchor.storage import DiskFullError, StorageError
 from anchor.system import aligned_timers
 from anchor.system.yielding import contention, yield_to_loop
 
@@ -31,6 +31,9 @@ if TYPE_CHECKING:
     from anchor.replica.replica import Replica
 
 _log = logging.getLogger("anchor.node")
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
 
 _TIMER_RESOLUTION_SECONDS = 0.001
 
@@ -156,6 +159,17 @@ class WorkLoop:
         """Stop the node because its state is unreadable, and return the error for the client."""
         self.stop_on_error(error)
         return Stopping("the node is stopping; nothing was read")
+
+    def guard_read(self, read: Callable[_P, _T]) -> Callable[_P, _T]:
+        """Wrap a read for a client, so that a storage error ends in ``fail_read``."""
+
+        def guarded(*arguments: _P.args, **options: _P.kwargs) -> _T:
+            try:
+                return read(*arguments, **options)
+            except StorageError as error:
+                raise self.fail_read(error) from None
+
+        return guarded
 
     def guard(self, task: Callable[[], None]) -> None:
         """Run a background task, and stop the node if it fails."""
