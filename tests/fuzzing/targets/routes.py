@@ -160,7 +160,7 @@ def _call_app(app: Any, environ: dict[str, Any]) -> tuple[int, dict[str, str], b
 def _label_of(target: bytes, response: Response) -> str:
     """Return an outcome label. Raise Finding for an undeclared response."""
     if (
-        not target.startswith((b"/v3/", b"/v3beta/"))
+        not target.startswith((b"/v2/", b"/v3/", b"/v3beta/"))
         or response.headers.get("content-type") == "application/problem+json"
     ):
         if response.headers.get("content-type") == "application/json":
