@@ -57,6 +57,7 @@ def _is_restored(cluster: Cluster) -> bool:
         is_agreed
         and states == {WitnessState.OK}
         and not record.holders
+        and not any(node.swaps_in_flight for node in members)  # it may yet record holders
         and not leader.raft.sole_holders
         and leader.raft.witness.record == record
     )

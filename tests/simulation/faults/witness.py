@@ -246,7 +246,9 @@ class LostHost(Fault):
         if cluster.node_awaiting_disk is None and node.up:
             cluster.node_awaiting_disk = node
             node.crash()
-            self._lose(cluster, node, cluster.agenda.now_ms + self.duration_ms)
+            # Its last acknowledgements must arrive while the disk that they describe exists.
+            deadline_ms = cluster.agenda.now_ms + self.duration_ms
+            cluster.agenda.after(RETRY_INTERVAL_MS, self._lose, cluster, node, deadline_ms)
 
     def _lose(self, cluster: Cluster, node: Node, deadline_ms: float) -> None:
         if node.up or cluster.agenda.now_ms > deadline_ms:

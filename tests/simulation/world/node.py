@@ -606,7 +606,7 @@ class Node(Machine):
         if witness.state is not state:
             self._trace.count(f"witness: seen as {witness.state.value}")
         if witness.state is WitnessState.ROLLED_BACK:
-            is_true = self.raft.configuration.witness.id in self._cluster.witness.rolled_back_ids
+            is_true = self.raft.witness.record.witness_id in self._cluster.witness.rolled_back_ids
             require(is_true, "false report of a witness rollback", self.id, witness.error)
         if witness.awaited and not awaited:
             self._trace.count("witness: vote refused")
