@@ -67,6 +67,17 @@ def test_several_entries_are_written_together_and_consistently() -> None:
     assert StateMachine(store).digest == machine.digest
 
 
+def test_buffered_bytes_are_the_size_that_the_store_still_lacks() -> None:
+    store = DictStore()
+    machine = StateMachine(store, entries_per_write=100)
+    machine.apply([command(1, put(b"key", bytes(1000)))])
+    buffered_bytes = machine.buffered_bytes()
+    machine.flush()
+    stored_bytes = sum(len(key) + len(record) for key, record in store.records.items())
+    assert 1000 < buffered_bytes <= stored_bytes  # a flush adds the applied index
+    assert machine.buffered_bytes() == 0
+
+
 def test_large_values_are_not_buffered() -> None:
     store = DictStore()
     machine = StateMachine(store, entries_per_write=100)
