@@ -76,11 +76,12 @@ def run_default_tier(python: "Path") -> int:
     traced = ["--tier=default", "-m", "traced", *(f"tests/{name}" for name in PURE_PACKAGES)]
     coverage = [*(f"--cov=anchor.{name}" for name in PURE_PACKAGES), "--cov-report="]
     report = ["report", "--show-missing", "--skip-covered", "--fail-under=100"]
-    return max(
-        run_in_parallel(python, *coverage, *traced, extra_workers=0)
-        or run(python, "coverage", *report),
-        run_in_parallel(python, "--tier=default", "-m", "not traced"),
-    )
+    traced_status = run_in_parallel(python, *coverage, *traced, extra_workers=0)
+    other_status = run_in_parallel(python, "--tier=default", "-m", "not traced")
+    if traced_status:
+        print(f"tests: tests of {' or '.join(PURE_PACKAGES)} failed; see above", file=sys.stderr)
+    # The report comes last, so that a lack of coverage is not hidden above pages of passed tests.
+    return max(other_status, traced_status or run(python, "coverage", *report))
 
 
 def run_in_parallel(python: "Path", *arguments: str, extra_workers: int = 3) -> int:
