@@ -19,6 +19,7 @@ The files
 ``startup.py``       builds a node from its settings; ``dependencies.py`` lists what it needs
 ``node.py``          wires the components together and runs their background tasks
 ``work_loop.py``     drives the replica, and knows whether the node is serving
+``read_guard.py``    stops the node when a read finds the state unreadable
 ``peer_handler.py``  dispatches the messages of other nodes
 ``log_sync.py``      syncs the log without blocking the event loop
 ``consistency.py``   the consistency levels of a read

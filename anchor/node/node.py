@@ -210,10 +210,10 @@ class Node(Queries):
             metrics=self.stats.requests,
         )
         # The store's local lookups are those of the state machine.
-        machine = deps.machine
-        self.can_read, self.get_as_of = machine.can_read, loop.guard_read(machine.get_as_of)
-        self.last_deletion = loop.guard_read(machine.last_deletion)
-        self.replaced_at = loop.guard_read(machine.replaced_at)
+        machine, guarded = deps.machine, loop.read_guard.wrap
+        self.can_read, self.get_as_of = machine.can_read, guarded(machine.get_as_of)
+        self.last_deletion = guarded(machine.last_deletion)
+        self.replaced_at = guarded(machine.replaced_at)
         self.session, self.sessions = machine.session, machine.sessions
         self.sessions_from = partial(sessions_from, machine)
         self.election_timeout_seconds = deps.election_timeout_seconds
@@ -503,7 +503,8 @@ class Node(Queries):
 
     def metrics(self) -> list[Family]:
         """The metrics: see :mod:`anchor.node.monitoring.metrics`."""
-        return self.loop.guard_read(collect_metrics)(self._view)
+        with self.loop.read_guard:
+            return collect_metrics(self._view)
 
     # ----------------------------------------------------------------- replica.ReplicaHost
 

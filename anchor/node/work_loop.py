@@ -14,13 +14,14 @@ from __future__ import annotations
 import logging
 import time
 from functools import partial
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.slow.timeline import Timeline
+from anchor.node.read_guard import ReadGuard
 from anchor.raft import Role
 from anchor.replica.errors import NodeError, Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE
-from anchor.storage import DiskFullError, StorageError
+from anchor.storage import DiskFullError
 from anchor.system import aligned_timers
 from anchor.system.yielding import contention, yield_to_loop
 
@@ -31,9 +32,6 @@ if TYPE_CHECKING:
     from anchor.replica.replica import Replica
 
 _log = logging.getLogger("anchor.node")
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 _TIMER_RESOLUTION_SECONDS = 0.001
 
@@ -63,6 +61,7 @@ class WorkLoop:
         self.is_stopping = self.is_dead = False
         self.heartbeat_seconds = tick_seconds * replica.raft.options.heartbeat_ticks
         self.timeline = Timeline(replica, self.heartbeat_seconds)
+        self.read_guard = ReadGuard(self.stop_on_error)
         self._raft = replica.raft
         self._signal = signal
         self._tick_seconds = tick_seconds
@@ -154,22 +153,6 @@ class WorkLoop:
         """
         status = DISK_FULL_EXIT_CODE if isinstance(error, DiskFullError) else 1
         self.die(f"{error}" or type(error).__name__, status)
-
-    def fail_read(self, error: Exception) -> NodeError:
-        """Stop the node because its state is unreadable, and return the error for the client."""
-        self.stop_on_error(error)
-        return Stopping("the node is stopping; nothing was read")
-
-    def guard_read(self, read: Callable[_P, _T]) -> Callable[_P, _T]:
-        """Wrap a read for a client, so that a storage error ends in ``fail_read``."""
-
-        def guarded(*arguments: _P.args, **options: _P.kwargs) -> _T:
-            try:
-                return read(*arguments, **options)
-            except StorageError as error:
-                raise self.fail_read(error) from None
-
-        return guarded
 
     def guard(self, task: Callable[[], None]) -> None:
         """Run a background task, and stop the node if it fails."""

@@ -2,29 +2,30 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
-from anchor.node.sync import Signal
-from anchor.node.work_loop import WorkLoop
-from anchor.raft import Options
+from anchor.fsm.errors import MalformedStateError
+from anchor.node.read_guard import ReadGuard
 from anchor.replica.errors import Stopping
 from anchor.storage import StorageError
 
 
-def test_a_storage_error_in_a_guarded_read_stops_the_node():
-    fatal = []
-    replica = SimpleNamespace(raft=SimpleNamespace(options=Options(), log=None))
-    loop = WorkLoop(replica, Signal(), 0.02, lambda: None, lambda *cause: fatal.append(cause))
+def fail_with(error):
+    raise error
 
-    def read(key):
-        if key == "unreadable":
-            raise StorageError("the disk failed")
-        return key
 
-    assert loop.guard_read(read)("readable") == "readable"
-    assert fatal == []
+@pytest.mark.parametrize("error", [StorageError("failed disk"), MalformedStateError("bad record")])
+def test_an_unreadable_state_stops_the_node(error):
+    causes = []
     with pytest.raises(Stopping, match="nothing was read"):
-        loop.guard_read(read)("unreadable")
-    assert fatal == [("the disk failed", 1)]
+        ReadGuard(causes.append).wrap(fail_with)(error)
+    assert causes == [error]
+
+
+def test_results_and_other_errors_reach_the_caller():
+    causes = []
+    guard = ReadGuard(causes.append)
+    assert guard.wrap(bytes.upper)(b"value") == b"VALUE"
+    with pytest.raises(KeyError):
+        guard.wrap(fail_with)(KeyError("key"))
+    assert causes == []

@@ -14,7 +14,7 @@ from anchor.system.yielding import Yielder
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-    from anchor.replica.errors import NodeError
+    from anchor.node.read_guard import ReadGuard
     from anchor.storage import DataDirectory
     from anchor.storage.backup.file_format import BackupHeader
 
@@ -32,14 +32,14 @@ class PinnedState:
         self,
         directory: DataDirectory,
         describe: Callable[[StateMachine], BackupHeader],
-        fail_read: Callable[[Exception], NodeError],
+        read_guard: ReadGuard,
         on_close: Callable[[PinnedState], None],
     ) -> None:
         self.directory = directory.path
         self.maybe_yield = Yielder().maybe_yield
         self._view: StateView | None = StateView(directory.state, lambda _: self._open_view())
         self._describe = describe
-        self._fail_read = fail_read
+        self._read_guard = read_guard
         self._on_close = on_close
 
     @cached_property
@@ -54,10 +54,8 @@ class PinnedState:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``, or None."""
-        try:
+        with self._read_guard:
             return self._open_view().get(key)
-        except StorageError as error:
-            raise self._fail_read(error) from None
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the records at these keys."""
@@ -86,14 +84,12 @@ class PinnedState:
 
     def _read_batch(self, prefix: bytes, start: bytes) -> list[tuple[bytes, bytes]]:
         batch, size = [], 0
-        try:
+        with self._read_guard:
             for key, record in self._open_view().iterate(prefix, start):
                 batch.append((key, record))
                 size += len(key) + len(record)
                 if len(batch) == _BATCH_RECORDS or size >= _BATCH_BYTES:
                     break
-        except StorageError as error:
-            raise self._fail_read(error) from None
         return batch
 
     def close(self) -> None:

@@ -14,7 +14,7 @@ from weakref import WeakSet
 
 import gevent
 
-from anchor.fsm import KEY_PREFIX, FsmError, PurgeNeededError
+from anchor.fsm import KEY_PREFIX, PurgeNeededError
 from anchor.fsm.batches import Scan
 from anchor.fsm.queries import HistorySource
 from anchor.node.consistency import Consistency
@@ -36,8 +36,7 @@ from anchor.node.reads.listing import (
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.snapshots.backups import BackupStream, Downloads
-from anchor.replica.errors import Compacted, FutureRevision
-from anchor.storage import StorageError
+from anchor.replica.errors import Compacted, FutureRevision, Stopping
 from anchor.storage.backup.writer import StateView
 from anchor.storage.state.key_scan import scan_keys
 from anchor.system import aligned_timers
@@ -203,7 +202,7 @@ class Queries(BlockingCalls):
         """
         head: Batch = []
         if context.snapshot is None:
-            with self._stopping_on_error():
+            with self.loop.read_guard:
                 found = read_at_once(
                     self._machine, key_range, revision, context, limit, head, keys_only=keys_only
                 )
@@ -229,9 +228,9 @@ class Queries(BlockingCalls):
     def known_count(self, key_range: KeyRange) -> int | None:
         """Return the current number of keys in a range if one short step finds it. Never blocks."""
         try:
-            return self._counter.known_count(key_range)
-        except (StorageError, FsmError) as error:
-            self.loop.fail_read(error)
+            with self.loop.read_guard:
+                return self._counter.known_count(key_range)
+        except Stopping:
             return None
 
     def count(self, key_range: KeyRange, revision: int, context: ReadContext) -> int | None:
@@ -252,12 +251,11 @@ class Queries(BlockingCalls):
         steps_at_once = _MAX_STEPS_AT_ONCE
         while True:
             try:
-                next(steps)
+                with self.loop.read_guard:
+                    next(steps)
             except StopIteration as stop:
                 result: _T = stop.value
                 return result
-            except (StorageError, FsmError) as error:
-                raise self.loop.fail_read(error) from None
             steps_at_once -= 1
             if steps_at_once > 0:
                 continue
@@ -282,7 +280,7 @@ class Queries(BlockingCalls):
 
     def would_compact(self, command: Compact) -> bool:
         """Return whether the command would advance the compaction or remove old records."""
-        with self._stopping_on_error():
+        with self.loop.read_guard:
             return self._machine.would_compact(command)
 
     def _open_snapshot(self, oldest: int, context: ReadContext) -> ReadSnapshot:
@@ -291,7 +289,7 @@ class Queries(BlockingCalls):
             context.check_cancelled()
 
         check_serving()
-        with self._stopping_on_error():
+        with self.loop.read_guard:
             open_view = partial(
                 StateView, self._directory.state, yielding(check_serving), fill_cache=True
             )
@@ -301,14 +299,15 @@ class Queries(BlockingCalls):
 
     def _checked(self, items: Iterator[_T]) -> Iterator[_T]:
         """Yield the items, and stop the node if they find the state unreadable."""
-        with self._stopping_on_error():
+        with self.loop.read_guard:
             yield from items
 
     def get_first(self, prefix: bytes) -> bytes | None:
         """Return the first key with ``prefix`` in the local state, or None."""
         while True:
             try:
-                return self._machine.get_first(prefix)
+                with self.loop.read_guard:
+                    return self._machine.get_first(prefix)
             except PurgeNeededError:
                 self.await_purge()
 
@@ -317,7 +316,7 @@ class Queries(BlockingCalls):
 
         For a long list this waits for a scan slot and gives the context a snapshot.
         """
-        with self._stopping_on_error():
+        with self.loop.read_guard:
             keys = self._machine.keys_of_session(session, limit=_MAX_KEYS_AT_ONCE + 1)
         if len(keys) <= _MAX_KEYS_AT_ONCE:
             return keys
@@ -327,7 +326,7 @@ class Queries(BlockingCalls):
 
     def first_key_of_session(self, session: bytes, start: bytes) -> bytes | None:
         """Return the first key from ``start`` on that is attached to a session, or None."""
-        with self._stopping_on_error():
+        with self.loop.read_guard:
             return next(iter(self._machine.keys_of_session(session, start, 1)), None)
 
     def locks(
@@ -374,7 +373,7 @@ class Queries(BlockingCalls):
         """Return the whole local state. It counts as a backup until it is closed."""
         self.loop.check_serving()
         with self._reading_storage():
-            return self._backups.pin(self.loop.fail_read)
+            return self._backups.pin(self.loop.read_guard)
 
     def await_purge(self) -> None:
         """Wait until the keys of ended sessions are purged, but not longer than a scan would wait.
@@ -396,14 +395,6 @@ class Queries(BlockingCalls):
     @contextmanager
     def _reading_storage(self) -> Iterator[None]:
         """Flush the write buffer, so that the block can read the database directly."""
-        with self._stopping_on_error():
+        with self.loop.read_guard:
             self._machine.flush()
             yield
-
-    @contextmanager
-    def _stopping_on_error(self) -> Iterator[None]:
-        """Stop the node if the block finds the state unreadable."""
-        try:
-            yield
-        except (StorageError, FsmError) as error:
-            raise self.loop.fail_read(error) from None

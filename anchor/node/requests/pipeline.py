@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.fsm import BatchOutcome, FsmError, decode_value
+from anchor.fsm import BatchOutcome, decode_value
 from anchor.node.consistency import Consistency
 from anchor.node.diskspace.storage_load import DirectoryLoad
 from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent, notify
@@ -30,7 +30,6 @@ from anchor.replica.errors import (
     StalledWrite,
     WrongCluster,
 )
-from anchor.storage import StorageError
 from anchor.system.request_trace import delivery
 
 if TYPE_CHECKING:
@@ -205,8 +204,7 @@ class RequestPipeline:
             self._loop.check_serving()
             outcomes, size_bytes = self._look_up(completions)
         except Exception as error:  # noqa: BLE001 - every request must complete
-            is_fatal = isinstance(error, StorageError | FsmError)
-            failure = self._loop.fail_read(error) if is_fatal else _as_outcome(error)
+            failure = self._loop.read_guard.convert(error) or _as_outcome(error)
             outcomes, size_bytes = [failure] * len(completions), 0
         for completion, outcome in zip(completions, outcomes, strict=True):
             delivery.completion = completion

@@ -18,8 +18,8 @@ from anchor.storage.backup.writer import Backup, backup_header
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from anchor.node.read_guard import ReadGuard
     from anchor.node.reads.listing import ReadPosition
-    from anchor.replica.errors import NodeError
     from anchor.storage import DataDirectory
 
     Download: TypeAlias = "BackupStream | EntryStream | PinnedState"
@@ -69,14 +69,14 @@ class Downloads:
         self._open.add(stream)
         return stream
 
-    def pin(self, fail_read: Callable[[Exception], NodeError]) -> PinnedState:
+    def pin(self, read_guard: ReadGuard) -> PinnedState:
         """Pin the currently applied state. Non-blocking; raises a NodeError."""
         self._check_capacity()
         directory = self._directory
         describe = partial(
             backup_header, identity=directory.identity, created=_now(), version=self._version
         )
-        state = PinnedState(directory, describe, fail_read, self._on_close)
+        state = PinnedState(directory, describe, read_guard, self._on_close)
         self._open.add(state)
         return state
 

@@ -13,12 +13,11 @@ from typing import TYPE_CHECKING, NamedTuple
 import gevent
 from gevent.lock import BoundedSemaphore
 
-from anchor.fsm import KEY_PREFIX, FsmError
+from anchor.fsm import KEY_PREFIX
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS
 from anchor.node.diagnostics.du.tally import Child, Tally
 from anchor.node.reads.context import MAX_WAIT_SECONDS, check_cancelled
 from anchor.replica.errors import RequestTimeout
-from anchor.storage import StorageError
 from anchor.storage.backup.writer import StateView
 from anchor.storage.file_usage import measure_files
 from anchor.system.request_context import current_requester
@@ -92,12 +91,9 @@ class UsageMeter:
             self._loop.check_serving()
             check_cancelled(requester, others_wait=time.monotonic() - began > HALF_CLOSE_SECONDS)
 
-        with self._slot(check):
-            try:
-                usage = self._scan(query, check)
-                return usage._replace(storage=self._storage()) if query.with_storage else usage
-            except (StorageError, FsmError) as error:
-                raise self._loop.fail_read(error) from None
+        with self._slot(check), self._loop.read_guard:
+            usage = self._scan(query, check)
+            return usage._replace(storage=self._storage()) if query.with_storage else usage
 
     @contextmanager
     def _slot(self, check: Callable[[], None]) -> Iterator[None]:
