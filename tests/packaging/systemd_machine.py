@@ -65,7 +65,9 @@ UNIT
 ip link set lo up
 mkdir old
 pivot_root . old
-exec chroot . sh -c 'umount -l /old && exec env -i container=test PATH=/usr/sbin:/usr/bin \
+# Outside a container, systemd itself shares all mounts, so that services see later ones.
+exec chroot . sh -c 'umount -l /old && mount --make-rshared / && exec \
+    env -i container=test PATH=/usr/sbin:/usr/bin \
     /lib/systemd/systemd --unit=machine.target --show-status=no --log-target=console' </dev/null
 """
 

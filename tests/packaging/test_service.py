@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import shutil
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -11,10 +13,10 @@ from tests.cluster.processes import eventually
 from tests.packaging.conftest import PYTHON
 from tests.packaging.systemd_machine import Machine, why_unavailable
 from tests.seaweedfs import WRITER
+from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
 SKIP_REASON = why_unavailable()
 if not shutil.which(PYTHON.name, path="/usr/local/bin:/usr/bin"):
@@ -35,6 +37,12 @@ CacheDirectory=anchor
 [Install]
 WantedBy=multi-user.target
 """
+
+# Every access fails, as on a network file system whose server is gone.
+MOUNT_WITHOUT_SERVER = (
+    "mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0,allow_other nas /mnt/nas "
+    "3<>/dev/fuse"
+)
 
 
 @pytest.fixture(scope="module")
@@ -109,6 +117,17 @@ def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
     assert run(machine, "anchor.pyz", "get", "k") == "kept"
 
 
+def test_install_gives_the_service_no_file_that_its_data_links_to(
+    machine: Machine, pyz: Path
+) -> None:
+    install = (PYTHON, pyz, "install", "--id=node1", "--dir=/srv/linking")
+    run(machine, *install)
+    run(machine, "anchor.pyz", "uninstall")
+    run(machine, "sh", "-c", "touch /srv/private && ln -s /srv/private /srv/linking/link")
+    assert "changed the owner of /srv/linking" in run(machine, *install)
+    assert run(machine, "stat", "--format=%U", "/srv/private") == "root\n"
+
+
 def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
     machine: Machine, pyz: Path
 ) -> None:
@@ -124,6 +143,52 @@ def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
     eventually("it is logged", lambda: reason in run(machine, "journalctl", "--unit=anchor"), 300)
     run(machine, "anchor.pyz", "uninstall")
     assert machine.run("test", "-e", "/etc/anchor").returncode != 0
+
+
+@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason=f"{UNSUPPORTED}the kernel has no FUSE")
+def test_the_service_starts_while_shared_storage_is_down_and_follows_remounts(
+    machine: Machine, pyz: Path, request: pytest.FixtureRequest
+) -> None:
+    """A witness and the backups are on one mount. The peer runs without a sandbox."""
+
+    def witness_is(state: str) -> bool:
+        status = machine.run("curl", "--silent", "localhost:8001/status").stdout
+        return bool(status) and json.loads(status)["witness"]["state"] == state
+
+    run(machine, "install", "-d", "-m777", "/mnt/nas", "/srv/export/witness", "/srv/empty/witness")
+    run(machine, "mount", "--bind", "/srv/export", "/mnt/nas")
+    request.addfinalizer(lambda: machine.run("umount", "--lazy", "/mnt/nas"))
+    run(machine, "mknod", "/dev/fuse", "c", "10", "229")
+    pair = ("--bootstrap-expect=2", "--peers=localhost:7001,localhost:7002")
+    shared = ("--witness=/mnt/nas/witness", "--backup-to=/mnt/nas/backups", "--backup-continuous")
+    run(machine, PYTHON, pyz, "install", "--id=a", *pair, *shared)
+    peer = ("anchor.pyz", "--id=b", "--dir=/var/lib/anchor/b", "--port=7002", "--http-port=8002")
+    run(machine, "systemd-run", "--unit=b", "--uid=anchor", "-pCacheDirectory=anchor", *peer, *pair)
+    request.addfinalizer(lambda: machine.run("systemctl", "stop", "b"))
+    eventually("the witness is added", lambda: witness_is("ok"), 120)
+
+    run(machine, "sh", "-c", "umount --lazy /mnt/nas && mount --bind /srv/empty /mnt/nas")
+    eventually("the node sees the other storage", lambda: witness_is("missing"), 60)
+
+    run(machine, "sh", "-c", f"umount --lazy /mnt/nas && {MOUNT_WITHOUT_SERVER}")
+    run(machine, "systemctl", "restart", "anchor")
+    run(machine, "anchor.pyz", "ready", "--wait=60")
+    run(machine, "anchor.pyz", "put", "k", "without the storage")
+    eventually("the node reports the outage", lambda: witness_is("unreachable"), 60)
+    assert machine.run("anchor.pyz", "install").stderr == (
+        "anchor: install: /mnt/nas/witness: Transport endpoint is not connected; fix that and "
+        "install again\n"
+    )
+
+    run(machine, "sh", "-c", "umount --lazy /mnt/nas && mount --bind /srv/export /mnt/nas")
+    eventually("the node reads the record again", lambda: witness_is("ok"), 60)
+    run(machine, "systemctl", "kill", "--signal=KILL", "b")
+    run(machine, "anchor.pyz", "put", "k", "without the peer", "--timeout=60")
+    usable = "the backup directory /mnt/nas/backups is usable again"
+    eventually("backups resume", lambda: usable in run(machine, "journalctl", "--unit=anchor"), 60)
+
+    run(machine, "sh", "-c", f"umount --lazy /mnt/nas && {MOUNT_WITHOUT_SERVER}")
+    assert "the files in /mnt/nas/backups keep the ID" in run(machine, "anchor.pyz", "uninstall")
 
 
 def test_install_ignores_ports_held_by_its_own_starting_service(

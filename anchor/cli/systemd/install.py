@@ -16,7 +16,16 @@ from anchor.cli import preflight
 from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
 from anchor.cli.preflight import StartError
 from anchor.cli.systemd import aws_file, host, settings_file
-from anchor.cli.systemd.paths import AWS_FILE, CACHE, NAME, PROGRAM, STATE, UNIT, is_hidden
+from anchor.cli.systemd.paths import (
+    AWS_FILE,
+    CACHE,
+    NAME,
+    PROGRAM,
+    STATE,
+    UNIT,
+    is_hidden,
+    tree_without_links,
+)
 from anchor.cli.systemd.unit import quoted, unit
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.security.witness_location import WitnessCredentials
@@ -37,11 +46,17 @@ def run(plan: RunInstall) -> int:
     host.check("install")
     program, python = _program(), host.interpreter()
     state = host.state()
-    _check(plan, is_stopped=state in {"inactive", "failed"})
     is_unchanged = True
-    for line in _steps(plan, program, python, is_active=state in {"active", "reloading"}):
-        is_unchanged = False
-        print(line, flush=True)
+    try:
+        _check(plan, is_stopped=state in {"inactive", "failed"})
+        for line in _steps(plan, program, python, is_active=state in {"active", "reloading"}):
+            is_unchanged = False
+            print(line, flush=True)
+    except OSError as error:
+        if error.filename is None:
+            raise
+        reason = f"{error.filename}: {error.strerror}"
+        raise StartError(f"install: {reason}; fix that and install again") from None
     if is_unchanged:
         print("nothing to do: the service is up to date")
     print("", *_next_steps(plan.settings), sep="\n", flush=True)
@@ -64,7 +79,8 @@ def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> 
             )
     if plan.secure is not None and _copy_certificates(plan.secure):
         yield f"copied the certificates to {CERTIFICATE_DIRECTORY}"
-    for directory in _external_directories(plan.settings):
+    # Other hosts use the witness's directory too, so unlike these it keeps its owner.
+    for directory in _external(plan.settings.directory.absolute(), plan.settings.backup_to):
         if _chown_to_service(directory):
             yield f"changed the owner of {directory} to {NAME}"
     has_changed = yield from _write_files(plan, program, python)
@@ -82,9 +98,12 @@ def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str,
     before = settings_file.HEADER if plan.file is None else _read_text(plan.file)
     after = settings_file.apply_changes(before, plan.changes)
     command = f"{quoted(python)} {PROGRAM} --config {SETTINGS_FILE}"
-    # Other hosts use the witness's directory too, so unlike the rest it keeps its owner.
-    writes_to = [*_external_directories(settings), preflight.witness_directory(settings)]
-    text = unit(command, [*filter(None, writes_to)], (settings.port, settings.http_port))
+    text = unit(
+        command,
+        _external(settings.directory.absolute()),
+        (settings.port, settings.http_port),
+        shared=_external(settings.backup_to, preflight.witness_directory(settings)),
+    )
     has_changed, variables = False, _aws_text(settings)
     if variables and _write_if_changed(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):
         has_changed = True
@@ -184,12 +203,9 @@ def _names_in(directory: Path) -> Iterator[str]:
         yield from (path.name for path in directory.iterdir() if path.name != "lost+found")
 
 
-def _external_directories(settings: Settings) -> list[Path]:
-    """Return the directories that the service writes to outside its state directory."""
-    directories = [settings.directory.absolute(), settings.backup_to]
-    return [
-        path for path in directories if isinstance(path, Path) and not path.is_relative_to(STATE)
-    ]
+def _external(*locations: Path | str | None) -> list[Path]:
+    """Return the locations that are directories outside the service's state directory."""
+    return [path for path in locations if isinstance(path, Path) and not path.is_relative_to(STATE)]
 
 
 def _chown_to_service(directory: Path) -> bool:
@@ -203,7 +219,7 @@ def _chown_to_service(directory: Path) -> bool:
         is_new or (directory / LOCK_FILE).exists() or not any(_names_in(directory))
     ):
         return False
-    for path in (directory, *directory.rglob("*")):
+    for path in tree_without_links(directory):
         shutil.chown(path, NAME, NAME)
     return True
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from contextlib import suppress
 from pathlib import Path
@@ -9,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
 from anchor.cli.systemd import host, settings_file
-from anchor.cli.systemd.paths import AWS_FILE, CACHE, NAME, PROGRAM, STATE, UNIT
+from anchor.cli.systemd.paths import AWS_FILE, CACHE, NAME, PROGRAM, STATE, UNIT, tree_without_links
 from anchor.settings import S3_SCHEME
 
 if TYPE_CHECKING:
@@ -38,11 +39,11 @@ def run(_plan: RunUninstall) -> int:
     data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
     if not str(settings.get("backup-to", S3_SCHEME)).startswith(S3_SCHEME):
         data_directories.append(Path(str(settings["backup-to"])))
-    _chown_to_root([STATE, *data_directories])
+    for directory in (STATE, *data_directories):
+        _chown_to_root(directory)
     host.remove_user()
     print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
-    existing = [str(path) for path in data_directories if path.exists()]
-    if existing:
+    if existing := [str(path) for path in filter(os.path.exists, data_directories)]:
         print(f"The data remains in {' and '.join(existing)}; delete it if you do not need it")
     if settings.get("peers"):
         node_id = settings.get("id", "ID")
@@ -53,13 +54,15 @@ def run(_plan: RunUninstall) -> int:
     return 0
 
 
-def _chown_to_root(directories: list[Path]) -> None:
+def _chown_to_root(directory: Path) -> None:
     """Chown the service's files to root, because a future user could get the same UID."""
-    for directory in directories:
-        for path in (directory, *directory.rglob("*")):
+    try:
+        for path in tree_without_links(directory):
             if _owner(path) in {NAME, None}:
                 with suppress(FileNotFoundError):
                     shutil.chown(path, "root", "root")
+    except OSError as error:  # Network storage may be down, or may deny root.
+        print(f"the files in {directory} keep the ID of the user {NAME}: {error.strerror}")
 
 
 def _owner(path: Path) -> str | None:

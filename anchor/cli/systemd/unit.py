@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.cli.systemd.paths import is_system_path
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
@@ -46,7 +48,7 @@ CacheDirectoryMode=0700
 UMask=0077
 {more}
 # The rest of the system is read-only or inaccessible.
-ProtectSystem=strict
+ProtectSystem={protection}
 ProtectHome=yes
 PrivateTmp=yes
 PrivateDevices=yes
@@ -79,13 +81,28 @@ FIRST_UNPRIVILEGED_PORT = 1024
 """Lower ports require root or CAP_NET_BIND_SERVICE."""
 
 
-def unit(command: str, writes_to: Sequence[Path] = (), ports: Sequence[int] = ()) -> str:
-    """Return the unit file for a command that writes to ``writes_to`` and listens on ``ports``."""
+def unit(
+    command: str,
+    writes_to: Sequence[Path] = (),
+    ports: Sequence[int] = (),
+    shared: Sequence[Path] = (),
+) -> str:
+    """Return the unit file for a command that writes to ``writes_to`` and listens on ``ports``.
+
+    It also writes to the ``shared`` directories, which may be on network storage. The unit must not
+    name those: systemd would bind-mount them at each start, so the service could not start while
+    the storage is down, and would keep using the old storage after a remount. Only the system's
+    own directories are then read-only, and file permissions protect the rest.
+    """
     capabilities = _BIND_CAPABILITY if any(port < FIRST_UNPRIVILEGED_PORT for port in ports) else ""
-    more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in writes_to]
+    protection = "strict" if all(map(is_system_path, shared)) else "full"
+    named = [*writes_to, *filter(is_system_path, shared)]
+    more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in named]
     if capabilities:
         more.append(f"AmbientCapabilities={capabilities}\n")
-    return _UNIT.format(command=command, more="".join(more), capabilities=capabilities)
+    return _UNIT.format(
+        command=command, more="".join(more), protection=protection, capabilities=capabilities
+    )
 
 
 def quoted(word: str) -> str:

@@ -22,6 +22,14 @@ def test_unit_allows_only_the_needed_directories_and_privileged_ports() -> None:
     assert "Capabilities=CAP" not in unit("x", (), (7001, 8001))
 
 
+def test_unit_names_a_shared_directory_only_if_it_would_be_read_only() -> None:
+    mounted = unit("x", shared=[Path("/mnt/nas/witness"), Path("/usr/local/backups")])
+    assert "ProtectSystem=full\n" in mounted
+    assert "/mnt" not in mounted
+    assert "ReadWritePaths=-/usr/local/backups\n" in mounted
+    assert "ProtectSystem=strict\n" in unit("x", shared=[Path("/usr/local/backups")])
+
+
 def test_quoting_escapes_systemd_expansions() -> None:
     assert quoted("/usr/bin/python3.11") == "/usr/bin/python3.11"
     assert quoted('/a b/%H/$X/"') == '"/a b/%%H/$$X/\\""'
