@@ -80,9 +80,8 @@ class WitnessReport:
     def _is_stale(self, record: WitnessRecord) -> bool:
         survivor, identity = self.survivor, self.survivor.identity
         is_holder = (identity.node_id, identity.incarnation) in record.holders
-        return (survivor.last_term, survivor.last_index) < record.floor or (
-            record.needs_holder_vote(survivor.last_term) and not is_holder
-        )
+        last_entry = (survivor.last_term, survivor.last_index)
+        return not record.accepts_log(last_entry, has_holder_vote=is_holder)
 
     def warning(self, removed: Sequence[str], *, may_fence: bool) -> str:
         """Return what the recovery will do about the witness."""

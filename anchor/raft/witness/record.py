@@ -42,8 +42,15 @@ class WitnessRecord:
     ) -> bool:
         """Return whether a candidate gets the vote. ``last_entry`` is a term and an index."""
         is_free = term > self.term or (term == self.term and self.voted_for in {None, candidate})
+        return is_free and self.accepts_log(last_entry, has_holder_vote=has_holder_vote)
+
+    def accepts_log(self, last_entry: tuple[int, int], *, has_holder_vote: bool) -> bool:
+        """Return whether a log that ends at this term and index is recent enough for the vote.
+
+        A candidate that is a holder itself has a holder's vote.
+        """
         is_complete = has_holder_vote or not self.needs_holder_vote(last_entry[0])
-        return is_free and last_entry >= self.floor and is_complete
+        return last_entry >= self.floor and is_complete
 
     def needs_holder_vote(self, last_log_term: int) -> bool:
         """Return whether a log that ends in this term may lack entries that only holders have."""

@@ -58,8 +58,8 @@ WITNESS = (
         "witness-ignores-floor",
         "the witness elects a member whose log is below the floor (rule 4)",
         _RECORD,
-        "is_free and last_entry >= self.floor and is_complete",
-        "is_free and is_complete",
+        "last_entry >= self.floor and is_complete",
+        "is_complete",
         _tested(
             "membership",
             "a_removed_stale_member_gets_no_vote_after_the_holders_are_cleared",
