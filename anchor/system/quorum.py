@@ -13,7 +13,9 @@ from anchor.system.plurals import joined
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
-OK, UNKNOWN, PENDING = "ok", "unknown", "pending"
+OK, UNKNOWN = "ok", "unknown"
+PENDING = "pending"
+"""The state of a witness that was requested, but is not in the configuration yet."""
 
 _PROBLEMS = {
     UNKNOWN: "the witness has not responded yet",

@@ -23,7 +23,7 @@ from anchor.node.witness.driver import WitnessDriver
 from anchor.node.witness.memory import Seen, WitnessMemory
 from anchor.node.witness.reporter import WitnessReporter
 from anchor.node.witness.slot import StoreSlot
-from anchor.node.witness.status import PENDING, witness_status
+from anchor.node.witness.status import witness_status
 from anchor.node.witness.vetting import Vetting
 from anchor.raft import WitnessRecord, WitnessState
 from anchor.replica.errors import (
@@ -35,6 +35,7 @@ from anchor.replica.errors import (
     NoLeader,
 )
 from anchor.system import aligned_timers
+from anchor.system.quorum import PENDING
 from anchor.transport import AdminRequest, AdminResponse
 from anchor.transport.admin_requests import ChangeWitness, WitnessAction
 

@@ -5,14 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.raft import WitnessState
+from anchor.system.quorum import PENDING
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.raft import Raft
-
-PENDING = "pending"
-"""The state of a witness that was requested, but is not in the configuration yet."""
 
 
 def witness_status(
