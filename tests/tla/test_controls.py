@@ -7,11 +7,9 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
-import pytest
-
 from tests.mutants.sources import copy_sources
 from tests.mutants.table import MUTANTS
-from tests.tla.checker import NoCheckerError, invalid_traces, programs
+from tests.tla.checker import invalid_traces
 from tests.tla.trace_builder import TraceBuilder
 from tests.tla.traces import Step
 
@@ -149,14 +147,6 @@ FAULTS: list[Callable[[], TraceBuilder]] = [
 
 # The mutants in tests.mutants whose faults the specification covers.
 CORE_MUTANTS = ("figure-8", "vote-lost-on-restart", "acknowledgement-before-sync")
-
-
-@pytest.fixture(autouse=True)
-def _checker() -> None:
-    try:
-        programs()
-    except NoCheckerError as error:
-        pytest.skip(str(error))
 
 
 def test_each_violation_is_rejected_at_its_last_step() -> None:

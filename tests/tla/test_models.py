@@ -5,20 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.rotation import share_of_this_commit
-from tests.tla.checker import NoCheckerError, programs
 from tests.tla.models import CONTROLS, MODELS, check, check_without
 
 pytestmark = pytest.mark.system
 
 BY_NAME = {f"{control[0]}: {control[1]}": control for control in CONTROLS}
-
-
-@pytest.fixture(autouse=True)
-def _checker():
-    try:
-        programs()
-    except NoCheckerError as error:
-        pytest.skip(str(error))
 
 
 @pytest.mark.parametrize("name", MODELS)

@@ -9,7 +9,7 @@ import pytest
 from tests.simulation.plan import generate_plan
 from tests.simulation.witness_plan import generate_witness_plan
 from tests.tla import clusters, simulations
-from tests.tla.checker import NoCheckerError, explain, invalid_traces, programs
+from tests.tla.checker import explain, invalid_traces
 from tests.tla.traces import witness_events
 
 if TYPE_CHECKING:
@@ -25,14 +25,6 @@ WITNESS_EVENTS = {
     "use lease with holders",
     "restoration",
 }
-
-
-@pytest.fixture(autouse=True)
-def _checker() -> None:
-    try:
-        programs()
-    except NoCheckerError as error:
-        pytest.skip(str(error))
 
 
 def test_simulation_traces_satisfy_the_specification() -> None:

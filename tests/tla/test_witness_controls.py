@@ -8,7 +8,7 @@ import pytest
 
 from anchor.raft import WitnessRecord
 from tests.simulation.witness_plan import generate_witness_plan
-from tests.tla.checker import NoCheckerError, invalid_traces, programs
+from tests.tla.checker import invalid_traces
 from tests.tla.simulations import record_with_failure
 from tests.tla.trace_builder import TraceBuilder
 
@@ -345,10 +345,6 @@ FAULTS = [
 
 
 def test_each_violation_is_rejected_at_its_last_step():
-    try:
-        programs()
-    except NoCheckerError as error:
-        pytest.skip(str(error))
     traces = {fault.__name__: fault() for fault in FAULTS}
     prefixes = {f"{name} without its last step": trace[:-1] for name, trace in traces.items()}
     names = [*traces, *prefixes]
