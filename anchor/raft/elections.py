@@ -23,8 +23,9 @@ The witness
 ===========
 
 A pre-vote asks the witness, with a read, if its vote would complete a quorum and the other voters
-have had a heartbeat interval to respond. The election asks only if the witness decided the
-pre-vote, so its outage cannot delay any other election.
+have had a heartbeat interval to respond. The election asks if the witness decided the pre-vote. A
+leadership transfer has no pre-vote, so its election may ask too, under the same two conditions as a
+pre-vote. No other election asks, so an outage of the witness cannot delay it.
 
 A voter that rejects a pre-vote has a better log, and gets some time to win instead. The witness
 cannot tell if the candidate's data directory is an older copy, but that voter can.
