@@ -26,9 +26,9 @@ _MODULES = {
     actions.RunCluster: "local_cluster",
     actions.RunSubcommand: "commands.dispatch",
     actions.RunDashboard: "commands.dashboard",
-    actions.RunRecover: "commands.recover",
+    actions.RunRecover: "commands.recover.subcommand",
     actions.RunSecure: "commands.secure",
-    actions.RunSnapshot: "commands.snapshot",
+    actions.RunSnapshot: "commands.snapshot.subcommand",
     actions.RunInstall: "systemd.install",
     actions.RunUninstall: "systemd.uninstall",
 }

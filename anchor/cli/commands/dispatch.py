@@ -23,9 +23,11 @@ if TYPE_CHECKING:
 # Each subcommand's function in anchor.cli.commands. Only the module in use is imported.
 HANDLERS = {
     "get": "keys.get", "put": "keys.put", "del": "keys.delete", "ls": "keys.list_keys",
-    "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.run", "elect": "lock.run",
-    "import": "import_export.transfer", "export": "import_export.transfer",
-    "log": "history.log", "diff": "history.diff", "undo": "undo.undo", "revert": "undo.revert",
+    "watch": "watch.subcommand.watch", "txn": "txn.transact",
+    "lock": "lock.run", "elect": "lock.run",
+    "import": "import_export.subcommand.transfer", "export": "import_export.subcommand.transfer",
+    "log": "history.log_diff.log", "diff": "history.log_diff.diff",
+    "undo": "history.undo.undo", "revert": "history.undo.revert",
     "cron": "cron.run", "edit": "edit.edit",
     "status": "status.status", "ready": "status.ready",
     "members": "members.members", "member add": "members.add", "member remove": "members.remove",

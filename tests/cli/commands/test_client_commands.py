@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli import errors
-from anchor.cli.commands import dispatch, snapshot
+from anchor.cli.commands import dispatch
+from anchor.cli.commands.snapshot import subcommand as snapshot
 from anchor.cli.output import table
 from anchor.cli.parse.actions import RunSnapshot, RunSubcommand
 from tests.cli.processes import COMMAND, environment, run

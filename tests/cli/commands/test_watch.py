@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.cli.commands.watch_exec import CHANGED, CommandRunner, PendingChanges
+from anchor.cli.commands.watch.runner import CHANGED, CommandRunner, PendingChanges
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.cli.process.event_queue import EventQueue

@@ -6,7 +6,7 @@ import hashlib
 import struct
 from contextlib import closing
 
-from anchor.cli.commands import etcd_snapshot
+from anchor.cli.commands.snapshot import etcd_snapshot
 from anchor.cli.parse.actions import RunSnapshot
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot.bbolt import fnv_1a

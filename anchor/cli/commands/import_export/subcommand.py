@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive.selection import open_source
-from anchor.cli.commands.export_target import PrefixDetector, check_target
+from anchor.cli.commands.import_export.export_target import PrefixDetector, check_target
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.importers import ImportFormatError, read_source

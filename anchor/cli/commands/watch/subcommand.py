@@ -25,10 +25,10 @@ _MAX_VALUE_CHARACTERS = 200
 def watch(client: Client, plan: RunSubcommand) -> int:
     """Watch for changes until interrupted."""
     if plan.command:
-        from anchor.cli.commands import watch_exec  # noqa: PLC0415 - only needed with a command
+        from anchor.cli.commands.watch import runner  # noqa: PLC0415 - only needed with a command
 
         # The command runs at the start, which covers all earlier changes, so --since is unused.
-        return watch_exec.run_on_changes(lambda: _open_watch(client, plan, None), plan)
+        return runner.run_on_changes(lambda: _open_watch(client, plan, None), plan)
     is_terminal = sys.stdout.isatty()
     format_change = _format_text if is_terminal else _format_json
     on_quiet = None if is_terminal else _print_progress

@@ -14,8 +14,8 @@ import uuid
 from typing import TYPE_CHECKING
 
 from anchor.cli.archive.single_backup import open_backup
-from anchor.cli.commands import etcd_snapshot
 from anchor.cli.commands.dispatch import connect
+from anchor.cli.commands.snapshot import etcd_snapshot
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, USAGE, describe_error, table

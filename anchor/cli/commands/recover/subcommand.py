@@ -12,7 +12,7 @@ import textwrap
 import uuid
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.recover_witness import WitnessReport
+from anchor.cli.commands.recover.witness_report import WitnessReport
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.help import WIDTH

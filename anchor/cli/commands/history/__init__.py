@@ -1,0 +1,4 @@
+"""The subcommands that use the MVCC history.
+
+``log_diff.py`` shows earlier changes, and ``undo.py`` reverses them.
+"""

@@ -1,0 +1,4 @@
+"""The ``import`` and ``export`` subcommands.
+
+``subcommand.py`` runs both, and ``export_target.py`` checks the operand of ``export``.
+"""
