@@ -58,8 +58,9 @@ class Configuration:
     ``protocol_version`` is the cluster-wide protocol version. It never decreases, because members
     may already have written data that older versions cannot read.
 
-    ``had_witness`` stays set after a witness is removed. ``next_witness`` is the location of one
-    that the leader has yet to add, during a replacement. Raft itself uses neither.
+    ``had_witness`` is set by the first addition or removal of a witness, and stays set.
+    ``next_witness`` is the location of one that the leader has yet to add, during a replacement.
+    Raft itself uses neither.
     """
 
     members: Mapping[str, Member] = field(default_factory=dict)

@@ -86,14 +86,16 @@ class Host(NodeProcess):
 class Pair(Cluster):
     """A cluster with a witness. With a ``network``, each node has an address of its own."""
 
-    def __init__(self, directory, *flags, count=2, location=None, network=None):
+    def __init__(
+        self, directory, *flags, count=2, location=None, network=None, has_witness_flag=True
+    ):
         super().__init__(directory, 0)
         self.directory = directory
         self.storage = directory / "nas"
         self.storage.mkdir()
         (self.storage / "witness").mkdir()
         self.location = location or self.storage / "witness"
-        self.flags = (f"--witness={self.location}", *flags)
+        self.flags = (f"--witness={self.location}", *flags) if has_witness_flag else flags
         self._network = network
         self._started = []
         hosts = [network.address(n + 1) if network else "127.0.0.1" for n in range(count)]

@@ -268,7 +268,8 @@ SUBCOMMANDS = {
     ),
     "witness remove": Subcommand(
         "witness remove", (0, 0), "remove the witness",
-        "Fails unless a majority of the voters is up. Deletes the record. Safe to retry.",
+        "Fails unless a majority of the voters is up. Deletes the record, and cancels a pending "
+        "witness. Afterwards the nodes ignore --witness. Safe to retry.",
     ),
     "token new": Subcommand(
         "token new NAME", (1, 1), "create an authentication token for a user",

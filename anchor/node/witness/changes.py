@@ -121,7 +121,9 @@ class WitnessChanges:
                 self._install(current.location if current else pending, change, deadline)
             case WitnessAction.RESUME if pending:
                 self._install(pending, change, deadline)
-            case WitnessAction.REMOVE if current or pending:
+            case WitnessAction.REMOVE:
+                # Even if the leader knows of no witness: another node's --witness may be pending,
+                # and ``had_witness`` in the configuration cancels it.
                 self._commit_removal("", deadline)
                 self._delete_record(current)
 
