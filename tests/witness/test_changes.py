@@ -44,10 +44,13 @@ class Site(Cluster):
             node.sources.mkdir()
             (node.sources / "anchor").symlink_to(ROOT / "anchor")
 
+    def start_node(self, node):
+        node.start(**self._environments[self.nodes.index(node)])
+
     def start_stopped(self):
-        for node, environment in zip(self.nodes, self._environments, strict=True):
+        for node in self.nodes:
             if node.process is None:
-                node.start(**environment)
+                self.start_node(node)
         self.wait_until_healthy()
 
     def mount(self, node, storage):
@@ -244,9 +247,11 @@ def test_degraded_cluster_keeps_its_witness_and_remembers_the_record(site, tmp_p
     survivor.kill()
     shutil.rmtree(site.nas / "witness")
     earlier.rename(site.nas / "witness")
-    site.start_stopped()
+    site.start_node(survivor)  # first, because the stale node alone cannot detect the rollback
+    eventually("the survivor responds", survivor.status)
     wait_for_event(survivor, "rolled_back", "witness reset")
-    assert site.call("POST", "/leader", id=survivor.node_id) is None  # only it can tell
+    site.start_stopped()
+    assert site.call("POST", "/leader", id=survivor.node_id) is None
     assert site.call("PUT", "/witness", location=HOME).code == "witness_conflict"
     assert site.call("POST", "/witness/reset") is None
     site.wait_for(state="ok", degraded=False)

@@ -105,7 +105,10 @@ class WitnessService:
                     core.remember(record)  # ignores the record of another witness
 
     def configuration_changed(self) -> None:
-        """Tell the core what this node saw before it was restarted."""
+        """Tell the core what this node saw before it was restarted.
+
+        That may be long after the start, if the log had a removal that is then truncated.
+        """
         if (seen := self._memory.seen) is not None and self._raft.witness.record is None:
             self._raft.witness.remember(seen.record, is_rolled_back=seen.is_rolled_back)
 

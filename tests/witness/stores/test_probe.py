@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from anchor.node.witness.stores import UnsafeStorageError, WitnessError, probe
+from anchor.node.witness.stores.directory import DirectoryBackend
 from anchor.node.witness.stores.probing import probe_backend
 from tests.seaweedfs import WRITER, use_environment
 from tests.witness.stores.conftest import backend
@@ -70,6 +71,25 @@ def test_a_file_system_whose_rename_replaces_directories_is_refused(tmp_path, mo
     monkeypatch.setattr(os, "rename", replacing)
     with pytest.raises(UnsafeStorageError, match="it created a record that already existed"):
         probe_backend(backend(tmp_path))
+
+
+def test_a_mount_that_changes_during_the_probe_is_not_called_unsafe(tmp_path, monkeypatch):
+    for name in ("disk", "nas"):
+        (tmp_path / name).mkdir()
+    location, create = tmp_path / "location", DirectoryBackend.create
+    location.symlink_to("disk")
+
+    def create_then_mount(self, data):
+        is_created = create(self, data)
+        location.unlink()
+        location.symlink_to("nas")
+        return is_created
+
+    monkeypatch.setattr(DirectoryBackend, "create", create_then_mount)
+    with pytest.raises(WitnessError, match="the mount changed during the probe") as failure:
+        probe_backend(backend(location))
+    assert not isinstance(failure.value, UnsafeStorageError)
+    probe_backend(backend(location))
 
 
 def test_probes_of_several_nodes_do_not_collide(tmp_path):

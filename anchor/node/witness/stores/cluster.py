@@ -98,6 +98,10 @@ class ClusterBackend:
         if len(cluster_ids) > 1:
             raise UnsafeStorageError("the hosts belong to different clusters; list only one's")
 
+    def identify(self) -> str:
+        """Return "", because only a directory can be replaced by a mount."""
+        return ""
+
     def read(self) -> Stored | None:
         response = self._send(Request("GET", self._path, None, {"X-Consistency": "linearizable"}))
         if response.status == 200 and _is_from_anchor(response) and "ETag" in response.headers:

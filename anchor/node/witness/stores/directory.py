@@ -77,6 +77,10 @@ class DirectoryBackend:
             mounts.make_directory(self._location)
             self._remove_abandoned()
 
+    def identify(self) -> str:
+        with _translated("read"):  # Inode numbers are not stable on all network file systems.
+            return f"{self._location.stat().st_dev}:{self._location.resolve()}"
+
     def read(self) -> Stored | None:
         with _translated("read"):
             return self._read()

@@ -29,6 +29,9 @@ class Backend(Protocol):
     def prepare(self) -> None:
         """Check that the location may hold a new record."""
 
+    def identify(self) -> str:
+        """Return a text that changes if other storage appears at the location."""
+
     def read(self) -> Stored | None:
         """Return the latest record, or None if the storage reports that there is none."""
 

@@ -29,12 +29,15 @@ RACE_SECONDS = 2.0  # slow storage gets fewer rounds
 def probe_backend(backend: Backend) -> None:
     """Raise UnsafeStorageError if a guarantee is violated, or WitnessError if a request fails."""
     scratch = backend.sibling(f".probe-{os.urandom(8).hex()}")
+    identity = backend.identify()
     try:
         _check_conditions(scratch)
         _check_races(scratch)
     except WitnessError:
         with suppress(WitnessError):
             scratch.delete()
+        if backend.identify() != identity:  # The scratch record vanished, which proves nothing.
+            raise WitnessError("the mount changed during the probe; try again") from None
         raise
     scratch.delete()
 

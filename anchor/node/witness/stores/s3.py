@@ -49,6 +49,10 @@ class S3Backend:
     def prepare(self) -> None:
         """Do nothing, because the bucket must exist."""
 
+    def identify(self) -> str:
+        """Return "", because only a directory can be replaced by a mount."""
+        return ""
+
     def read(self) -> Stored | None:
         with self._translated():
             try:
