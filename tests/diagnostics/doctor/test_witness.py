@@ -4,6 +4,7 @@ import pytest
 
 from anchor.node.diagnostics.doctor import local_disk
 from anchor.node.diagnostics.doctor.findings import Result
+from tests.diagnostics.doctor.fixing import commands_in
 from tests.diagnostics.doctor.reports import witness_field
 from tests.diagnostics.doctor.test_checks import PAIR, launches, problems
 
@@ -74,6 +75,13 @@ def test_removal_of_a_member_is_advised_only_if_there_is_a_leader():
 
 def test_two_voters_are_advised_to_add_a_witness():
     assert MOVE in found({"*.status.witness": None})["spare_members"].fix.command
+
+
+def test_a_service_is_advised_to_install_the_witness_first():
+    fix = found({"*.status.witness": None}, launches("systemd"))["spare_members"].fix
+    install, change = commands_in(fix.command)
+    assert install == ["sudo", "anchor.pyz", "install", "--witness", "/nas/other"]
+    assert change[1:4] == ["witness", "set", "/nas/other"]
 
 
 def test_a_witness_on_a_members_disk_is_reported_except_in_a_local_cluster():

@@ -47,7 +47,7 @@ _PAUSE_SECONDS = 0.01
 _GONE = (errno.ENOENT, errno.ESTALE)
 _HINTS = {
     errno.EACCES: "; the users of all nodes need to read and write it",
-    errno.EROFS: "; mount it for writing",
+    errno.EROFS: "; mount it for writing, and for a systemd service run 'install --witness'",
     errno.ENOSPC: "; free some space",
 }
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.doctor.deployments import (
+    Pod,
+    Service,
     Variable,
     client_command,
     deployment_of,
@@ -36,9 +38,16 @@ def new_witness(cluster: Cluster, preamble: str) -> Fix:
     """Return the fix that adds a witness, or moves it."""
     advice = (
         "Set WITNESS to an S3 URL, a shared directory or a key in another cluster, as "
-        "'help witness' describes, and run"
+        "'help witness' describes"
     )
-    return Fix(preamble + advice, client_command(cluster, "witness", "set", Variable("WITNESS")))
+    deployment, location = deployment_of(cluster), Variable("WITNESS")
+    command = client_command(cluster, "witness", "set", location)
+    if isinstance(deployment, Service):  # Its sandbox and its credentials depend on the location.
+        advice += ". Run the 'install' on the other hosts first"
+        command = f"{deployment.restart({'witness': location})} && {command}"
+    elif isinstance(deployment, Pod):
+        advice += ". Give the pods access with the chart's witness values first"
+    return Fix(f"{preamble}{advice}. Then run", command)
 
 
 def restore_redundancy(cluster: Cluster) -> Fix | None:
