@@ -161,11 +161,13 @@ def test_the_service_starts_while_shared_storage_is_down_and_follows_remounts(
     run(machine, "mknod", "/dev/fuse", "c", "10", "229")
     pair = ("--bootstrap-expect=2", "--peers=localhost:7001,localhost:7002")
     shared = ("--witness=/mnt/nas/witness", "--backup-to=/mnt/nas/backups", "--backup-continuous")
-    run(machine, PYTHON, pyz, "install", "--id=a", *pair, *shared)
+    reminder = "Install the other nodes too"
+    assert reminder in run(machine, PYTHON, pyz, "install", "--id=a", *pair, *shared)
     peer = ("anchor.pyz", "--id=b", "--dir=/var/lib/anchor/b", "--port=7002", "--http-port=8002")
     run(machine, "systemd-run", "--unit=b", "--uid=anchor", "-pCacheDirectory=anchor", *peer, *pair)
     request.addfinalizer(lambda: machine.run("systemctl", "stop", "b"))
     eventually("the witness is added", lambda: witness_is("ok"), 120)
+    assert reminder not in run(machine, "anchor.pyz", "install")
 
     run(machine, "sh", "-c", "umount --lazy /mnt/nas && mount --bind /srv/empty /mnt/nas")
     eventually("the node sees the other storage", lambda: witness_is("missing"), 60)

@@ -49,6 +49,7 @@ def run(plan: RunInstall) -> int:
     is_unchanged = True
     try:
         _check(plan, is_stopped=state in {"inactive", "failed"})
+        is_new = not (plan.settings.directory / LOCK_FILE).exists()
         for line in _steps(plan, program, python, is_active=state in {"active", "reloading"}):
             is_unchanged = False
             print(line, flush=True)
@@ -59,7 +60,7 @@ def run(plan: RunInstall) -> int:
         raise StartError(f"install: {reason}; fix that and install again") from None
     if is_unchanged:
         print("nothing to do: the service is up to date")
-    print("", *_next_steps(plan.settings), sep="\n", flush=True)
+    print("", *_next_steps(plan.settings, is_new=is_new), sep="\n", flush=True)
     return 0
 
 
@@ -287,13 +288,13 @@ def _remove_old_builds(program: Path) -> None:
             shutil.rmtree(path, ignore_errors=True)
 
 
-def _next_steps(settings: Settings) -> list[str]:
+def _next_steps(settings: Settings, *, is_new: bool) -> list[str]:
     url = f"{'https' if settings.credentials else 'http'}://{settings.http_address}"
     lines = [
         f"{settings.node_id} serves clients at {url}; its data is in {settings.directory}",
         f"Log: journalctl -u {NAME}",
         f"Settings: edit {SETTINGS_FILE}, then run systemctl restart {NAME}",
     ]
-    if settings.bootstrap_expect:
+    if is_new and settings.bootstrap_expect:
         lines.append("Install the other nodes too: the cluster bootstraps once all are running")
     return lines
