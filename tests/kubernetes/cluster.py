@@ -9,6 +9,7 @@ import itertools
 import subprocess
 import threading
 import time
+from contextlib import contextmanager
 from copy import deepcopy
 from typing import TYPE_CHECKING, Self
 
@@ -45,6 +46,7 @@ class Kubernetes:
         self.network = Network()
         self.volumes = Volumes(directory / "volumes", self.find)
         self.sets: dict[str, StatefulSet] = {}
+        self.external_names: dict[str, str] = {}  # addresses of servers outside Kubernetes
         self._jobs: list[Pod] = []
         own = {"ports": [{"name": "https", "port": 443, "targetPort": secrets_api.PORT}]}
         self._objects: dict[tuple[str, str], Manifest] = {
@@ -54,6 +56,7 @@ class Kubernetes:
         self._numbers = itertools.count()
         self._lock = threading.RLock()
         self._changed = threading.Event()
+        self._is_scheduling = True
         self._stopped = threading.Event()
         self._dns = DnsServer(self.resolve)
         # Let this process resolve names as a pod does.
@@ -132,6 +135,17 @@ class Kubernetes:
             pod.delete()
             return True
 
+    @contextmanager
+    def pending_pods(self) -> Iterator[None]:
+        """Replace no pod during the block, as if no host had room for one."""
+        with self._lock:
+            self._is_scheduling = False
+        try:
+            yield
+        finally:
+            self._is_scheduling = True
+            self.notify_change()
+
     def run_job(self, manifest: Manifest) -> str:
         """Run a job until it succeeds, and return the name of the successful pod."""
         name, spec = manifest["metadata"]["name"], manifest["spec"]
@@ -186,6 +200,8 @@ class Kubernetes:
 
     def resolve(self, name: str) -> list[str] | None:
         """Resolve a DNS name. Return None if it does not exist."""
+        if name in self.external_names:
+            return [self.external_names[name]]
         labels = name.removesuffix(f".{self.domain}").split(".")
         service = self._objects.get(("Service", labels[-1]))
         if not name.endswith(f".{self.domain}") or service is None or len(labels) > 2:
@@ -217,8 +233,9 @@ class Kubernetes:
             self._changed.wait()
             self._changed.clear()
             with self._lock:
-                for each in self.sets.values():
-                    each.step()
+                if self._is_scheduling:
+                    for each in self.sets.values():
+                        each.step()
 
     def _create(self, manifest: Manifest) -> Pod:
         manifest["metadata"].setdefault("namespace", NAMESPACE)

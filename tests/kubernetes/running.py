@@ -18,15 +18,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from build_zipapp import ROOT
-from tests import nftables
-from tests.kubernetes import images, scenarios, volume_faults
+from tests import minio, nftables
+from tests.kubernetes import images, scenarios, volume_faults, witnesses
 from tests.kubernetes.cluster import Kubernetes
 from tests.kubernetes.deployment import Deployment
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-SCENARIOS = {**scenarios.SCENARIOS, **volume_faults.SCENARIOS}
+SCENARIOS = {**scenarios.SCENARIOS, **volume_faults.SCENARIOS, **witnesses.SCENARIOS}
 NEW_NAMESPACES = ("--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 
@@ -45,21 +45,25 @@ def run(names: Iterable[str] = (), file: Path | None = None) -> int:
     """Run the named scenarios (default: all except ``short``) and return the failure count.
 
     Prints one line per scenario. ``file`` is the ``anchor.pyz`` under test. Raises
-    :exc:`tests.debian.NotFoundError` if a required package is unavailable.
+    :exc:`tests.debian.NotFoundError` if a required package is unavailable, and pytest's ``Skipped``
+    if MinIO is.
     """
     file = file or ROOT / "anchor.pyz"
     images.build_images(file)  # download now, because the scenarios have no network access
     nftables.find_nft()
+    names = [*names] or [name for name in SCENARIOS if name != "short"]
+    if "witness-s3" in names:
+        minio.program()
     failed = 0
-    for name in names or [name for name in SCENARIOS if name != "short"]:
+    for name in names:
         directory = Path(tempfile.mkdtemp(prefix=f"anchor-{name}-"))
         directory.chmod(0o755)  # for the users of the pods
-        print(f"{name:14} ", end="", flush=True)
+        print(f"{name:15} ", end="", flush=True)
         command = ["unshare", *NEW_NAMESPACES, sys.executable, "-m", __name__, name]
         result = subprocess.run([*command, directory, file], cwd=ROOT, check=False)
         if result.returncode:
             failed += 1
-            print(f"{'':14} its logs are in {directory}", flush=True)
+            print(f"{'':15} its logs are in {directory}", flush=True)
         else:
             shutil.rmtree(directory)
     return failed
@@ -70,7 +74,7 @@ def run_scenario(name: str, directory: Path, file: Path) -> int:
 
     def fail(error: BaseException) -> None:
         (directory / "failure").write_text("".join(traceback.format_exception(error)))
-        message = textwrap.indent(str(error) or repr(error), " " * 15).strip()
+        message = textwrap.indent(str(error) or repr(error), " " * 16).strip()
         print(f"FAILED: {message}", flush=True)
 
     def fail_immediately(thrown: threading.ExceptHookArgs) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from typing import TYPE_CHECKING
 
@@ -71,35 +70,6 @@ def scale(deployment: Deployment) -> str:
         down = deployment.upgrade(replicas=3)
         assert deployment.members() == THREE, deployment.members()
     return f"to five pods in {up:.1f} s, back to three in {down:.1f} s; {deployment.summary}"
-
-
-@SCENARIOS.add
-def witness(deployment: Deployment) -> str:
-    """Run two pods with a witness. Lose each, roll both, and scale to three and back."""
-    volume = {"persistentVolumeClaim": {"claimName": "shared"}}
-    values = {"replicas": 2, "witness": {"volume": volume}}
-
-    def wait_for_redundancy() -> None:
-        deployment.kubernetes.wait_until_ready()
-        node = deployment.node(deployment.pod(0))
-        eventually(
-            "a voter may fail",
-            lambda: json.loads(node.request("GET", "/cluster")[2])["fault_tolerance"] == 1,
-        )
-
-    deployment.install(**values)
-    wait_for_redundancy()
-    with deployment.clients() as clients:
-        for ordinal in (0, 1):
-            deployment.recreate(ordinal)
-            clients.wait_for_progress()
-            wait_for_redundancy()
-        values["settings"] = {"log-level": "debug"}
-        for replicas in (2, 3, 2):
-            deployment.upgrade(**values | {"replicas": replicas})
-            wait_for_redundancy()
-            assert deployment.status()["witness"]["votes"] == (replicas == 2)
-    return str(deployment.summary)
 
 
 @SCENARIOS.add

@@ -1,4 +1,4 @@
-"""Runs one scenario. ``python3 -m tests.kubernetes`` runs all the others."""
+"""Runs one short scenario, chosen by the commit hash. ``python3 -m tests.kubernetes`` runs any."""
 
 from __future__ import annotations
 
@@ -7,17 +7,21 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.debian import NotFoundError
-from tests.kubernetes import running
+from tests.kubernetes import running, witnesses
+from tests.rotation import share_of_this_commit
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+SHORT = ["short", *witnesses.BY_KIND]
+
 
 @pytest.mark.long
-def test_clients_stay_consistent_while_pods_are_replaced(pyz: Path) -> None:
+@pytest.mark.parametrize("name", share_of_this_commit(SHORT, len(SHORT)))
+def test_clients_stay_consistent_while_pods_are_replaced(name: str, pyz: Path) -> None:
     try:
         reason = running.why_unavailable()
-        failed = 0 if reason else running.run(["short"], pyz)
+        failed = 0 if reason else running.run([name], pyz)
     except NotFoundError as error:
         reason, failed = str(error), 0
     if reason:
