@@ -222,13 +222,23 @@ class Pod(Process):
             return self.start(self._id)
         if changes.keys() & {"backup-to", "backup-then"}:
             return _CHART_MANUAL
-        values = (
-            f"--set settings.{name}=true"
-            if value is True
-            else "--set-string " + word(f"{_value_name(name)}={value}".replace(",", r"\,"))
-            for name, value in changes.items()
-        )
-        return " ".join((_HELM, *values))
+        if "witness" in changes and not self._is_same_kind_of_witness(str(changes["witness"])):
+            return _CHART_MANUAL
+        return " ".join((_HELM, *(self._set(name, value) for name, value in changes.items())))
+
+    def _is_same_kind_of_witness(self, location: str) -> bool:
+        """Return whether the release's ``witness.volume`` and Secrets also suit this location."""
+        own = self._options.get("witness", "")
+        kinds = ("/witness/", "s3://", "http://", "https://")
+        return any(own.startswith(kind) and location.startswith(kind) for kind in kinds)
+
+    @staticmethod
+    def _set(flag: str, value: object) -> str:
+        """Return Helm's option for a flag. Helm splits at commas and removes backslashes."""
+        if value is True:
+            return f"--set settings.{flag}=true"
+        escaped = str(value).replace("\\", r"\\").replace(",", r"\,")
+        return "--set-string " + word(f"{_value_name(flag)}={escaped}")
 
     def move_data(self) -> str:
         return _CHART_MANUAL

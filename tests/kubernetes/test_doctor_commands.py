@@ -1,0 +1,93 @@
+"""The ``helm upgrade`` commands that ``doctor`` prints in a pod, applied to the chart."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+import sys
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from anchor.cli.parse.actions import RunNode
+from anchor.cli.parse.launch import describe_launch
+from anchor.cli.parse.parser import parse_command_line
+from anchor.node.diagnostics.doctor.deployments import Pod
+from tests.kubernetes.rendering import Manifest, render
+from tests.kubernetes.specification import expand
+
+# Helm's library runs in a subprocess, as in `rendering`.
+PARSE_OPTIONS = """
+import json, sys, helm_python as helm
+parsers = {"--set": helm.parse_set_string, "--set-string": helm.parse_set_string_values}
+print(json.dumps([parsers[name](text) for name, text in zip(sys.argv[1::2], sys.argv[2::2])]))
+"""
+
+
+def pod(witness: str = "") -> Pod:
+    launch = {"program": ["anchor"], "options": {"witness": witness} if witness else {}}
+    document = {"directory": "/data/anchor", "status": {"version": "1.10"}, "launch": launch}
+    cluster = SimpleNamespace(documents={"anchor-0": document}, voters=["anchor-0"])
+    return Pod(cast("Any", cluster), "anchor-0")
+
+
+def upgraded(*commands: str, **values: Manifest | int) -> Manifest:
+    """Return the StatefulSet's spec after the commands, for a release that had these values."""
+    options = [word for each in commands for word in shlex.split(each.split("--reuse-values")[1])]
+    merged: Manifest = dict(values)
+    for changes in json.loads(
+        subprocess.check_output([sys.executable, "-c", PARSE_OPTIONS, *options])
+    ):
+        for name, value in changes.items():
+            merged[name] = merged.get(name, {}) | value if isinstance(value, dict) else value
+    (spec,) = (each["spec"] for each in render(**merged) if each["kind"] == "StatefulSet")
+    return cast("Manifest", spec)
+
+
+def test_every_form_of_command_reaches_the_node() -> None:
+    changes: dict[str, str | bool] = {
+        "witness": r"/witness/a,b\c d=e",
+        "election-timeout": "1500ms",
+        "quota-bytes": "4GiB",
+        "snapshot-rate": "0",
+        "stay-at-protocol": "5",
+        "backup-continuous": True,
+    }
+    own = pod("/witness/anchor.default")
+    spec = upgraded(
+        own.restart(changes),
+        own.upgrade("anchor-1"),
+        own.add_voter("anchor-2"),
+        replicas=1,
+        witness={"volume": {"persistentVolumeClaim": {"claimName": "shared"}}},
+        settings={"backup-to": "/backups"},
+    )
+    (container,) = spec["template"]["spec"]["containers"]
+    assert (spec["replicas"], container["image"]) == (3, "anchor:1.10")
+    variables = {"POD_NAME": "anchor-0", "POD_NAMESPACE": "default"}
+    arguments = [expand(word, variables) for word in container["args"]]
+    plan = parse_command_line(arguments, {}, "anchor")
+    assert isinstance(plan, RunNode)
+    settings = cast("Manifest", describe_launch(plan, "anchor", {})["settings"])
+    assert {name: settings[name] for name in changes} == changes
+
+
+@pytest.mark.parametrize(
+    ("own", "wanted", "is_enough"),
+    [
+        ("s3://bucket/a", "s3://bucket/b", True),
+        ("https://a:8001/key", "https://b:8001/key", True),
+        ("/witness/a", "s3://bucket/a", False),  # the chart refuses it with witness.volume
+        ("/witness/a", "/data/a", False),
+        ("s3://bucket/a", "/witness/a", False),
+        ("s3://bucket/a", "https://a:8001/key", False),  # the Secret has no token to mount
+        ("https://a:8001/key", "http://a:8001/key", False),  # a token needs TLS
+    ],
+)
+def test_another_kind_of_witness_needs_the_manual(
+    own: str, wanted: str, *, is_enough: bool
+) -> None:
+    command = pod(own).restart({"witness": wanted})
+    assert command.endswith(f"witness.location={wanted}" if is_enough else "help kubernetes")
