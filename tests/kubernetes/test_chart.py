@@ -84,6 +84,7 @@ CASES: dict[str, dict[str, object]] = {
         "replicas": 4,
         "witness": {"location": "https://hq:8001/shop", "secret": "own", "caSecret": "other"},
     },
+    "witness, secure": {"replicas": 2, "witness": {"location": "s3://bucket/witness"}} | NEW,
     "witness on a volume": {"witness": {"volume": {"nfs": {"server": "nas", "path": "/a"}}}},
     "settings": {
         "settings": {
@@ -378,6 +379,7 @@ def test_an_upgrade_without_scaling_runs_no_job(rendered: dict[str, Release]) ->
         ("as it comes", "3 members survive the loss of 1."),
         ("4 members", "4 members survive the loss of 1, as 3 would. 5 survive 2."),
         ("witness in S3", "2 members and the witness survive the loss of 1."),
+        ("witness, secure", "witness status --endpoints https://localhost:8001 --ca ca.crt"),
         ("witness on a volume", "The witness has no vote"),
         ("9 members", "9 members survive the loss of 4."),
         ("down", "delete pvc data-anchor-3 data-anchor-4"),
@@ -465,6 +467,7 @@ INVALID_VALUES: dict[str, dict[str, object]] = {
     "set witness.location instead": {"settings": {"witness": "s3://bucket/a"}},
     "at '/witness/location'": {"witness": {"location": "bucket/a"}},
     "a directory needs witness.volume": {"witness": {"location": "/data/witness"}},
+    "only over TLS": {"witness": {"location": "http://hq:8001/shop", "secret": "own"}},
     "all pods must share it": {"witness": {"volume": {"emptyDir": {}}}},
     "leave it empty": {"witness": {"location": "s3://bucket/a", "volume": {"nfs": {}}}},
     "must equal backupLocation.secret": {

@@ -17,6 +17,8 @@ without a witness.
 {{- end }}
 {{- else if hasPrefix "/" $location }}
 {{- fail "witness.location: a directory needs witness.volume, which is mounted at /witness" }}
+{{- else if and (hasPrefix "http://" $location) $witness.secret (not (get .Values.settings "witness-hosts")) }}
+{{- fail "witness.secret: a token is sent only over TLS; use https:// in witness.location, or no Secret" }}
 {{- else if $location }}
 {{- $kind = ternary "s3" "cluster" (hasPrefix "s3://" $location) }}
 {{- end }}
