@@ -13,7 +13,7 @@ import subprocess
 import time
 from contextlib import closing, suppress
 from functools import partial
-from http.client import HTTPSConnection
+from http.client import HTTPException, HTTPSConnection
 from typing import TYPE_CHECKING
 
 from anchor.security import pki_directory
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
+    from tests.cluster.processes import NodeProcess
     from tests.kubernetes.cluster import Kubernetes
     from tests.kubernetes.deployment import Deployment
     from tests.kubernetes.volumes import Manifest
@@ -120,11 +121,15 @@ def wait_for_redundancy(deployment: Deployment) -> None:
     deployment.kubernetes.wait_until_ready()
     nodes = [deployment.node(pod) for pod in deployment.kubernetes.pods()]
 
+    def get(node: NodeProcess, path: str) -> Manifest:
+        # DNS may still have a replaced pod's old address, from which no response ever comes.
+        with suppress(OSError, HTTPException):
+            return dict(json.loads(node.request("GET", path, timeout=2)[2]))
+        return {}
+
     def is_redundant() -> bool:
-        witnesses = [(node.status() or {}).get("witness") or {} for node in nodes]
-        if any(witness.get("state") != "ok" for witness in witnesses):
-            return False
-        return bool(json.loads(nodes[0].request("GET", "/cluster")[2])["fault_tolerance"] == 1)
+        states = {(get(node, "/status").get("witness") or {}).get("state") for node in nodes}
+        return states == {"ok"} and get(nodes[0], "/cluster").get("fault_tolerance") == 1
 
     eventually("the witness is ok and a voter may fail", is_redundant)
 
