@@ -23,6 +23,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+SETTINGS = {
+    "MINIO_ROOT_USER": WRITER["AWS_ACCESS_KEY_ID"],
+    "MINIO_ROOT_PASSWORD": WRITER["AWS_SECRET_ACCESS_KEY"],
+    "MINIO_BROWSER": "off",
+    "MINIO_UPDATE": "off",  # or it would contact its makers
+    "MINIO_CI_CD": "on",  # allocates less memory in advance
+}
 _START_SECONDS = 120
 
 
@@ -48,14 +55,7 @@ def running_server(directory: Path, host: str = "127.0.0.1", port: int = 0) -> I
     minio, port = program(), port or free_ports(1)[0]
     (directory / "data" / BUCKET).mkdir(parents=True, exist_ok=True)
     command = [minio, "server", "--quiet", f"--address={host}:{port}", directory / "data"]
-    environment = {
-        "HOME": str(directory),
-        "MINIO_ROOT_USER": WRITER["AWS_ACCESS_KEY_ID"],
-        "MINIO_ROOT_PASSWORD": WRITER["AWS_SECRET_ACCESS_KEY"],
-        "MINIO_BROWSER": "off",
-        "MINIO_UPDATE": "off",  # or it would contact its makers
-        "MINIO_CI_CD": "on",  # allocates less memory in advance
-    }
+    environment = {"HOME": str(directory), **SETTINGS}
     with (directory / "log").open("ab") as log:
         process = subprocess.Popen(command, cwd=directory, env=environment, stdout=log, stderr=log)
     try:

@@ -1,4 +1,4 @@
-"""Runs one short scenario, chosen by the commit hash. ``python3 -m tests.kubernetes`` runs any."""
+"""Runs the short scenario, and one kind of witness. ``python3 -m tests.kubernetes`` runs any."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from tests.rotation import share_of_this_commit
 if TYPE_CHECKING:
     from pathlib import Path
 
-SHORT = ["short", *witnesses.BY_KIND]
+WITNESSES = list(witnesses.BY_KIND)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", share_of_this_commit(SHORT, len(SHORT)))
+@pytest.mark.parametrize("name", ["short", *share_of_this_commit(WITNESSES, len(WITNESSES))])
 def test_clients_stay_consistent_while_pods_are_replaced(name: str, pyz: Path) -> None:
     try:
         reason = running.why_unavailable()

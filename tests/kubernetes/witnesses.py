@@ -51,16 +51,9 @@ def s3(kubernetes: Kubernetes) -> Manifest:
     shutil.copy(directory / "secure/server/node.crt", certificates / "public.crt")
     shutil.copy(directory / "secure/server/node.key", certificates / "private.key")
     (data / BUCKET).mkdir(parents=True)
-    environment = {
-        "MINIO_ROOT_USER": WRITER["AWS_ACCESS_KEY_ID"],
-        "MINIO_ROOT_PASSWORD": WRITER["AWS_SECRET_ACCESS_KEY"],
-        "MINIO_BROWSER": "off",
-        "MINIO_UPDATE": "off",
-        "MINIO_CI_CD": "on",  # allocates less memory in advance
-    }
     flags = ["--quiet", f"--address={NODE_ADDRESS}:{PORT}", f"--certs-dir={certificates}"]
     server = [str(minio.program()), "server", *flags, str(data)]
-    _start_server(directory, server, environment, "/minio/health/cluster")
+    _start_server(directory, server, minio.SETTINGS, "/minio/health/cluster")
     _create_secret(kubernetes, SECRETS["secret"], {"AWS_ENDPOINT_URL": URL, **WRITER})
     return {"location": f"s3://{BUCKET}/{KEY}", **SECRETS}
 
