@@ -20,6 +20,7 @@ import tempfile
 import textwrap
 import time
 from contextlib import ExitStack
+from hashlib import blake2s
 from pathlib import Path
 from unittest import mock
 
@@ -38,8 +39,13 @@ def phase() -> int:
     return int(time.monotonic() / PHASE_SECONDS)
 
 
+def counts_in(number: int) -> bool:
+    """Choose one phase of each pair at random, so that no periodic disturbance favours either."""
+    return number % 2 == blake2s(b"%d" % (number // 2)).digest()[0] % 2
+
+
 def run_node(*, is_counting: bool) -> int:
-    """Run a node that counts only in odd phases. In even ones, the code for it is cut out."""
+    """Run a node that counts in half of the phases. In the others, the code for it is cut out."""
     from anchor.__main__ import main  # noqa: PLC0415, I001 - first, because it patches for gevent
     from anchor.api.frontend import balancing  # noqa: PLC0415
     from anchor.api.server.dispatch import Dispatcher  # noqa: PLC0415
@@ -55,13 +61,14 @@ def run_node(*, is_counting: bool) -> int:
             exec(f"from __future__ import annotations\n{source}", namespace)  # noqa: S102
             plain.append(namespace[method.__name__])
         load = server and server.load
-        meter.samples_per_second /= 2  # The budget refills in the even phases too.
+        meter.samples_per_second /= 2  # The budget refills in the other phases too.
         while True:
             gevent.sleep(PHASE_SECONDS - time.monotonic() % PHASE_SECONDS + 0.001)
-            for method in counting if phase() % 2 and is_counting else plain:
+            counts = is_counting and counts_in(phase())
+            for method in counting if counts else plain:
                 setattr(Dispatcher, method.__name__, method)
             if server is not None:
-                server.load = load if phase() % 2 and is_counting else None
+                server.load = load if counts else None
 
     Dispatcher.refresh_date = alternate  # type: ignore[method-assign, assignment]
     balancing.FEW_CLIENTS, balancing.MANY_CLIENTS = 0, -1
@@ -166,8 +173,10 @@ def main() -> None:
             started = cpu_nanoseconds(node)
             costs = measure(node, path, arguments.seconds)
             cores = (cpu_nanoseconds(node) - started) / 1e9 / arguments.seconds
-        pairs = [n for n in sorted(costs)[20:] if n % 2 and n - 1 in costs]  # after the burst
-        added = sorted(costs[n] / costs[n - 1] - 1 for n in pairs)
+        pairs = [
+            n for n in sorted(costs)[20:] if counts_in(n) and n ^ 1 in costs
+        ]  # after the burst
+        added = sorted(costs[n] / costs[n ^ 1] - 1 for n in pairs)
         # A distribution-free 95% confidence interval of the median.
         low, high = (added[round(len(added) / 2 + side * len(added) ** 0.5)] for side in (-1, 1))
         print(

@@ -137,7 +137,7 @@ class Kubernetes:
 
     @contextmanager
     def pending_pods(self) -> Iterator[None]:
-        """Replace no pod during the block, as if no host had room for one."""
+        """Replace no pod during the block, as if no host had capacity for one."""
         with self._lock:
             self._is_scheduling = False
         try:
