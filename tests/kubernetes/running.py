@@ -17,8 +17,11 @@ import traceback
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pytest
+
 from build_zipapp import ROOT
 from tests import minio, nftables
+from tests.debian import NotFoundError
 from tests.kubernetes import images, scenarios, volume_faults, witnesses
 from tests.kubernetes.cluster import Kubernetes
 from tests.kubernetes.deployment import Deployment
@@ -45,17 +48,15 @@ def run(names: Iterable[str] = (), file: Path | None = None) -> int:
     """Run the named scenarios (default: all except ``short``) and return the failure count.
 
     Prints one line per scenario. ``file`` is the ``anchor.pyz`` under test. Raises
-    :exc:`tests.debian.NotFoundError` if a required package is unavailable, and pytest's ``Skipped``
-    if MinIO is.
+    :exc:`tests.debian.NotFoundError` if a required package is unavailable.
     """
     file = file or ROOT / "anchor.pyz"
     images.build_images(file)  # download now, because the scenarios have no network access
     nftables.find_nft()
-    names = [*names] or [name for name in SCENARIOS if name != "short"]
-    if "witness-s3" in names:
-        minio.program()
     failed = 0
-    for name in names:
+    for name in names or [name for name in SCENARIOS if name != "short"]:
+        if name == "witness-s3":
+            _fetch_minio()
         directory = Path(tempfile.mkdtemp(prefix=f"anchor-{name}-"))
         directory.chmod(0o755)  # for the users of the pods
         print(f"{name:15} ", end="", flush=True)
@@ -67,6 +68,13 @@ def run(names: Iterable[str] = (), file: Path | None = None) -> int:
         else:
             shutil.rmtree(directory)
     return failed
+
+
+def _fetch_minio() -> None:
+    try:
+        minio.program()
+    except pytest.skip.Exception as error:
+        raise NotFoundError(str(error)) from None
 
 
 def run_scenario(name: str, directory: Path, file: Path) -> int:

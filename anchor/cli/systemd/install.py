@@ -104,6 +104,7 @@ def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str,
         _external(settings.directory.absolute()),
         (settings.port, settings.http_port),
         shared=_external(settings.backup_to, preflight.witness_directory(settings)),
+        has_witness=bool(settings.witness),
     )
     has_changed, variables = False, _aws_text(settings)
     if variables and _write_if_changed(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):

@@ -85,17 +85,20 @@ def unit(
     command: str,
     writes_to: Sequence[Path] = (),
     ports: Sequence[int] = (),
+    *,
     shared: Sequence[Path] = (),
+    has_witness: bool = False,
 ) -> str:
     """Return the unit file for a command that writes to ``writes_to`` and listens on ``ports``.
 
     It also writes to the ``shared`` directories, which may be on network storage. The unit must not
     name those: systemd would bind-mount them at each start, so the service could not start while
     the storage is down, and would keep using the old storage after a remount. Only the system's
-    own directories are then read-only, and file permissions protect the rest.
+    own directories are then read-only, and file permissions protect the rest. The same applies with
+    any witness, so that the service keeps its access while the witness moves.
     """
     capabilities = _BIND_CAPABILITY if any(port < FIRST_UNPRIVILEGED_PORT for port in ports) else ""
-    protection = "strict" if all(map(is_system_path, shared)) else "full"
+    protection = "strict" if all(map(is_system_path, shared)) and not has_witness else "full"
     named = [*writes_to, *filter(is_system_path, shared)]
     more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in named]
     if capabilities:

@@ -30,6 +30,15 @@ def test_unit_names_a_shared_directory_only_if_it_would_be_read_only() -> None:
     assert "ProtectSystem=strict\n" in unit("x", shared=[Path("/usr/local/backups")])
 
 
+def test_unit_names_a_link_into_a_system_directory(tmp_path: Path) -> None:
+    (link := tmp_path / "backups").symlink_to("/usr/local/backups")
+    assert f"ReadWritePaths=-{link}\n" in unit("x", shared=[link])
+
+
+def test_a_service_with_a_witness_elsewhere_can_still_use_a_directory() -> None:
+    assert "ProtectSystem=full\n" in unit("x", has_witness=True)
+
+
 def test_quoting_escapes_systemd_expansions() -> None:
     assert quoted("/usr/bin/python3.11") == "/usr/bin/python3.11"
     assert quoted('/a b/%H/$X/"') == '"/a b/%%H/$$X/\\""'

@@ -84,6 +84,11 @@ def test_a_service_is_advised_to_install_the_witness_first():
     assert change[1:4] == ["witness", "set", "/nas/other"]
 
 
+def test_a_service_moves_its_witness_without_a_restart():
+    fix = found({"node2.is_witness_local": True}, launches("systemd"))["witness"].fix
+    assert [words[1:4] for words in commands_in(fix.command)] == [["witness", "set", "/nas/other"]]
+
+
 def test_a_witness_on_a_members_disk_is_reported_except_in_a_local_cluster():
     changes = {"node2.is_witness_local": True}
     assert "on a local disk of node2" in found(changes)["witness"].message

@@ -42,9 +42,11 @@ def new_witness(cluster: Cluster, preamble: str) -> Fix:
     )
     deployment, location = deployment_of(cluster), Variable("WITNESS")
     command = client_command(cluster, "witness", "set", location)
-    if isinstance(deployment, Service):  # Its sandbox and its credentials depend on the location.
-        advice += ". Run the 'install' on the other hosts first"
+    if isinstance(deployment, Service) and cluster.witness is None:  # Its sandbox is too strict.
+        advice += ". Run the 'install' on the other hosts first; writes pause while it restarts one"
         command = f"{deployment.restart({'witness': location})} && {command}"
+    elif isinstance(deployment, Service):
+        advice += ". Give each service any new credentials with 'install' first"
     elif isinstance(deployment, Pod):
         advice += ". Give the pods access with the chart's witness values first"
     return Fix(f"{preamble}{advice}. Then run", command)
