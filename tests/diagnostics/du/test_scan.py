@@ -15,6 +15,7 @@ from anchor.fsm.encoding.records import FORMAT_WITH_REVISIONS, pack_header_with_
 from anchor.node.consistency import Consistency
 from anchor.node.diagnostics.du.meter import MAX_SCANS, UsageMeter, UsageQuery
 from anchor.node.diagnostics.du.tally import Child
+from anchor.node.read_guard import ReadGuard
 from anchor.replica.errors import RequestTimeout
 from anchor.security.permissions import contains_key, intersect_ranges, prefix_range
 from anchor.storage import DataDirectory
@@ -39,7 +40,8 @@ def store(directory, values):
 
 def measurer(directory):
     deps = SimpleNamespace(directory=directory, machine=StateMachine(directory.state))
-    meter = UsageMeter(SimpleNamespace(check_serving=lambda: None), deps, None, lambda *_: None)
+    loop = SimpleNamespace(check_serving=lambda: None, read_guard=ReadGuard(pytest.fail))
+    meter = UsageMeter(loop, deps, None, lambda *_: None)
 
     def measure(prefix=b"", separator=b"/", limit=5, key_ranges=None):
         key_ranges = (prefix_range(prefix),) if key_ranges is None else key_ranges
