@@ -1,6 +1,8 @@
-"""A real node that writes the types of its cyclic garbage to a file on SIGURG.
+"""A real node that writes the types of its cyclic garbage to a file on SIGVTALRM.
 
 ``python -m tests.etcd.garbage_node FILE FLAG...``
+
+The node does not use that signal. Its stall monitor would replace a handler of SIGURG.
 """
 
 import json
@@ -19,5 +21,5 @@ def report_garbage(path):
 
 if __name__ == "__main__":
     output = Path(sys.argv.pop(1))
-    signal.signal(signal.SIGURG, lambda *_: report_garbage(output))
+    signal.signal(signal.SIGVTALRM, lambda *_: report_garbage(output))
     sys.exit(main())

@@ -46,7 +46,7 @@ def node(tmp_path_factory):
 
 def take_garbage(node):
     node.garbage_file.unlink(missing_ok=True)
-    os.kill(*node._children(), signal.SIGURG)
+    os.kill(*node._children(), signal.SIGVTALRM)
     eventually("a garbage report", node.garbage_file.exists)
     return json.loads(node.garbage_file.read_text())
 
