@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from anchor.fsm.errors import MalformedStateError
 from anchor.node.read_guard import ReadGuard
+from anchor.node.sync import Signal
+from anchor.node.work_loop import WorkLoop
+from anchor.raft import Options
 from anchor.replica.errors import Stopping
 from anchor.storage import StorageError
 
@@ -16,10 +21,12 @@ def fail_with(error):
 
 @pytest.mark.parametrize("error", [StorageError("failed disk"), MalformedStateError("bad record")])
 def test_an_unreadable_state_stops_the_node(error):
-    causes = []
+    fatal = []
+    replica = SimpleNamespace(raft=SimpleNamespace(options=Options(), log=None))
+    loop = WorkLoop(replica, Signal(), 0.02, lambda: None, lambda *cause: fatal.append(cause))
     with pytest.raises(Stopping, match="nothing was read"):
-        ReadGuard(causes.append).wrap(fail_with)(error)
-    assert causes == [error]
+        loop.read_guard.wrap(fail_with)(error)
+    assert fatal == [(str(error), 1)]
 
 
 def test_results_and_other_errors_reach_the_caller():
