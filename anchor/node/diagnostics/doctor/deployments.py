@@ -126,6 +126,10 @@ class Process:
             options |= {"host": "0.0.0.0", "advertise": Variable("NEW_HOST")}  # noqa: S104 - as in the manual
         return with_flags(self._program, options)
 
+    def set_witness(self, location: Variable) -> Fix:
+        """Return the steps that give the members access to a location and make it the witness."""
+        return Fix("Then run", client_command(self._cluster, "witness", "set", location))
+
     def _options_for(self, member_id: str) -> dict[str, Any]:
         """Return this member's options with the other's ID, also in paths, and no own address."""
         options: dict[str, Any] = {"id": member_id}
@@ -206,6 +210,16 @@ class Service(Process):
             self._program
         )
 
+    def set_witness(self, location: Variable) -> Fix:
+        """Without a witness, the service's sandbox forbids writes to a shared directory."""
+        fix = super().set_witness(location)
+        if self._cluster.witness is not None:
+            advice = "Give each service any new credentials with 'install' first"
+            return Fix(f"{advice}. {fix.advice}", fix.command)
+        advice = "Run the 'install' on the other hosts first; writes pause while it restarts one"
+        install = self.restart({"witness": location})
+        return Fix(f"{advice}. {fix.advice}", f"{install} && {fix.command}")
+
 
 class Pod(Process):
     """A pod of the Helm chart. The manual has the steps for volumes and certificates."""
@@ -258,6 +272,11 @@ class Pod(Process):
 
     def add_voter(self, _member_id: str) -> str:
         return f"{_HELM} --set replicas={max(3, len(self._cluster.voters) + 1)}"
+
+    def set_witness(self, location: Variable) -> Fix:
+        fix = super().set_witness(location)
+        advice = "Give the pods access with the chart's witness values first"
+        return Fix(f"{advice}. {fix.advice}", fix.command)
 
 
 def _value_name(flag: str) -> str:

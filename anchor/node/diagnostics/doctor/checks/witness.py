@@ -8,8 +8,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.doctor.deployments import (
-    Pod,
-    Service,
     Variable,
     client_command,
     deployment_of,
@@ -38,18 +36,10 @@ def new_witness(cluster: Cluster, preamble: str) -> Fix:
     """Return the fix that adds a witness, or moves it."""
     advice = (
         "Set WITNESS to an S3 URL, a shared directory or a key in another cluster, as "
-        "'help witness' describes"
+        "'help witness' describes. "
     )
-    deployment, location = deployment_of(cluster), Variable("WITNESS")
-    command = client_command(cluster, "witness", "set", location)
-    if isinstance(deployment, Service) and cluster.witness is None:  # Its sandbox is too strict.
-        advice += ". Run the 'install' on the other hosts first; writes pause while it restarts one"
-        command = f"{deployment.restart({'witness': location})} && {command}"
-    elif isinstance(deployment, Service):
-        advice += ". Give each service any new credentials with 'install' first"
-    elif isinstance(deployment, Pod):
-        advice += ". Give the pods access with the chart's witness values first"
-    return Fix(f"{preamble}{advice}. Then run", command)
+    fix = deployment_of(cluster).set_witness(Variable("WITNESS"))
+    return Fix(preamble + advice + fix.advice, fix.command)
 
 
 def restore_redundancy(cluster: Cluster) -> Fix | None:
