@@ -23,7 +23,7 @@ SYSTEM = (Path("/usr"), Path("/boot"), Path("/efi"), Path("/etc"))
 
 def is_system_path(path: Path) -> bool:
     """Return whether the service can write to the path only if the unit names it."""
-    return any(path.resolve().is_relative_to(directory) for directory in SYSTEM)
+    return any(map(path.resolve().is_relative_to, SYSTEM))
 
 
 def is_hidden(path: Path) -> bool:

@@ -98,9 +98,9 @@ def unit(
     any witness, so that the service keeps its access while the witness moves.
     """
     capabilities = _BIND_CAPABILITY if any(port < FIRST_UNPRIVILEGED_PORT for port in ports) else ""
-    protection = "strict" if all(map(is_system_path, shared)) and not has_witness else "full"
-    named = [*writes_to, *filter(is_system_path, shared)]
-    more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in named]
+    in_system = [path for path in shared if is_system_path(path)]
+    protection = "full" if has_witness or len(in_system) < len(shared) else "strict"
+    more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in (*writes_to, *in_system)]
     if capabilities:
         more.append(f"AmbientCapabilities={capabilities}\n")
     return _UNIT.format(
