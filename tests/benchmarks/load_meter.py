@@ -173,9 +173,8 @@ def main() -> None:
             started = cpu_nanoseconds(node)
             costs = measure(node, path, arguments.seconds)
             cores = (cpu_nanoseconds(node) - started) / 1e9 / arguments.seconds
-        pairs = [
-            n for n in sorted(costs)[20:] if counts_in(n) and n ^ 1 in costs
-        ]  # after the burst
+        after_burst = sorted(costs)[20:]
+        pairs = [n for n in after_burst if counts_in(n) and n ^ 1 in costs]
         added = sorted(costs[n] / costs[n ^ 1] - 1 for n in pairs)
         # A distribution-free 95% confidence interval of the median.
         low, high = (added[round(len(added) / 2 + side * len(added) ** 0.5)] for side in (-1, 1))
