@@ -51,8 +51,7 @@ inherited_settings() { # prints what the user needs of root's environment as NAM
     for name in $(compgen -e); do
         case $name in
         PIP_CONFIG_FILE | PIP_CACHE_DIR | PIP_CONSTRAINT) ;; # these name root's own files
-        CI | LANG | LC_* | TERM | TZ | PYTHONUNBUFFERED | PYTEST_ADDOPTS | ANCHOR_WORKERS | \
-            TEST_FRONTENDS | \
+        CI | LANG | LC_* | TERM | TZ | PYTHONUNBUFFERED | PYTEST_ADDOPTS | \
             PIP_* | *_proxy | *_PROXY | SSL_CERT_* | *_CA_BUNDLE)
             printf '%s=%s\n' "$name" "${!name//$'\n'/ }"
             ;;

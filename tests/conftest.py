@@ -13,7 +13,6 @@ import pytest
 from hypothesis import is_hypothesis_test, settings
 
 from anchor.system import gc_tuning
-from tests import detours
 from tests.branch_coverage import is_traced
 from tests.order import long_tests_first
 
@@ -47,10 +46,6 @@ sys.dont_write_bytecode = False
 # The tests must neither use nor overwrite the developer's own certificates and tokens.
 _configuration = tempfile.TemporaryDirectory(prefix="anchor-tests-")
 os.environ["XDG_CONFIG_HOME"] = _configuration.name
-
-# Test results must not depend on the number of cores.
-if os.environ.setdefault("ANCHOR_WORKERS", "0") != "0":
-    os.environ[detours.VARIABLE] = "1"
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

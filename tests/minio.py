@@ -7,17 +7,15 @@ are those of ``tests/seaweedfs.py``.
 from __future__ import annotations
 
 import subprocess
-import time
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from typing import TYPE_CHECKING
 
-import pytest
-
 from tests import conda
 from tests.ports import free_ports
 from tests.seaweedfs import BUCKET, WRITER
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -59,11 +57,12 @@ def running_server(directory: Path, host: str = "127.0.0.1", port: int = 0) -> I
     with (directory / "log").open("ab") as log:
         process = subprocess.Popen(command, cwd=directory, env=environment, stdout=log, stderr=log)
     try:
-        deadline = time.monotonic() + _START_SECONDS
-        while not _is_ready(host, port):
-            if process.poll() is not None or time.monotonic() > deadline:
-                pytest.fail(f"MinIO did not start:\n{(directory / 'log').read_text()}")
-            time.sleep(0.05)
+        eventually(
+            "MinIO has started",
+            lambda: process.poll() is not None or _is_ready(host, port),
+            _START_SECONDS,
+        )
+        assert process.poll() is None, f"MinIO did not start:\n{(directory / 'log').read_text()}"
         yield Server(f"http://{host}:{port}", process.pid)
     finally:
         process.kill()

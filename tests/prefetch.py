@@ -21,7 +21,7 @@ from tests.etcd.control_plane import kubeadm
 from tests.etcd.patroni.programs import Programs
 from tests.golang import build_program
 from tests.packaging.image import python_slim
-from tests.packaging.test_interpreters import BUILT, find_python
+from tests.packaging.interpreters import BUILT, find_python
 from tests.soak.heavy.client import SOURCE
 from tests.storage.locations.keys import age_program
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import time
 import uuid
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ import pytest
 
 from tests import conda
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -79,11 +79,14 @@ def running_server(directory: Path) -> Iterator[Server]:
     with (directory / "log").open("wb") as log:
         process = subprocess.Popen(command, cwd=directory, env=environment, stdout=log, stderr=log)
     try:
-        deadline = time.monotonic() + _START_SECONDS
-        while not _is_ready(ports):
-            if process.poll() is not None or time.monotonic() > deadline:
-                pytest.fail(f"SeaweedFS did not start:\n{(directory / 'log').read_text()}")
-            time.sleep(0.05)
+        eventually(
+            "SeaweedFS has started",
+            lambda: process.poll() is not None or _is_ready(ports),
+            _START_SECONDS,
+        )
+        assert process.poll() is None, (
+            f"SeaweedFS did not start:\n{(directory / 'log').read_text()}"
+        )
         plain, tls = ports["s3.port"], ports["s3.port.https"]
         yield Server(f"http://127.0.0.1:{plain}", f"https://127.0.0.1:{tls}", directory / "ca.crt")
     finally:

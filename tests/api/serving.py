@@ -21,7 +21,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
@@ -29,9 +28,10 @@ from anchor.system import gc_tuning
 from tests import detours
 from tests.cluster.forking import can_fork, fork_with_pipes
 from tests.cluster.processes import children_of
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Iterator, Mapping
 
     from anchor.api.store import Store
 
@@ -39,7 +39,6 @@ ROOT = Path(__file__).parents[2]
 SLEEPS = "the store sleeps"
 FRONTEND_ENVIRON = {"TEST_FRONTS": "2", detours.VARIABLE: "1"}
 """The environment for a server with frontends that keep all clients."""
-POLL_SECONDS = 0.01
 START_SECONDS = 60.0  # generous: the machine may be busy with other tests
 _HEADERS_END = b"\r\n\r\n"
 
@@ -163,7 +162,7 @@ class Server:
 
     def wait_for_log(self, line: str) -> bool:
         """Wait until the server logs this line at INFO level; return whether it did."""
-        return eventually(lambda: f"INFO {line}" in self.log)
+        return eventually(f"{line!r} is logged", lambda: f"INFO {line}" in self.log, START_SECONDS)
 
     def stop(self, with_signal: signal.Signals = signal.SIGTERM) -> int:
         """Stop it and return its status."""
@@ -220,18 +219,6 @@ def is_running(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except FileNotFoundError:
         return False
-
-
-def eventually(condition: Callable[[], bool], within_seconds: float = START_SECONDS) -> bool:
-    """Wait until a condition holds; return whether it did in time.
-
-    Only the pauses count towards the timeout, because a check may be slow on a busy machine.
-    """
-    for _ in range(int(within_seconds / POLL_SECONDS)):
-        if condition():
-            return True
-        time.sleep(POLL_SECONDS)
-    return condition()
 
 
 def _start_node() -> Store:

@@ -13,7 +13,7 @@ from anchor.api.app import create_app
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.fakes import FakeStore
-from tests.api.http.test_origin_policy import LOCAL, PLAIN_HTTP, TYPED
+from tests.api.http.samples import LOCAL, PLAIN_HTTP, TYPED
 
 STATIC = Path(console.__file__).parent / "static"
 FILES = sorted(STATIC.glob("**/*.*"))

@@ -22,7 +22,8 @@ from tests.benchmarks.harness.cases import Case
 from tests.benchmarks.harness.measuring import measure
 from tests.benchmarks.harness.stores import Anchor
 from tests.benchmarks.harness.wrk import cpu_seconds
-from tests.cluster.processes import children_of, eventually
+from tests.cluster.processes import children_of
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import pty
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from tests.cluster.forking import can_fork, fork_with_pipes
@@ -47,3 +49,18 @@ def run(
         env=environment(**environ),
         check=False,
     )
+
+
+def on_terminal(endpoint, directory, *words):
+    terminal, child_end = pty.openpty()
+    with os.fdopen(terminal, "rb", buffering=0) as screen, os.fdopen(child_end, "wb") as output:
+        result = subprocess.run(
+            [*COMMAND, *words, "--endpoints", endpoint],
+            stdout=output, stderr=output, cwd=directory, env=environment(), check=False,
+        )  # fmt: skip
+        output.close()
+        shown = b""
+        with suppress(OSError):
+            while chunk := os.read(screen.fileno(), 9000):
+                shown += chunk
+    return result.returncode, shown.decode()

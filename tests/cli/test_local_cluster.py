@@ -21,6 +21,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.cli.parse.node import COMMON_SETTINGS
 from tests.cli.processes import ROOT, environment
+from tests.cluster.processes import wait_until_gone
 from tests.ports import consecutive_ports
 
 if TYPE_CHECKING:
@@ -121,14 +122,6 @@ def is_alive(pid: int) -> bool:
     except OSError:
         return False
     return state != "Z"
-
-
-def wait_until_gone(pids: list[int]) -> None:
-    """Poll until the processes have exited."""
-    deadline = time.monotonic() + SECONDS
-    while any(is_alive(pid) for pid in pids):
-        assert time.monotonic() < deadline, f"still alive: {pids}"
-        time.sleep(0.01)
 
 
 # --------------------------------------------------------------------- normal operation

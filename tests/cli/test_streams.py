@@ -10,7 +10,7 @@ import pytest
 from anchor.cli.streams import open_output
 from tests.cli.processes import COMMAND, environment
 from tests.client.fakes import FakeNode, Reply
-from tests.storage.backup.test_file_format import RECORDS, written
+from tests.storage.backup.samples import RECORDS, written
 
 if TYPE_CHECKING:
     from pathlib import Path

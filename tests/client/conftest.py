@@ -10,24 +10,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.client.fakes import RecordedSleep, SuspendableMachine
 from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
 __all__ = ["client_kind", "pytest_generate_tests"]
-
-
-class RecordedSleep:
-    """Records a client's backoff sleeps, and passes them to a replacement ``sleep``."""
-
-    def __init__(self, sleep: Callable[[float], None]) -> None:
-        self.seconds: list[float] = []
-        self._sleep = sleep
-
-    def __call__(self, seconds: float) -> None:
-        self.seconds.append(seconds)
-        self._sleep(seconds)
 
 
 @pytest.fixture
@@ -42,22 +31,6 @@ def short_sleep() -> RecordedSleep:
 
     recorded = RecordedSleep(sleep)
     return recorded
-
-
-class SuspendableMachine:
-    """Simulates system suspend by advancing only CLOCK_BOOTTIME."""
-
-    def __init__(self) -> None:
-        self._slept_seconds = 0.0
-        self._read = time.clock_gettime
-
-    def clock_gettime(self, which: int) -> float:
-        """A replacement for ``time.clock_gettime``."""
-        return self._read(which) + self._slept_seconds * (which == time.CLOCK_BOOTTIME)
-
-    def sleep(self, seconds: float) -> None:
-        """Simulate a suspend of this duration."""
-        self._slept_seconds += seconds
 
 
 @pytest.fixture

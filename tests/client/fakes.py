@@ -7,11 +7,15 @@ import enum
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Self
 
+import pytest
+
+from anchor.client import Client, ClientError
 from tests.client.fake_cluster import FakeCluster
 from tests.client.replies import ReceivedRequest, Reply, json_reply, problem
 
@@ -232,3 +236,42 @@ def _as_script(script: Script | Sequence[Reply | Act] | Reply | Act | None) -> S
 
 def _is_background(seen: ReceivedRequest) -> bool:
     return seen.target == "/status" or seen.target.startswith("/sessions")
+
+
+class RecordedSleep:
+    """Records a client's backoff sleeps, and passes them to a replacement ``sleep``."""
+
+    def __init__(self, sleep: Callable[[float], None]) -> None:
+        self.seconds: list[float] = []
+        self._sleep = sleep
+
+    def __call__(self, seconds: float) -> None:
+        self.seconds.append(seconds)
+        self._sleep(seconds)
+
+
+class SuspendableMachine:
+    """Simulates system suspend by advancing only CLOCK_BOOTTIME."""
+
+    def __init__(self) -> None:
+        self._slept_seconds = 0.0
+        self._read = time.clock_gettime
+
+    def clock_gettime(self, which: int) -> float:
+        """A replacement for ``time.clock_gettime``."""
+        return self._read(which) + self._slept_seconds * (which == time.CLOCK_BOOTTIME)
+
+    def sleep(self, seconds: float) -> None:
+        """Simulate a suspend of this duration."""
+        self._slept_seconds += seconds
+
+
+def error_of(client: Client) -> str:
+    """Return the error of a failing ``get``, and check that it is one line without a token."""
+    client.patience = 0.1
+    with client, pytest.raises(ClientError) as caught:
+        client.get("k")
+    text = str(caught.value)
+    assert "\n" not in text
+    assert "anchor_" not in text
+    return text

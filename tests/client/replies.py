@@ -5,6 +5,10 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass, field
 
+NUMBERS = {
+    "create_index": 1, "mod_index": 2, "version": 2, "create_revision": 2, "mod_revision": 3,
+}  # fmt: skip
+
 
 @dataclass(frozen=True)
 class ReceivedRequest:
@@ -35,3 +39,20 @@ def problem(status: int, code: str, *, retryable: bool = False, detail: str = "w
 def json_reply(value: object, status: int = 200) -> Reply:
     """Return a JSON response."""
     return Reply(status, json.dumps(value).encode(), {"Content-Type": "application/json"})
+
+
+def line(revision: int, **fields: object) -> bytes:
+    """Return a line of a watch response."""
+    return json.dumps({"revision": revision, **fields}).encode() + b"\n"
+
+
+def put(revision: int, key: str, *, more: bool = False) -> bytes:
+    """Return the line for a put."""
+    fields = {"type": "put", "key": key, "value": str(revision), **NUMBERS}
+    return line(revision, **fields, **({"more": True} if more else {}))
+
+
+def watch_reply(body: bytes, since: int = 1) -> Reply:
+    """Return a watch response that ends after this body."""
+    headers = {"Content-Type": "application/x-ndjson", "X-Revision": str(since)}
+    return Reply(200, body, headers)

@@ -24,7 +24,7 @@ from tests.stopwatch import Stopwatch
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.client.conftest import RecordedSleep
+    from tests.client.fakes import RecordedSleep
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.client.connections import Request, Response
-    from tests.client.conftest import RecordedSleep
+    from tests.client.fakes import RecordedSleep
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 

@@ -11,7 +11,7 @@ from anchor.client import Client, Compacted, Entry, Key, Outcome, Refused, Resul
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
 
 if TYPE_CHECKING:
-    from tests.client.conftest import RecordedSleep
+    from tests.client.fakes import RecordedSleep
 
 ENTRY = {
     "value": "/w==", "encoding": "base64", "create_index": 1, "mod_index": 2, "version": 3,

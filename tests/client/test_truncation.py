@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from tests.client.conftest import RecordedSleep
+    from tests.client.fakes import RecordedSleep
 
 IGNORE_EOF = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", ssl.Options(0))
 # A proxy may send a body that only the end of the connection delimits (RFC 9112 §6.3).

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import random
 import threading
 import time
@@ -14,27 +13,7 @@ import pytest
 from anchor.client import Change, Client, ClientError, Compacted, Entry, Refused, Unreachable
 from anchor.client.core import watch_resume
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
-
-NUMBERS = {
-    "create_index": 1, "mod_index": 2, "version": 2, "create_revision": 2, "mod_revision": 3,
-}  # fmt: skip
-
-
-def line(revision: int, **fields: object) -> bytes:
-    """Return a line of a watch response."""
-    return json.dumps({"revision": revision, **fields}).encode() + b"\n"
-
-
-def put(revision: int, key: str, *, more: bool = False) -> bytes:
-    """Return the line for a put."""
-    fields = {"type": "put", "key": key, "value": str(revision), **NUMBERS}
-    return line(revision, **fields, **({"more": True} if more else {}))
-
-
-def watch_reply(body: bytes, since: int = 1) -> Reply:
-    """Return a watch response that ends after this body."""
-    headers = {"Content-Type": "application/x-ndjson", "X-Revision": str(since)}
-    return Reply(200, body, headers)
+from tests.client.replies import NUMBERS, line, put, watch_reply
 
 
 class History:

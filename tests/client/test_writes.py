@@ -17,7 +17,7 @@ from tests.stopwatch import Stopwatch
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.client.conftest import RecordedSleep, SuspendableMachine
+    from tests.client.fakes import RecordedSleep, SuspendableMachine
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 UNKNOWN = problem(504, "commit_unknown")

@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.harness.counter_client import ClientStats, CounterClient, ServerError
 from tests.cluster.harness.leader_faults import LeaderFaults
-from tests.cluster.processes import Cluster, eventually, running_cluster
+from tests.cluster.processes import Cluster, running_cluster
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection

@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.system.failpoints import POINTS, VARIABLE
 from tests.cluster.harness.writers import PAUSE_SECONDS, Writers, missing_keys
-from tests.cluster.processes import READY_SECONDS, Cluster, eventually, running_cluster
+from tests.cluster.processes import Cluster, running_cluster
+from tests.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess

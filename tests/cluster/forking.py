@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import IO, Any
 
 from anchor.system import failpoints
-from tests import detours
 from tests.cluster import fork_server
 
 VARIABLE = "TEST_FORK"
@@ -28,7 +27,7 @@ VARIABLE = "TEST_FORK"
 # state machine that depends on the order of a set would go unnoticed.
 SERVER_COUNT = 3
 
-_MODULES = ("anchor", detours.__name__, "tests.api.serving")
+_MODULES = ("anchor", "tests.api.serving")
 _PROGRAMS = [[sys.executable, "-m", module] for module in _MODULES]
 _READ_AFTER_IMPORTS = ("ANCHOR_", "AWS_", "PATH", "PYTEST_", "TEST_", "XDG_")
 _PR_SET_CHILD_SUBREAPER = 36

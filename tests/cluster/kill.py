@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.cluster.harness.writers import COMMIT_UNKNOWN, WriteError, Writers, missing_keys
-from tests.cluster.processes import Cluster, eventually, running_cluster
+from tests.cluster.processes import Cluster, running_cluster
+from tests.waiting import eventually
 
 MAX_FAILOVER_SECONDS = 3.0
 REQUEST_TIMEOUT = "5s"

@@ -13,63 +13,32 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 import uuid
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from anchor.raft import Configuration, Member
 from anchor.settings import NEWEST_PROTOCOL
-from tests import detours
 from tests.cluster.forking import ForkedProcess, can_fork
 from tests.ports import free_ports
+from tests.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
-T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[2]
 
-# Timeouts that only a hang exceeds, however busy the machine is.
-READY_SECONDS = 240.0
-RESPONSE_SECONDS = 60.0
+RESPONSE_SECONDS = 60.0  # only a hang exceeds this, however busy the machine is
 PAUSED_SECONDS = 2.0  # for a paused node, which is not expected to respond
-POLL_SECONDS = 0.05  # polling three nodes costs a few ms of CPU
-MAX_POLL_SECONDS = 0.15
 
 
 def command(sources: Path | None = None) -> list[str]:
     """Return the command that starts anchor. With ``sources``, run it in that directory."""
     file = None if sources else os.environ.get("FILE_UNDER_TEST")
-    if file:
-        return [sys.executable, file]
-    has_detours = detours.VARIABLE in os.environ and not sources
-    return [sys.executable, "-m", detours.__name__ if has_detours else "anchor"]
-
-
-def eventually(
-    description: str,
-    poll: Callable[[], T | None],
-    seconds: float = READY_SECONDS,
-    poll_seconds: float | None = None,
-) -> T:
-    """Poll until the result is truthy and return it. Fail the test after ``seconds``.
-
-    Without ``poll_seconds``, a long wait polls less often, which delays it by at most 5%.
-    """
-    started = time.monotonic()
-    while True:
-        result = poll()
-        if result:
-            return result
-        waited = time.monotonic() - started
-        if waited > seconds:
-            raise AssertionError(f"timed out after {seconds} s waiting until: {description}")
-        usual = min(max(POLL_SECONDS, waited / 20), MAX_POLL_SECONDS)
-        time.sleep(usual if poll_seconds is None else poll_seconds)
+    return [sys.executable, file] if file else [sys.executable, "-m", "anchor"]
 
 
 def children_of(process_id: int) -> list[int]:
@@ -89,6 +58,11 @@ def is_running(process_id: int) -> bool:
     except OSError:
         return False
     return "\nState:\tZ" not in status or "\nThreads:\t1\n" not in status
+
+
+def wait_until_gone(process_ids: Sequence[int]) -> None:
+    """Wait until the processes have exited (Linux)."""
+    eventually(f"{process_ids} have exited", lambda: not any(map(is_running, process_ids)))
 
 
 class NodeProcess:
@@ -162,7 +136,7 @@ class NodeProcess:
         children = self._children()
         self.kill()
         # The child process exits too, but only after a sync in progress has finished.
-        eventually("the node has exited", lambda: not any(map(is_running, children)))
+        wait_until_gone(children)
         shutil.rmtree(self.directory)
 
     def pause(self) -> None:
@@ -182,7 +156,7 @@ class NodeProcess:
         return bool(self._children())
 
     def _pids(self) -> list[int]:
-        """Return the IDs of the supervisor, the main process and any frontends (Linux)."""
+        """Return the IDs of the supervisor and its children (Linux)."""
         assert self.process is not None
         children = self._children()
         assert children, f"{self.node_id} has not come up yet"

@@ -10,9 +10,9 @@ from urllib.parse import quote
 from playwright.sync_api import expect
 
 from tests.cluster.harness.secure import new_token, request_as
-from tests.cluster.processes import eventually
 from tests.console.tabs import MARKUP, origin
 from tests.diagnostics.doctor.reports import witness_field
+from tests.waiting import eventually
 
 
 def region(page, name):

@@ -9,9 +9,9 @@ import pytest
 from anchor.node.diagnostics.cluster import describe_cluster
 from anchor.node.diagnostics.inspection import Report
 from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import eventually
 from tests.diagnostics.doctor.reports import witness_field
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 
 def view(voters="abc", outgoing="", learners="", *, leader="a", cut_off="", lag=0, **members):

@@ -8,8 +8,8 @@ import pytest
 from anchor.tui.model.cluster import Health, Sample, build_cluster
 from anchor.tui.model.status import parse_status
 from tests.cli.processes import run
-from tests.cluster.processes import eventually
 from tests.diagnostics.doctor.fixing import apply, wait_for
+from tests.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, running_pair
 
 

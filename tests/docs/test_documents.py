@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.cli import manual
 from anchor.cli.config.options import NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.config.subcommands import OFFLINE_SUBCOMMANDS, SUBCOMMANDS
+from tests.docs.pages import PAGES, README, ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
-README = ROOT / "README.md"
-PAGES = sorted(manual.DIRECTORY.glob("*.md"))
+if TYPE_CHECKING:
+    from pathlib import Path
+
 DOCUMENTS = [README, *PAGES, *ROOT.glob("tests/*.md"), *ROOT.glob(".github/*.md")]
 FLAGS_PAGE = (manual.DIRECTORY / "flags.md").read_text()
 

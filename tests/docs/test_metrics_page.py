@@ -7,7 +7,7 @@ import re
 from anchor.node.monitoring.catalog import SECTIONS
 from anchor.testing import plugin
 from tests.docs import metrics_page
-from tests.docs.test_documents import PAGES
+from tests.docs.pages import PAGES
 
 
 def test_the_metrics_reference_is_current() -> None:

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.processes import eventually
-from tests.docs.test_documents import README
+from tests.docs.pages import README
 from tests.etcd.servers import program
-from tests.packaging.conftest import pyz
+from tests.packaging.built_file import pyz
 from tests.packaging.containers import OFFLINE
 from tests.tui.pty_terminal import Terminal
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -5,8 +5,6 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-import gevent
-
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.responses.large import LargeResponse, serialize
 from anchor.etcd.service import EtcdService
@@ -14,6 +12,7 @@ from anchor.node import open_node
 from anchor.replica.errors import NodeError
 from anchor.settings import VERSION, Settings
 from tests.ports import free_ports
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,9 +31,7 @@ def running_node(directory: Path, history_ms: int = 600_000) -> Iterator[Node]:
     fatal_errors: list[str] = []
     node = open_node(settings, lambda reason, _status=1: fatal_errors.append(reason), VERSION)
     try:
-        with gevent.Timeout(TIMEOUT_SECONDS):
-            while not _is_leader(node):
-                gevent.sleep(0.01)
+        run_until(lambda: _is_leader(node), TIMEOUT_SECONDS)
         yield node
     finally:
         node.stop()

@@ -20,10 +20,10 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from tests.api.serving import Client
 from tests.cluster import processes
-from tests.cluster.processes import eventually, running_cluster
-from tests.etcd.grpc.test_http_bridge import Http2Client
-from tests.etcd.locks.clients import GrpcClient
-from tests.etcd.locks.test_cluster import await_queue
+from tests.cluster.processes import running_cluster
+from tests.etcd.grpc.http2_client import Http2Client
+from tests.etcd.locks.clients import GrpcClient, await_queue
+from tests.waiting import eventually
 
 STREAMS = 100
 MAX_OBJECTS_PER_STREAM = 3  # leaves room for the garbage of one connection and of the polling

@@ -11,7 +11,8 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.replica.errors import NoLeader, Stopping
 from tests.api.fakes import FakeStore
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster, eventually
+from tests.cluster.processes import RESPONSE_SECONDS, Cluster
+from tests.waiting import eventually
 
 
 def test_call_fails_immediately_without_a_leader() -> None:

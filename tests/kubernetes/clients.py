@@ -12,14 +12,17 @@ import random
 import threading
 import time
 from datetime import UTC, datetime
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
-from tests.cluster.processes import NodeProcess, eventually
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
 from tests.soak.workloads.connection import Certainty, HttpConnection
 from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
+from tests.waiting import eventually
+
+if TYPE_CHECKING:
+    from tests.cluster.processes import NodeProcess
 
 PAUSE_SECONDS = 0.02
 TIMEOUT_SECONDS = 1.0  # after this, the client continues on a new connection

@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from copy import deepcopy
 from typing import TYPE_CHECKING, Self
 
-from tests.cluster.processes import eventually
 from tests.kubernetes import secrets_api
 from tests.kubernetes.controller import StatefulSet
 from tests.kubernetes.dns import DOMAIN, DnsServer, resolv_conf
@@ -21,6 +20,7 @@ from tests.kubernetes.network import NODE_ADDRESS, Network, ServiceRoute
 from tests.kubernetes.pods import Pod
 from tests.kubernetes.policies import allowed_ports_of, rules_of
 from tests.kubernetes.volumes import Volumes
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping

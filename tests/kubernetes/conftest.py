@@ -1,5 +1,5 @@
 """Shares the ``anchor.pyz`` that the packaging tests build."""
 
-from tests.packaging.conftest import pyz
+from tests.packaging.built_file import pyz
 
 __all__ = ["pyz"]

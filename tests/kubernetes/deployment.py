@@ -7,11 +7,12 @@ import time
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from tests.cluster.processes import NodeProcess, eventually
+from tests.cluster.processes import NodeProcess
 from tests.kubernetes.clients import PAUSE_SECONDS, Clients
 from tests.kubernetes.cluster import NAMESPACE
 from tests.kubernetes.rendering import render
 from tests.kubernetes.volumes import content_of
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -15,12 +15,13 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import children_of, eventually
+from tests.cluster.processes import children_of
 from tests.kubernetes import container as launcher
 from tests.kubernetes.network import NAMESPACES
 from tests.kubernetes.probes import Probe
 from tests.kubernetes.secrets_api import ACCOUNT_DIRECTORY
 from tests.kubernetes.specification import command_of, environment_of, security_of
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -5,10 +5,10 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Protocol
 
-from tests.cluster.processes import eventually
 from tests.kubernetes.dns import resolv_conf
 from tests.kubernetes.kubelet import GRACE_SECONDS, Container
 from tests.kubernetes.network import NODE_ADDRESS
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import yaml
 
-from tests.cluster.processes import eventually
 from tests.kubernetes import plain
 from tests.kubernetes.deployment import SET, VOLUME, Scenarios
 from tests.kubernetes.rendering import render
 from tests.released.versions import RELEASED
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

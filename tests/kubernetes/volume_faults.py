@@ -14,9 +14,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from tests.cluster.harness.loop_disk import fill
-from tests.cluster.processes import children_of, eventually
+from tests.cluster.processes import children_of
 from tests.kubernetes.cluster import TIMEOUT_SECONDS
 from tests.kubernetes.deployment import SET, VOLUME, Scenarios
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -18,10 +18,11 @@ from typing import TYPE_CHECKING
 
 from anchor.security import pki_directory
 from tests import minio
-from tests.cluster.processes import command, eventually
+from tests.cluster.processes import command
 from tests.kubernetes.deployment import Scenarios
 from tests.kubernetes.network import NODE_ADDRESS
 from tests.seaweedfs import BUCKET, WRITER
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

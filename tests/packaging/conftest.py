@@ -1,94 +1,18 @@
-"""Builds the ``anchor.pyz`` under test once per run, and provides helpers that start it."""
+"""Fixtures for the tests of the built file."""
 
 from __future__ import annotations
 
-import fcntl
 import os
-import re
-import shutil
-import subprocess
-import sys
-from contextlib import ExitStack
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.processes import eventually
-from tests.packaging.smoke import SmokeError, check_cluster, logs, start
-from tests.ports import free_ports
-from tests.storage.locations.keys import new_identity
+from tests.packaging.built_file import pyz
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from pathlib import Path
 
-    from tests.seaweedfs import Prefix
-
-ROOT = Path(__file__).resolve().parent.parent.parent
-
-
-# The interpreter that runs the tests, outside their virtual environment.
-PYTHON = Path(sys.base_prefix, "bin", f"python3.{sys.version_info.minor}")
-
-
-def build(checkout: Path, output: Path, python: Path = PYTHON) -> None:
-    """Build ``anchor.pyz`` from a checkout."""
-    run(python, checkout / "build_zipapp.py", "--output", output)
-
-
-def run(*command: str | Path) -> None:
-    """Run a command that must succeed."""
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
-
-
-def copy_checkout(destination: Path) -> None:
-    """Copy the project's files, including uncommitted changes."""
-    unwanted = shutil.ignore_patterns("__pycache__", "*.pyz", ".git", ".cache", ".*_cache", "data")
-    shutil.copytree(ROOT, destination, ignore=unwanted)
-
-
-def serve(*program: str | Path, directory: Path, cwd: Path | None = None) -> None:
-    """Start a three-node cluster with ``program``, write through one node and read through all."""
-    with ExitStack() as cleanup:
-        try:
-            check_cluster([*map(str, program)], directory, cleanup, ("only",), cwd)
-        except SmokeError as error:
-            error.add_note(logs(directory))
-            raise
-
-
-def back_up_to_s3(*program: str | Path, s3: Prefix, directory: Path) -> None:
-    """Check that the program writes an encrypted backup over HTTPS, and reads it."""
-    key, (port, http_port) = directory / "age.key", free_ports(2)
-    command = ["env", "-u", "PYTHONPATH", f"AWS_ENDPOINT_URL={s3.server.tls_endpoint}"]
-    command += [f"AWS_CA_BUNDLE={s3.server.ca_file}", f"XDG_CACHE_HOME={directory}"]
-    command += map(str, program)
-    flags = ["--id=node1", f"--port={port}", f"--http-port={http_port}", f"--dir={directory}/s3"]
-    flags += [f"--backup-to={s3.address}", f"--backup-recipient={new_identity(key)}"]
-    with ExitStack() as cleanup:
-        cleanup.callback(lambda: print(logs(directory)))
-        log = start([*command, *flags], directory, "backups", cleanup, directory).log
-        pattern = re.compile(r"backed up .*? to (s3://\S+\.age)")
-        made = eventually("a backup exists", lambda: pattern.search(log.read_text()), 300)
-    run(*command, "snapshot", "info", made[1], f"--identity={key}")
-
-
-@pytest.fixture(scope="session")
-def pyz(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """The file named by ``$PYZ_UNDER_TEST``, or one built once for all workers of this run."""
-    if path := os.environ.get("PYZ_UNDER_TEST"):
-        yield Path(path)
-        return
-    shared = tmp_path_factory.getbasetemp()
-    if "PYTEST_XDIST_WORKER" in os.environ:
-        shared = shared.parent
-    built = shared / "anchor.pyz"
-    with (shared / "anchor.pyz.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not built.exists():
-            build(ROOT, built)
-    yield built
+__all__ = ["pyz"]
 
 
 @pytest.fixture

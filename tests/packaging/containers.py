@@ -12,8 +12,9 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from tests.cluster.processes import children_of, eventually
+from tests.cluster.processes import children_of
 from tests.kubernetes import container
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

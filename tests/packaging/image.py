@@ -22,11 +22,11 @@ from pathlib import Path
 from urllib.request import urlopen
 
 from tests import debian
-from tests.cluster.processes import eventually
 from tests.packaging import dockerfile
 from tests.packaging.containers import RunningContainer
 from tests.packaging.dockerfile import Image, run
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 CONTEXT = ROOT / "examples/docker"

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -285,17 +286,21 @@ def leader_id(ports: Iterable[int]) -> str | None:
 
 
 def wait_for(what: str, condition: Callable[[], T | None]) -> T:
-    """Poll until the condition returns a true value, and return that value."""
-    deadline = time.monotonic() + READY_SECONDS
-    problem: object = "never true"
-    while time.monotonic() < deadline:
+    """Poll until the condition returns a true value, and return that value. Ignore I/O errors."""
+    problem = "never true"
+
+    def poll() -> T | None:
+        nonlocal problem
         try:
-            if result := condition():
-                return result
+            return condition()
         except (OSError, http.client.HTTPException) as error:
             problem = repr(error)
-        time.sleep(0.05)
-    raise SmokeError(f"waited {READY_SECONDS:.0f} s for {what}: {problem}")
+            return None
+
+    try:
+        return eventually(what, poll, READY_SECONDS)
+    except AssertionError as error:
+        raise SmokeError(f"{error}: {problem}") from None
 
 
 if __name__ == "__main__":

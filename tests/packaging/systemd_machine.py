@@ -14,8 +14,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from tests.cluster.processes import children_of, eventually
+from tests.cluster.processes import children_of
 from tests.tiers import UNSUPPORTED
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from types import TracebackType

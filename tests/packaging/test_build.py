@@ -12,13 +12,11 @@ import pytest
 import build_zipapp
 from anchor import console
 from anchor.cli import manual
-from tests.packaging.conftest import ROOT, build
+from tests.packaging.built_file import MAX_SIZE_BYTES, ROOT, build
 from tests.packaging.dockerfile import copy_context
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-MAX_SIZE_BYTES = 28_000_000
 
 
 @pytest.fixture(name="names")

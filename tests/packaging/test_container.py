@@ -9,20 +9,17 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-import pytest
-
-from tests.cli.process.test_pid1 import NAMESPACE, _namespaces
-from tests.cluster.processes import children_of, eventually
-from tests.packaging.conftest import PYTHON
-
-__all__ = ["_namespaces"]
+from tests.cli.process.namespaces import NAMESPACE, require_namespaces
+from tests.cluster.processes import children_of
+from tests.packaging.built_file import PYTHON
+from tests.waiting import eventually
 
 
-@pytest.mark.usefixtures("_namespaces")
 def test_sigterm_stops_the_launcher_while_it_unpacks(
     pyz: Path, bare_environment: dict[str, str]
 ) -> None:
     """Here the launcher is waiting for the lock that another unpacking process would hold."""
+    require_namespaces()
     command = [str(PYTHON), str(pyz), "--version"]
     assert subprocess.run(command, env=bare_environment, check=True).returncode == 0
     (lock,) = Path(bare_environment["TMPDIR"]).glob("anchor-*/.*.lock")

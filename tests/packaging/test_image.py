@@ -14,10 +14,10 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
 from anchor.client.ticks.record import Record
 from tests import debian
-from tests.cluster.processes import eventually
 from tests.packaging.containers import OFFLINE, RunningContainer
 from tests.packaging.dockerfile import StepError, steps, variables
 from tests.packaging.image import CONTEXT, PYTHON, SUITES, image_of, make, size_bytes
+from tests.waiting import eventually
 
 # A module that no test loads could still need a library that the image lacks.
 IMPORT_ALL = """

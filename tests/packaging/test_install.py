@@ -27,7 +27,7 @@ from packaging.version import Version
 from anchor.etcd import etcd_pb2 as pb
 from anchor.settings import VERSION
 from tests.packaging import smoke
-from tests.packaging.conftest import PYTHON, ROOT, back_up_to_s3, copy_checkout, run
+from tests.packaging.built_file import PYTHON, ROOT, back_up_to_s3, copy_checkout, run
 from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
 from tests.tiers import UNSUPPORTED
 from tests.tui.pty_terminal import Terminal

@@ -2,40 +2,22 @@
 
 from __future__ import annotations
 
-import os
 import platform
-import shutil
 import subprocess
 import sys
 import tomllib
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 import build_zipapp
-from tests.conda import require_package
-from tests.packaging.conftest import ROOT, back_up_to_s3, build, serve
-from tests.packaging.test_build import MAX_SIZE_BYTES
-from tests.rotation import share_of_this_commit
+from tests.packaging.built_file import MAX_SIZE_BYTES, ROOT, back_up_to_s3, build, serve
+from tests.packaging.interpreters import BUILT, find_python
 
-SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
-RUNNING = f"3.{sys.version_info.minor}"  # the other tests cover this one
-OTHERS = [each for each in SUPPORTED if each != RUNNING]
-BUILT = share_of_this_commit(OTHERS, len(OTHERS)) if "CI" in os.environ else OTHERS
+if TYPE_CHECKING:
+    from pathlib import Path
+
 OLD = ("3.6", "3.7", "3.8", "3.9", "3.10")
-
-
-def find_python(version: str) -> Path:
-    """Find this version on the PATH or in pyenv, or fetch it from conda-forge."""
-    name = f"python{version}"
-    found = [shutil.which(name)]
-    if shutil.which("pyenv"):
-        listed = ["pyenv", "whence", "--path", name]
-        found += subprocess.run(listed, capture_output=True, text=True, check=False).stdout.split()
-    for python in filter(None, found):
-        if subprocess.run([python, "-c", ""], capture_output=True, check=False).returncode == 0:
-            return Path(python)
-    return require_package(f"python={version}") / name
 
 
 @pytest.mark.long

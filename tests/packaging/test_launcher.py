@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
-from tests.packaging.conftest import ROOT
+from tests.packaging.built_file import ROOT
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

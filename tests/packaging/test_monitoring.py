@@ -11,7 +11,7 @@ import pytest
 from prometheus_client import ProcessCollector
 
 from anchor.node.monitoring.catalog import SECTIONS
-from tests.packaging.conftest import ROOT
+from tests.packaging.built_file import ROOT
 from tests.prometheus import promtool
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.packaging.conftest import PYTHON
-from tests.packaging.test_interpreters import OTHERS, find_python
+from tests.packaging.built_file import PYTHON
+from tests.packaging.interpreters import OTHERS, find_python
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,11 +11,12 @@ import pytest
 
 from anchor.client import Client
 from anchor.security import pki_directory
-from tests.client.core.test_credentials import error_of
-from tests.cluster.processes import Cluster, bootstrap_single_node, eventually
+from tests.client.fakes import error_of
+from tests.cluster.processes import Cluster, bootstrap_single_node
 from tests.kubernetes.api_server import ApiServer
-from tests.packaging.conftest import ROOT
-from tests.packaging.test_interpreters import SUPPORTED, find_python
+from tests.packaging.built_file import ROOT
+from tests.packaging.interpreters import SUPPORTED, find_python
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.skipif(
     not all(map(shutil.which, ("openssl", "curl"))), reason="needs openssl and curl"

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.processes import eventually
-from tests.packaging.conftest import PYTHON
+from tests.packaging.built_file import PYTHON
 from tests.packaging.systemd_machine import Machine, why_unavailable
 from tests.seaweedfs import WRITER
 from tests.tiers import UNSUPPORTED
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,7 +13,7 @@ import pytest
 
 from tests.cluster.harness.network import Network
 from tests.debian import require_packages
-from tests.packaging.conftest import ROOT
+from tests.packaging.built_file import ROOT
 from tests.ports import free_ports
 
 if TYPE_CHECKING:

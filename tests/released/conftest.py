@@ -12,9 +12,6 @@ from tests.released.versions import RELEASED, NoHistoryError, Released, sources_
 if TYPE_CHECKING:
     from pathlib import Path
 
-only_oldest = pytest.mark.parametrize("released", RELEASED[:1], ids=str)
-"""Marks a test of something that only the oldest release lacks."""
-
 
 @pytest.fixture(params=RELEASED, ids=str)
 def released(request: pytest.FixtureRequest) -> Released:

@@ -10,8 +10,8 @@ from base64 import b64encode
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
-from tests.cluster.processes import eventually
 from tests.released.transcripts import Step
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.cluster.processes import eventually
 from tests.released.transcripts import Step
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

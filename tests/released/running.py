@@ -5,10 +5,23 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from tests.cluster.processes import command
-from tests.released.versions import ROOT
+import pytest
+
+from tests.cluster.harness.secure import make_secure
+from tests.cluster.processes import NodeProcess, bootstrap_single_node, command
+from tests.ports import free_ports
+from tests.released.versions import RELEASED, ROOT
+from tests.waiting import eventually
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+only_oldest = pytest.mark.parametrize("released", RELEASED[:1], ids=str)
+"""Marks a test of something that only the oldest release lacks."""
 
 
 def run_subcommand(sources: Path | None, *words: object) -> subprocess.CompletedProcess[bytes]:
@@ -33,3 +46,48 @@ def run_script(sources: Path | None, name: str, *arguments: object, stdin: bytes
     )
     assert done.returncode == 0, done.stderr.decode()
     return done.stdout
+
+
+def run_snapshot(sources: Path | None, *words: object) -> bytes:
+    """Run ``anchor snapshot WORD…``, which must succeed, and return its output."""
+    done = run_subcommand(sources, "snapshot", *words)
+    assert done.returncode == 0, done.stderr.decode()
+    return done.stdout
+
+
+@contextmanager
+def single_node(
+    directory: Path, sources: Path | None, protocol: int, certificates: Path | None = None
+) -> Iterator[NodeProcess]:
+    """Run the only member of a new cluster."""
+    http_port, port = free_ports(2)
+    directory.mkdir()
+    node = NodeProcess("node1", (port, http_port), directory / "node1", [])
+    bootstrap_single_node(node, protocol)
+    if certificates is not None:
+        make_secure(node, certificates)
+    try:
+        start(node, sources, protocol)
+        yield node
+    finally:
+        if node.process is not None:
+            node.kill()
+
+
+def start(node: NodeProcess, sources: Path | None, protocol: int) -> None:
+    """Start a version and wait until the node leads with the given cluster protocol."""
+    node.sources = sources
+    node.start()
+
+    def is_leading() -> bool:
+        status = node.status() or {}
+        return (status.get("role"), status.get("protocol_version")) == ("leader", protocol)
+
+    eventually("the node leads with the expected protocol", is_leading)
+
+
+def restart(node: NodeProcess, sources: Path | None) -> None:
+    """Stop a node and start it with another version."""
+    node.stop()
+    node.sources = sources
+    node.start()

@@ -10,7 +10,8 @@ import pytest
 from anchor.client import Client, Refused
 from anchor.tui.model.client import DashboardClient
 from anchor.tui.model.key_history import read_latest_versions
-from tests.cluster.processes import Cluster, eventually
+from tests.cluster.processes import Cluster
+from tests.waiting import eventually
 
 
 @pytest.mark.system

@@ -6,10 +6,11 @@ import json
 import shutil
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.ports import free_ports
 from tests.released.dataset import read_dataset, store_sample_data
-from tests.released.running import run_script, run_subcommand
+from tests.released.running import run_script, run_snapshot
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -67,13 +68,6 @@ def check_backup(backup: Path, sources: Path, retries: list[Write], stored: Data
         assert read_dataset(node, retries) == after_restore(stored)
     finally:
         node.kill()
-
-
-def run_snapshot(sources: Path | None, *words: object) -> bytes:
-    """Run ``anchor snapshot WORD…``, which must succeed, and return its output."""
-    done = run_subcommand(sources, "snapshot", *words)
-    assert done.returncode == 0, done.stderr.decode()
-    return done.stdout
 
 
 def after_restore(stored: Dataset) -> Dataset:

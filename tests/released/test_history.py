@@ -4,31 +4,27 @@ from __future__ import annotations
 
 import random
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
-from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import NodeProcess, bootstrap_single_node
+from tests.etcd.compatibility.clients import normalized_call
 from tests.etcd.compatibility.random_requests import RequestGenerator
-from tests.etcd.compatibility.test_kv import _normalized_call
 from tests.etcd.servers import Stubs
-from tests.ports import free_ports
 from tests.released.corrections import REWORDED_OUTPUT
 from tests.released.history import history_commands, read_history, write_history
 from tests.released.routes import RouteRecorder
+from tests.released.running import single_node, start
 from tests.released.subcommands import run_subcommands
-from tests.released.test_restore import start
 from tests.released.transcripts import ANY, REVISIONS, Step, differences, normalized
 from tests.released.versions import RELEASED
 from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
 
+    from tests.cluster.processes import NodeProcess
     from tests.released.versions import Released
 
 pytestmark = pytest.mark.parametrize(
@@ -37,25 +33,6 @@ pytestmark = pytest.mark.parametrize(
 
 VARYING = (ANY - REVISIONS) | {"member_id", "raft_term"}
 ETCD_REQUESTS = 300
-
-
-@contextmanager
-def single_node(
-    directory: Path, sources: Path | None, protocol: int, certificates: Path | None = None
-) -> Iterator[NodeProcess]:
-    """Run the only member of a new cluster."""
-    http_port, port = free_ports(2)
-    directory.mkdir()
-    node = NodeProcess("node1", (port, http_port), directory / "node1", [])
-    bootstrap_single_node(node, protocol)
-    if certificates is not None:
-        make_secure(node, certificates)
-    try:
-        start(node, sources, protocol)
-        yield node
-    finally:
-        if node.process is not None:
-            node.kill()
 
 
 def test_routes_and_subcommands_respond_as_released(
@@ -123,8 +100,8 @@ def test_etcd_requests_get_the_released_responses(
     ):
         for number in range(ETCD_REQUESTS):
             request = drawing.draw()
-            expected = _normalized_call(old, request)
-            assert _normalized_call(new, request) == expected, (
+            expected = normalized_call(old, request)
+            assert normalized_call(new, request) == expected, (
                 f"seed {seed}, request {number}:\n{request}"
             )
             drawing.observe(request, expected)

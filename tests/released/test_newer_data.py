@@ -5,10 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.settings import NEWEST_PROTOCOL
-from tests.released.running import run_subcommand
-from tests.released.test_data import run_snapshot
-from tests.released.test_history import single_node
-from tests.released.test_restore import start
+from tests.released.running import run_snapshot, run_subcommand, single_node, start
 
 if TYPE_CHECKING:
     from pathlib import Path

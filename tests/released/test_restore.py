@@ -8,11 +8,11 @@ import pytest
 
 from anchor.client import Client
 from anchor.settings import NEWEST_PROTOCOL
-from tests.cluster.backups.test_repeated_restore import check_watch_fails, write
-from tests.cluster.processes import READY_SECONDS, NodeProcess, bootstrap_single_node, eventually
+from tests.cluster.backups.support import check_watch_fails, write
+from tests.cluster.processes import NodeProcess, bootstrap_single_node
 from tests.ports import free_ports
-from tests.released.conftest import only_oldest
-from tests.released.test_data import run_snapshot
+from tests.released.running import only_oldest, run_snapshot, start
+from tests.waiting import READY_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -30,18 +30,6 @@ def node(tmp_path: Path, released: Released, sources: Path) -> Iterator[NodeProc
     start(node, sources, released.protocol)
     yield node
     node.kill()
-
-
-def start(node: NodeProcess, sources: Path | None, protocol: int) -> None:
-    """Start a version and wait until the node leads with the given cluster protocol."""
-    node.sources = sources
-    node.start()
-
-    def is_leading() -> bool:
-        status = node.status() or {}
-        return (status.get("role"), status.get("protocol_version")) == ("leader", protocol)
-
-    eventually("the node leads with the expected protocol", is_leading)
 
 
 @only_oldest

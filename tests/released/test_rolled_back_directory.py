@@ -5,11 +5,10 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from tests.cluster.members.test_changes import post
-from tests.cluster.members.test_rollback import fails_to_start, rolled_back, write
-from tests.cluster.processes import NodeProcess, eventually, running_cluster
-from tests.released.conftest import only_oldest
-from tests.released.test_upgrade import restart
+from tests.cluster.members.support import fails_to_start, post, rolled_back, write
+from tests.cluster.processes import NodeProcess, running_cluster
+from tests.released.running import only_oldest, restart
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

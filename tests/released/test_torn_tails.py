@@ -14,7 +14,7 @@ import pytest
 
 from anchor.storage import CorruptionError
 from tests.storage.builders import NODE_ID, opened
-from tests.storage.test_torn_tails import PAGE_BYTES, newest_log, zero
+from tests.storage.torn_tails import PAGE_BYTES, newest_log, zero
 
 if TYPE_CHECKING:
     from pathlib import Path

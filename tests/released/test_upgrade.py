@@ -12,9 +12,10 @@ from tests.cluster.counters import COUNTERS, RunResult, counters_on
 from tests.cluster.harness.counter_client import CounterClient
 from tests.cluster.harness.writers import Writers
 from tests.cluster.membership import missing_anywhere
-from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
-from tests.released.conftest import only_oldest
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.released.running import only_oldest, restart
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -134,13 +135,6 @@ def compact_log(cluster: Cluster) -> None:
         return all(status_of(node)["first_log_index"] > 1 for node in cluster.nodes)
 
     eventually("the log is compacted", is_compacted)
-
-
-def restart(node: NodeProcess, sources: Path | None) -> None:
-    """Stop a node and start it with another version."""
-    node.stop()
-    node.sources = sources
-    node.start()
 
 
 def restart_pinned(released: Released, node: NodeProcess, sources: Path | None) -> None:

@@ -6,7 +6,16 @@ import random
 from collections import deque
 from typing import TYPE_CHECKING
 
-from anchor.fsm import StateMachine, encode_delete, encode_put
+from anchor.fsm import (
+    BatchOutcome,
+    KeepAlive,
+    OpenSession,
+    SessionResult,
+    StateMachine,
+    encode_command,
+    encode_delete,
+    encode_put,
+)
 from anchor.raft import (
     Configuration,
     Entry,
@@ -22,8 +31,8 @@ from anchor.raft import (
 from anchor.replica.auth_revision import StaleAuthRevisionError, oldest_auth_revision
 from anchor.replica.errors import DiskFull, NodeError, PermissionsChanged
 from anchor.replica.replica import Replica
+from anchor.replica.writes import Batch
 from anchor.settings import NEWEST_PROTOCOL
-from tests.replica.test_writes import Client
 from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
@@ -35,6 +44,25 @@ if TYPE_CHECKING:
 IDS = ("n1", "n2", "n3")
 TICK_MS = 20
 WALL_CLOCK_SECONDS = 1_800_000_000.0
+ELECTION_TICKS = Options().election_timeout_ticks
+
+
+class Client:
+    """A waiter that records its outcomes."""
+
+    def __init__(self, deadline: float = 10.0) -> None:
+        self.deadline = deadline
+        self.outcomes: list[object] = []
+
+    def resolve(self, outcome: object) -> None:
+        self.outcomes.append(outcome)
+
+    @property
+    def error(self) -> NodeError:
+        """The only outcome, which must be an error."""
+        (outcome,) = self.outcomes
+        assert isinstance(outcome, NodeError)
+        return outcome
 
 
 class DictStore:
@@ -271,3 +299,33 @@ def put(replica: Replica, key: bytes, value: bytes = b"v") -> Client:
     client = Client(deadline=1e9)
     replica.write(encode_put(key, value), key, client)
     return client
+
+
+def submit(world: World, via: str, command: OpenSession | KeepAlive) -> SessionResult:
+    """Submit a session command and return its result."""
+    client = Client(1e9)
+    world.replicas[via].write(encode_command(command), None, client)
+    world.run()
+    (result,) = client.outcomes
+    assert isinstance(result, SessionResult)
+    return result
+
+
+def converged(world: World) -> bool:
+    """Return whether all state machines converge to the same state."""
+    world.tick(10)
+    machines = [replica.machine for replica in world.replicas.values()]
+    return len({(machine.applied_index, machine.digest) for machine in machines}) == 1
+
+
+def elected(via: str = "n1") -> tuple[World, Replica]:
+    """Return a cluster and its leader."""
+    world = World()
+    return world, world.elect(via)
+
+
+def done(batch: Batch) -> BatchOutcome:
+    """Return the outcome of an applied batch."""
+    return BatchOutcome(
+        7, batch.number, [(0, 1, 1, 1, 0, b"")] * len(batch.commands), replayed=False
+    )

@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import SetAccess, Status, encode_command
 from anchor.replica.errors import CommitUnknown, PermissionsChanged
-from tests.replica.replicas import World, put
-from tests.replica.test_writes import Client
+from tests.replica.replicas import Client, World, put
 
 if TYPE_CHECKING:
     from anchor.replica.replica import Replica

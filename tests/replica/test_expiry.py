@@ -8,9 +8,7 @@ from anchor.fsm import Lifetime, Result, Status, Write, encode_command
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.raft import FreeSpace
-from tests.replica.replicas import TICK_MS, World
-from tests.replica.test_leader_clock import converged, elected
-from tests.replica.test_writes import Client
+from tests.replica.replicas import TICK_MS, Client, World, converged, elected
 
 if TYPE_CHECKING:
     import pytest

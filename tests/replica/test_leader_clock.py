@@ -3,55 +3,33 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.fsm import (
     KeepAlive,
     OpenSession,
-    SessionResult,
     Status,
-    encode_command,
 )
 from anchor.raft import Options, Role
 from anchor.replica.leader_clock import LeaderClock
-from tests.replica.replicas import IDS, TICK_MS, World, put
-from tests.replica.test_writes import Client
+from tests.replica.replicas import (
+    ELECTION_TICKS,
+    IDS,
+    TICK_MS,
+    World,
+    converged,
+    elected,
+    put,
+    submit,
+)
 
-if TYPE_CHECKING:
-    from anchor.replica.replica import Replica
-
-ELECTION_TICKS = Options().election_timeout_ticks
 TTL_MS = 5000
-
-
-def submit(world: World, via: str, command: OpenSession | KeepAlive) -> SessionResult:
-    """Submit a session command and return its result."""
-    client = Client(1e9)
-    world.replicas[via].write(encode_command(command), None, client)
-    world.run()
-    (result,) = client.outcomes
-    assert isinstance(result, SessionResult)
-    return result
 
 
 def clocks(world: World) -> set[int]:
     """Return the distinct clock values of the members' state machines."""
     return {replica.machine.clock_ms for replica in world.replicas.values()}
-
-
-def converged(world: World) -> bool:
-    """Return whether all state machines converge to the same state."""
-    world.tick(10)
-    machines = [replica.machine for replica in world.replicas.values()]
-    return len({(machine.applied_index, machine.digest) for machine in machines}) == 1
-
-
-def elected(via: str = "n1") -> tuple[World, Replica]:
-    """Return a cluster and its leader."""
-    world = World()
-    return world, world.elect(via)
 
 
 @pytest.mark.parametrize("via", IDS)

@@ -10,9 +10,7 @@ from anchor.fsm import KeepAlive, OpenSession, SessionResult, Status, decode_bat
 from anchor.fsm.apply.lease_grace import GRACE_MS
 from anchor.raft import EntryKind, Role
 from anchor.replica.back_pressure import FULL_BACKLOG
-from tests.replica.replicas import IDS, TICK_MS, World
-from tests.replica.test_leader_clock import ELECTION_TICKS, submit
-from tests.replica.test_writes import Client
+from tests.replica.replicas import ELECTION_TICKS, IDS, TICK_MS, Client, World, submit
 
 TTL_MS = 8000
 STEP_MS = 100

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from anchor.replica.errors import NoLeader, RequestTimeout, Stopping
 from anchor.replica.reads import ReadQueue
-from tests.replica.test_writes import Client
+from tests.replica.replicas import Client
 
 
 def test_one_request_covers_all_waiting_reads() -> None:

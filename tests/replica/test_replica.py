@@ -10,8 +10,7 @@ import pytest
 from anchor.fsm import Result, encode_batch, encode_delete, encode_put
 from anchor.raft import FreeSpace, Role
 from anchor.replica.errors import DiskFull
-from tests.replica.replicas import IDS, World, delete, put
-from tests.replica.test_writes import Client
+from tests.replica.replicas import IDS, Client, World, delete, put
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -7,32 +7,14 @@ import pytest
 from anchor.fsm import BatchOutcome, Result, encode_put
 from anchor.replica.errors import (
     CommitUnknown,
-    NodeError,
     NoLeader,
     Overloaded,
     Stopping,
 )
 from anchor.replica.writes import MAX_ROUND_BYTES, Batch, WriteQueue
+from tests.replica.replicas import Client, done
 
 RESULT = Result(existed=False, create_index=1, mod_index=1, version=1)
-
-
-class Client:
-    """A waiter that records its outcomes."""
-
-    def __init__(self, deadline: float = 10.0) -> None:
-        self.deadline = deadline
-        self.outcomes: list[object] = []
-
-    def resolve(self, outcome: object) -> None:
-        self.outcomes.append(outcome)
-
-    @property
-    def error(self) -> NodeError:
-        """The only outcome, which must be an error."""
-        (outcome,) = self.outcomes
-        assert isinstance(outcome, NodeError)
-        return outcome
 
 
 def put(queue: WriteQueue, key: bytes, deadline: float = 10.0) -> Client:
@@ -40,13 +22,6 @@ def put(queue: WriteQueue, key: bytes, deadline: float = 10.0) -> Client:
     client = Client(deadline)
     queue.add(encode_put(key, b"v"), key, client)
     return client
-
-
-def done(batch: Batch) -> BatchOutcome:
-    """Return the outcome of an applied batch."""
-    return BatchOutcome(
-        7, batch.number, [(0, 1, 1, 1, 0, b"")] * len(batch.commands), replayed=False
-    )
 
 
 def replayed(batch: Batch) -> BatchOutcome:

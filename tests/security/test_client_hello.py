@@ -4,21 +4,9 @@ from __future__ import annotations
 
 import random
 import ssl
-from contextlib import suppress
 
 from anchor.security.client_hello import prefers_x25519
-
-
-def hello_of(curve: str, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> bytes:
-    """Return the ClientHello of a client that prefers this curve."""
-    context = ssl.create_default_context()
-    context.maximum_version = version
-    if curve != "X25519":  # OpenSSL's default, which not every Python can select by name
-        context.set_ecdh_curve(curve)
-    outgoing = ssl.MemoryBIO()
-    with suppress(ssl.SSLWantReadError):
-        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="localhost").do_handshake()
-    return outgoing.read()
+from tests.security.support import hello_of
 
 
 def test_the_curve_of_the_key_share_is_chosen() -> None:

@@ -17,10 +17,11 @@ from cryptography.x509.oid import NameOID
 
 from anchor.security import pki_directory
 from anchor.security.certificates import CertificateAuthority, KeyPair
-from anchor.security.credentials import BadCredentials, Credentials, load
+from anchor.security.credentials import Credentials, load
 from anchor.security.names import CA_FILE, CA_KEY_FILE, NODE_FILES
 from anchor.settings import CredentialFiles
 from tests.security.pki import create_pki, files_in, intermediate_ca
+from tests.security.support import load_error
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -41,15 +42,6 @@ def write_files(directory: Path, ca: CertificateAuthority, pair: KeyPair) -> Cre
     files.key.write_bytes(pair.key)
     files.key.chmod(0o600)
     return files
-
-
-def load_error(files: CredentialFiles, node_id: str = "node1") -> str:
-    """Load invalid files and return the one-line error."""
-    with pytest.raises(BadCredentials) as caught:
-        load(files, node_id)
-    text = str(caught.value)
-    assert "\n" not in text
-    return text
 
 
 def test_the_output_of_secure_new_loads(directory: Path) -> None:

@@ -15,7 +15,7 @@ from anchor.security.users import is_valid_name
 from anchor.security.x509.der import allows_server_authentication
 from anchor.settings import CredentialFiles, IdentityRules, TlsFiles
 from tests.security.ordinary import BOTH, CLIENT, SERVER, Issued
-from tests.security.test_credentials import load_error
+from tests.security.support import load_error
 
 LISTED = IdentityRules(peer_common_names=("cp1",))
 

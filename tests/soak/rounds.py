@@ -8,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import eventually
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import Violation, check
 from tests.soak.checks.watcher_group import WatcherGroup
@@ -28,6 +27,7 @@ from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
 from tests.soak.workloads.services import SERVICES, Service, check_early_expiry, check_late_expiry
 from tests.soak.workloads.transactions import Transaction
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -10,7 +10,6 @@ import pytest
 
 from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
 from tests.cluster.harness.network import unavailable_reason as no_rules
-from tests.cluster.processes import POLL_SECONDS, eventually
 from tests.soak.checks.restores import RestoreCheck, archive_flags
 from tests.soak.faults.catalog import BY_NAME, Fault, Kind, possible_lanes
 from tests.soak.faults.holder import current_holder, paused
@@ -21,7 +20,9 @@ from tests.soak.faults.victims import FaultContext, Target, all_nodes, leader
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, TIMEOUT_FLAGS, Hosts
 from tests.soak.pacing import Pace
 from tests.soak.rounds import CONSISTENCIES, Round
+from tests.soak.support import assert_passed
 from tests.soak.workloads import lock_holders as holders
+from tests.waiting import POLL_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -86,15 +87,6 @@ def run_round(
     finished = Round(hosts, name, [possible], consistencies)
     finished.run()
     return finished
-
-
-def assert_passed(finished: Round, hosts: Hosts) -> None:
-    """Check that the round had no failures and did acknowledge writes."""
-    failures = [*map(str, finished.violations), *finished.failures]
-    assert not failures, "\n".join(
-        [*failures, *(event for _, event in finished.timeline), hosts.cluster.logs()]
-    )
-    assert finished.acknowledged > 0
 
 
 @pytest.mark.parametrize("name", FAULTS)

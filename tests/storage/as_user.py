@@ -18,7 +18,7 @@ import pytest
 from anchor.cli import preflight
 from anchor.storage import StorageError
 from tests.storage.builders import opened
-from tests.storage.snapshots.test_store import grow
+from tests.storage.snapshots.support import grow
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can be another user")
 

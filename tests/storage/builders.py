@@ -8,7 +8,8 @@ from collections import deque
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
+from anchor.fsm import StateMachine, encode_batch, encode_put
+from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, SnapshotMetadata
 from anchor.storage import DataDirectory
 from anchor.storage.hard_links import TableLinker
 
@@ -89,3 +90,19 @@ def _listing(path: Path) -> dict[Path, int]:
             if not file.name.startswith("LOG"):
                 sizes[file] = file.stat().st_size
     return sizes
+
+
+def fill(directory: DataDirectory, low: int, high: int) -> None:
+    """Append, sync and apply entries."""
+    machine = StateMachine(directory.state)
+    machine.apply(directory.log.entries(machine.applied_index + 1, low - 1, 1 << 30))
+    for index in range(low, high + 1):
+        term = 1 + index // 50
+        commands = [
+            encode_put(b"key%d" % (index * 7 % 900 + offset), random.Random(index).randbytes(60))
+            for offset in range(3)
+        ]
+        entry = Entry(index, term, EntryKind.COMMAND, encode_batch(1, index, commands))
+        directory.log.append([entry], HardState(term, None) if index % 50 == 0 else None)
+        directory.log.sync()
+        machine.apply([entry])

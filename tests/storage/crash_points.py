@@ -22,7 +22,7 @@ from anchor.fsm import StateMachine
 from anchor.storage import DataDirectory
 from anchor.storage.snapshots.store import SnapshotStore
 from tests.storage.builders import NODE_ID, configuration, opened, table_linker
-from tests.storage.snapshots.test_store import copy_snapshot, grow, join
+from tests.storage.snapshots.support import copy_snapshot, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -10,6 +10,9 @@ import tarfile
 import tempfile
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
 
 from anchor.fsm import StateMachine, encode_batch, encode_delete, encode_put
 from anchor.raft import Entry, EntryKind, HardState
@@ -17,9 +20,13 @@ from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.storage.builders import NODE_ID, configuration, copy_at_rest, opened
 
+if TYPE_CHECKING:
+    from anchor.storage import DataDirectory
+
 CLUSTER_ID = "old"
 COMMANDS = 40  # entries 2 to 41, in terms 2 and 3
 HARD_STATE = HardState(4, "node2")
+each_protocol = pytest.mark.parametrize(("protocol", "expected"), [(4, 1), (5, 2)])
 
 
 def archive(format_version: int) -> Path:
@@ -80,3 +87,21 @@ def _without_info_logs(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
 
 if __name__ == "__main__":
     main()
+
+
+def enabling(protocol: int, index: int = 1) -> Entry:
+    """Return a configuration entry that enables the protocol."""
+    members = replace(configuration(), protocol_version=protocol)
+    return Entry(index, 1, EntryKind.CONFIGURATION, members.encode())
+
+
+def bootstrap(directory: DataDirectory, protocol: int) -> None:
+    """Bootstrap a cluster with the protocol and apply its first entry."""
+    directory.bootstrap("c", replace(configuration(), protocol_version=protocol))
+    StateMachine(directory.state).apply([enabling(protocol)])
+
+
+def stored_format(path: Path, node_id: str = NODE_ID) -> int:
+    """Return the format that the closed directory has on disk."""
+    with opened(path, node_id) as directory:
+        return directory.identity.format_version

@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
-from anchor.fsm import StateMachine, encode_batch, encode_put
-from anchor.raft import Entry, EntryKind, HardState
+from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory, StorageError
-from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
+from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, fill, opened
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+    from anchor.raft import Entry, HardState
 
 LAST = 400
 
@@ -25,22 +26,6 @@ class Contents(NamedTuple):
     log: list[Entry]
     hard_state: HardState
     state: list[tuple[bytes, bytes]]
-
-
-def fill(directory: DataDirectory, low: int, high: int) -> None:
-    """Append, sync and apply entries."""
-    machine = StateMachine(directory.state)
-    machine.apply(directory.log.entries(machine.applied_index + 1, low - 1, 1 << 30))
-    for index in range(low, high + 1):
-        term = 1 + index // 50
-        commands = [
-            encode_put(b"key%d" % (index * 7 % 900 + offset), random.Random(index).randbytes(60))
-            for offset in range(3)
-        ]
-        entry = Entry(index, term, EntryKind.COMMAND, encode_batch(1, index, commands))
-        directory.log.append([entry], HardState(term, None) if index % 50 == 0 else None)
-        directory.log.sync()
-        machine.apply([entry])
 
 
 def read_all(directory: DataDirectory) -> Contents:

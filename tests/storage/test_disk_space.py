@@ -18,9 +18,9 @@ from anchor.storage.disk_space import (
     RESERVE_BYTES,
 )
 from anchor.storage.state.database import RocksState
-from tests.cluster.processes import eventually
-from tests.cluster.storage.test_disks import small_disk
+from tests.cluster.harness.small_disk import small_disk
 from tests.storage.builders import opened
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

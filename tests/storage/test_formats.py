@@ -2,46 +2,25 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm import StateMachine
 from anchor.fsm.encoding.records import APPLIED_KEY
-from anchor.raft import Entry, EntryKind, HardState
+from anchor.raft import HardState
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import CorruptionError, DataDirectory, UnsupportedFormatError
 from anchor.storage.backup.recovery import examine, recover
 from anchor.storage.backup.restore import restore
 from anchor.storage.formats import FORMAT_OF_PROTOCOL
 from anchor.storage.log.stable import DIRECTORY_FORMAT
-from tests.storage.backup.test_restore import INITIAL, backup_of, drained, reader
-from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
-from tests.storage.snapshots.test_store import copy_snapshot
+from tests.storage.backup.samples import INITIAL, backup_of, drained, reader
+from tests.storage.builders import NODE_ID, as_after_a_crash, opened
+from tests.storage.old_formats import bootstrap, each_protocol, enabling, stored_format
+from tests.storage.snapshots.support import copy_snapshot
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-each_protocol = pytest.mark.parametrize(("protocol", "expected"), [(4, 1), (5, 2)])
-
-
-def enabling(protocol: int, index: int = 1) -> Entry:
-    """Return a configuration entry that enables the protocol."""
-    members = replace(configuration(), protocol_version=protocol)
-    return Entry(index, 1, EntryKind.CONFIGURATION, members.encode())
-
-
-def bootstrap(directory: DataDirectory, protocol: int) -> None:
-    """Bootstrap a cluster with the protocol and apply its first entry."""
-    directory.bootstrap("c", replace(configuration(), protocol_version=protocol))
-    StateMachine(directory.state).apply([enabling(protocol)])
-
-
-def stored_format(path: Path, node_id: str = NODE_ID) -> int:
-    """Return the format that the closed directory has on disk."""
-    with opened(path, node_id) as directory:
-        return directory.identity.format_version
 
 
 def test_each_protocol_from_5_on_has_a_format_of_its_own() -> None:

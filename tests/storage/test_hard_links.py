@@ -12,7 +12,7 @@ from anchor.fsm import StateMachine
 from anchor.storage import DiskFullError
 from anchor.storage.hard_links import TableLinker
 from tests.storage.builders import opened, table_linker
-from tests.storage.snapshots.test_store import copy_snapshot, grow, join
+from tests.storage.snapshots.support import copy_snapshot, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

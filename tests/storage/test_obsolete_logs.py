@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.storage import DataDirectory
 from tests.storage.builders import NODE_ID, configuration, copy_at_rest
-from tests.storage.test_torn_tails import append, newest_log
+from tests.storage.torn_tails import append, newest_log
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -13,7 +13,7 @@ from anchor.storage import DataDirectory, StorageError
 from anchor.system.fsync import sync_file
 from tests.cluster.harness import loop_disk
 from tests.storage.builders import NODE_ID, configuration, opened
-from tests.storage.test_torn_tails import PAGE_BYTES, append, newest_log
+from tests.storage.torn_tails import PAGE_BYTES, append, newest_log
 from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm import StateMachine, encode_batch, encode_put
-from anchor.raft import Entry, EntryKind
+from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory, ForeignDirectoryError
 from anchor.storage.backup.recovery import examine, recover
 from anchor.storage.backup.restore import check_empty
@@ -25,42 +24,19 @@ from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.record_file import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.unwritten import SECTOR_BYTES, Tail, find_tails
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
+from tests.storage.torn_tails import PAGE_BYTES, append, newest_log, put, zero
 from tests.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-PAGE_BYTES = 4096
+    from anchor.raft import Entry
+
 SYNCED_SIZES = (100, 9000, 100, 35_000, 3000, 9000)
 UNSYNCED_SIZES = (5000, 100, 70_000, 100, 100, 9000)
 LAST_SYNCED = 1 + len(SYNCED_SIZES)
 STALE_MARK = WriteCounts(log=0, stable=1)  # The mark as the creation of the directory synced it.
-
-
-def put(index: int, value: bytes) -> Entry:
-    """Return an entry that puts the value."""
-    return Entry(index, 1, EntryKind.COMMAND, encode_batch(1, index, [encode_put(b"k", value)]))
-
-
-def append(directory: DataDirectory, size_bytes: int) -> Entry:
-    """Append an entry with a random value of this size, without a sync."""
-    index = directory.log.last_index() + 1
-    entry = put(index, random.Random(index).randbytes(size_bytes))
-    directory.log.append([entry])
-    return entry
-
-
-def newest_log(path: Path) -> Path:
-    """Return the newest write-ahead log of a data directory."""
-    return max((path / "raft.db").glob("*.log"))
-
-
-def zero(path: Path, start: int, end: int) -> None:
-    """Overwrite a range with zeros, without extending the file."""
-    with path.open("r+b") as file:
-        file.seek(start)
-        file.write(bytes(min(end, path.stat().st_size) - start))
 
 
 def contents(path: Path) -> dict[Path, bytes]:

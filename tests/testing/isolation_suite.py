@@ -11,7 +11,7 @@ import pytest
 
 from anchor.client import Client, ClientError, Compacted, Unreachable
 from anchor.testing import ServerError
-from tests.cluster.processes import eventually
+from tests.waiting import eventually
 
 seen = {}
 

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.cluster.processes import children_of, eventually, is_running
+from tests.cluster.processes import children_of
 
 ROOT = Path(__file__).resolve().parents[2]
 PYTEST = ["-m", "pytest", "-p", "anchor.testing.plugin", "-p", "no:cacheprovider", "-W", "error"]
@@ -49,10 +49,6 @@ def supervisor_of(pid):
 def processes_of(pid):
     """Return a node's supervisor, its main process and its workers."""
     return [supervisor_of(pid), pid, *children_of(pid)]
-
-
-def wait_until_gone(pids):
-    eventually("the processes have exited", lambda: not any(map(is_running, pids)))
 
 
 def script(path, body):

@@ -14,15 +14,9 @@ import pytest
 from anchor.testing import Cluster, Node, ServerError
 from anchor.testing.server import find_server
 from tests.cli.processes import run
-from tests.cluster.processes import eventually, is_running
-from tests.testing.support import (
-    output_of,
-    processes_of,
-    python,
-    script,
-    supervisor_of,
-    wait_until_gone,
-)
+from tests.cluster.processes import is_running, wait_until_gone
+from tests.testing.support import output_of, processes_of, python, script, supervisor_of
+from tests.waiting import eventually
 
 APPLICATION = """
 import os, signal, sys, threading

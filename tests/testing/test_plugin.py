@@ -7,7 +7,8 @@ import re
 import signal
 from pathlib import Path
 
-from tests.testing.support import PYTEST, output_of, processes_of, python, script, wait_until_gone
+from tests.cluster.processes import wait_until_gone
+from tests.testing.support import PYTEST, output_of, processes_of, python, script
 
 
 def test_each_test_is_isolated_from_earlier_ones_and_from_the_environment(tmp_path):

@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from unittest import mock
 
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 from tests.tla.traces import Step, Trace, completed
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -7,22 +7,8 @@ from pathlib import Path
 import pytest
 from gevent import monkey
 
-ON_GEVENT = [
-    "incoming/test_invalid_calls.py",
-    "incoming/test_pending_votes.py",
-    "rpc/test_dialing.py",
-    "rpc/test_random_faults.py",
-    "rpc/test_rpc.py",
-    "test_dns_changes.py",
-    "test_exchange.py",
-    "test_failure_detection.py",
-    "test_lifecycle.py",
-    "test_mtls.py",
-    "test_outbox.py",
-    "test_peer_identity.py",
-    "test_slow_links.py",
-    "test_snapshots.py",
-]
+from tests.transport.on_gevent import ON_GEVENT
+
 # test_under_gevent.py runs these in patched subprocesses.
 _IGNORED = [] if monkey.is_module_patched("socket") else ON_GEVENT
 collect_ignore = [Path(__file__).parent / name for name in _IGNORED]

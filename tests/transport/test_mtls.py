@@ -22,8 +22,8 @@ from anchor.transport.outgoing.channel import Channel
 from anchor.transport.rpc import CallFailed, Status
 from tests.security.pki import create_pki, files_in
 from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
-from tests.transport.incoming.test_invalid_calls import Caller
-from tests.transport.test_snapshots import MESSAGE, Receiver, manifest_of
+from tests.transport.incoming.caller import Caller
+from tests.transport.snapshot_peers import MESSAGE, Receiver, manifest_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

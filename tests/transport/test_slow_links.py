@@ -29,7 +29,7 @@ from tests.transport.harness import (
     running_network,
 )
 from tests.transport.relay import relay_to
-from tests.transport.test_snapshots import MESSAGE, Follower, Receiver, Source
+from tests.transport.snapshot_peers import MESSAGE, Follower, Receiver, Source
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from gevent import monkey
 
-from tests.transport.conftest import ON_GEVENT
+from tests.transport.on_gevent import ON_GEVENT
 
 HERE = Path(__file__).parent
 RUNS_PATCHED = monkey.is_module_patched("socket")

@@ -17,10 +17,13 @@ from typing import TYPE_CHECKING, Self
 import pyte
 
 from tests.cli.processes import COMMAND, ROOT, environment
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from types import TracebackType
+
+    from anchor.tui.live import LiveDashboard
 
 TIMEOUT_SECONDS = 60.0
 ALTERNATE_SCREEN = (b"\x1b[?1049h", b"\x1b[?1049l")
@@ -138,3 +141,14 @@ class Terminal:
         entered, left = (self.written.rfind(sequence) for sequence in ALTERNATE_SCREEN)
         shown = self.written.rfind(b"\x1b[?25h") > self.written.rfind(b"\x1b[?25l")
         return left >= entered and shown and termios.tcgetattr(self._theirs) == self.modes
+
+
+def shows(live: LiveDashboard, *texts: str) -> str:
+    """Wait until all these texts are on the screen, and return the screen."""
+
+    def check() -> str:
+        live.process_messages()
+        screen = "\n".join(live.dashboard.draw(100, 30).lines())
+        return screen if all(text in screen for text in texts) else ""
+
+    return eventually(f"the dashboard shows {texts}", check)

@@ -10,21 +10,12 @@ from typing import TYPE_CHECKING
 from anchor.client import Client
 from anchor.tui.live import LiveDashboard
 from anchor.tui.model.client import DashboardClient
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
+from tests.tui.pty_terminal import shows
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-
-def shows(live: LiveDashboard, *texts: str) -> str:
-    """Wait until all these texts are on the screen, and return the screen."""
-
-    def check() -> str:
-        live.process_messages()
-        screen = "\n".join(live.dashboard.draw(100, 30).lines())
-        return screen if all(text in screen for text in texts) else ""
-
-    return eventually(f"the dashboard shows {texts}", check)
 
 
 def test_key_changes_and_history_are_shown(tmp_path: Path) -> None:

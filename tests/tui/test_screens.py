@@ -20,7 +20,7 @@ from anchor.tui.widgets.themes import to_ascii
 from tests.tui import clusters
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import HEALTHY, FakeDashboard
-from tests.tui.views.test_locks import NIGHTLY, lock_entry, locks_screen
+from tests.tui.views.support import NIGHTLY, lock_entry, locks_screen
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -11,10 +11,11 @@ from anchor.client import Client
 from anchor.node.witness.stores.directory import RECORD_DIRECTORY
 from anchor.raft import WitnessRecord
 from anchor.storage.backup.recovery import examine
-from tests.cluster.backups.test_save_and_restore import run_cli
+from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.network import unavailable_reason
-from tests.cluster.processes import children_of, eventually, is_running
+from tests.cluster.processes import children_of, is_running
 from tests.seaweedfs import WRITER, use_environment
+from tests.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, Pair, running_fragile_pair, running_pair
 from tests.witness.stores.http_server import FaultyS3, serving
 

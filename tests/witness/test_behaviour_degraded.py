@@ -8,9 +8,9 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.node.backups.directory import list_backups
-from tests.cluster.backups.test_continuous import await_archived
-from tests.cluster.processes import eventually
+from tests.cluster.backups.support import await_archived
 from tests.etcd.servers import Stubs
+from tests.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, running_pair
 
 pytestmark = pytest.mark.system

@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from anchor.raft import WitnessRecord
-from tests.cluster.backups.test_save_and_restore import run_cli
-from tests.cluster.processes import eventually
+from tests.cluster.backups.support import run_cli
+from tests.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, Pair, running_pair
 
 pytestmark = pytest.mark.system

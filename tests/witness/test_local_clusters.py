@@ -10,8 +10,8 @@ import pytest
 from anchor.client import Client
 from anchor.testing import Cluster, ServerError
 from tests.cli.processes import COMMAND, environment
-from tests.cluster.processes import READY_SECONDS
 from tests.ports import consecutive_ports
+from tests.waiting import READY_SECONDS
 
 pytestmark = pytest.mark.system
 

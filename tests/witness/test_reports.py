@@ -15,6 +15,7 @@ from anchor.node.witness.stores import UnsafeStorageError
 from anchor.node.witness.vetting import Vetting
 from anchor.raft import Configuration, Witness, WitnessRecord, WitnessState
 from tests.diagnostics.doctor.reports import witness_field
+from tests.waiting import run_until
 
 RECORD = WitnessRecord("w", "c")
 
@@ -83,9 +84,7 @@ def test_seen_record_is_stored_once_the_directory_is_writable(
         stored.update(seen)
         assert "cannot write" in events.await_after(0, 60)[0].message
         directory.mkdir()
-        with gevent.Timeout(60):
-            while WitnessMemory(directory, events).seen != seen:
-                gevent.sleep(0.001)
+        run_until(lambda: WitnessMemory(directory, events).seen == seen, 60)
     finally:
         writer.kill()
     assert len(events.after(0)) == 1

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import time
 from contextlib import suppress
 
+from tests.api.admin.support import open_backups
 from tests.api.fakes import CHUNK_BYTES
-from tests.api.serving import Client, Server, eventually, serving
+from tests.api.serving import Client, Server, serving
+from tests.waiting import eventually
 
 HEAD = b"%s /snapshot%s HTTP/1.1\r\nHost: h\r\n%s\r\n"
 
@@ -88,8 +89,9 @@ def test_an_error_truncates_the_response_and_logs_one_line(server: Server) -> No
         assert not received.endswith(b"0\r\n\r\n")
     with server.client() as client:
         client.exchange(b"DELETE /kv/break-backups HTTP/1.1\r\nHost: h\r\n\r\n")
-    assert eventually(
-        lambda: "ERROR a streamed response was aborted: the disk failed" in server.log
+    eventually(
+        "the error is logged",
+        lambda: "ERROR a streamed response was aborted: the disk failed" in server.log,
     )
     assert not any("Traceback" in line for line in server.log)
 
@@ -105,7 +107,7 @@ def test_a_stalled_client_is_disconnected() -> None:
         slow.send(snapshot_request())
         slow.sock.recv(1000)
         started_at = time.monotonic()
-        assert eventually(lambda: not open_backups(other), 8)
+        eventually("the backup is closed", lambda: not open_backups(other), 8)
         assert time.monotonic() - started_at > 0.5
 
 
@@ -116,12 +118,5 @@ def test_a_disconnect_releases_the_backup(server: Server) -> None:
             client.send(snapshot_request())
             client.sock.recv(1000)
             assert open_backups(other) == 1
-        assert eventually(lambda: open_backups(other) == 0)
+        eventually("the backup is closed", lambda: open_backups(other) == 0)
         other.exchange(b"DELETE /kv/endless-backups HTTP/1.1\r\nHost: h\r\n\r\n")
-
-
-def open_backups(client: Client) -> int:
-    """Return the number of open backups."""
-    body = client.exchange(b"GET /status HTTP/1.1\r\nHost: h\r\n\r\n").body
-    count: int = json.loads(body)["open_backups"]
-    return count

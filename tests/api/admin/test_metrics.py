@@ -6,27 +6,13 @@ import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
-from tests.api.serving import eventually
+from tests.api.admin.support import GET, scrape
 from tests.prometheus import promtool
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.api.serving import Client, Server
-
-GET = b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n"
-
-
-def scrape(client: Client) -> dict[tuple[str, ...], float]:
-    """Return all samples, keyed by name and label values."""
-    response = client.exchange(GET % b"/metrics")
-    assert response.status == 200
-    assert response.headers["content-type"].startswith("text/plain; version=0.0.4")
-    return {
-        (sample.name, *(value for _, value in sorted(sample.labels.items()))): sample.value
-        for family in text_string_to_metric_families(response.body.decode())
-        for sample in family.samples
-    }
 
 
 def test_gauges_counters_and_cumulative_histograms_are_exported(client: Client) -> None:
@@ -70,7 +56,10 @@ def test_open_connections_and_event_subscribers_are_counted(server: Server, clie
     before = scrape(client)
     with server.client() as subscriber:
         subscriber.send(GET % b"/events?wait=1")
-        assert eventually(lambda: all(scrape(client)[name,] == before[name,] + 1 for name in names))
+        eventually(
+            "the counters have risen",
+            lambda: all(scrape(client)[name,] == before[name,] + 1 for name in names),
+        )
 
 
 @pytest.mark.system

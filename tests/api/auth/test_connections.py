@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.api.auth.support import status_as
 from tests.api.serving import Client, Server, serving
 
 if TYPE_CHECKING:
@@ -18,16 +19,6 @@ def server() -> Iterator[Server]:
     """Yield a server with three users."""
     with serving({"TEST_USERS": "ann,bob,eve"}) as running:
         yield running
-
-
-def status_as(
-    client: Client, user: str, request: str, body: str = "", *, via_falcon: bool = False
-) -> int:
-    """Send a request as a user and return the status. ``via_falcon`` avoids the fast path."""
-    lines = [f"{request} HTTP/1.1", "Host: h", f"Content-Length: {len(body)}"]
-    lines += [f"Authorization: Bearer {user}"] if user else []
-    lines += ["TE: trailers"] if via_falcon else []
-    return client.exchange("\r\n".join([*lines, "", body]).encode()).status
 
 
 @pytest.mark.parametrize("via_falcon", [False, True])

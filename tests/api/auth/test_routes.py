@@ -9,7 +9,6 @@ import pytest
 
 from anchor.api.app import AuthorizedStream
 from anchor.api.http.fast_parser import parse_head
-from anchor.api.kv.single_key import METHODS
 from anchor.etcd.gateway import PATHS
 from anchor.fsm import (
     BumpRevision,
@@ -44,11 +43,10 @@ from tests.api.auth.secured_app import (
     SecuredApp,
     denial_status,
 )
+from tests.api.auth.support import router_of, routes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-    from anchor.api.app import RawRouter
 
 
 @pytest.fixture
@@ -56,19 +54,6 @@ def app() -> Iterator[SecuredApp]:
     """Return an application that requires a token."""
     yield SecuredApp()
     current_caller.set(NO_CALLER)
-
-
-def router_of(app: SecuredApp) -> RawRouter:
-    """Return the application's router."""
-    return cast("RawRouter", app.client.app._router)
-
-
-def routes(app: SecuredApp) -> dict[str, list[str]]:
-    """Return all routes with their methods."""
-    router = router_of(app)
-    found = {route: list(methods) for _, methods, route in router._routes.values()}
-    found |= {route: list(methods) for _, _, methods, route in router._patterns}
-    return found | {"/kv/{key}": METHODS.split(", ")}
 
 
 def test_every_route_has_a_requirement(app: SecuredApp, monkeypatch: pytest.MonkeyPatch) -> None:

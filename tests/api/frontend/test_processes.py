@@ -19,11 +19,12 @@ from anchor.api.frontend.balancing import (
     MANY_CLIENTS,
     MAX_MAIN_TLS_CONNECTIONS,
 )
-from tests.api.net.test_tls_accept import client_context, connect
+from tests.api.net.clients import client_context, connect
 from tests.api.server import test_lifecycle as lifecycle
-from tests.api.serving import FRONTEND_ENVIRON, SLEEPS, Server, eventually, serving
+from tests.api.serving import FRONTEND_ENVIRON, SLEEPS, Server, serving
 from tests.cluster.processes import children_of
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -83,8 +84,8 @@ def test_the_main_process_serves_a_client_only_while_few_are_active() -> None:
                 assert each.exchange(GET).body == b"1"
             return is_in_main_process(server, client)
 
-        assert eventually(lambda: not is_in_main_after([client, *others]))
-        assert eventually(lambda: is_in_main_after([client] * CHECK_EVERY_REQUESTS))
+        eventually("x", lambda: not is_in_main_after([client, *others]))
+        eventually("x", lambda: is_in_main_after([client] * CHECK_EVERY_REQUESTS))
 
 
 def test_the_main_process_terminates_tls_for_few_connections(tmp_path: Path) -> None:
@@ -108,10 +109,10 @@ def test_the_main_process_terminates_tls_for_few_connections(tmp_path: Path) -> 
                 return True
 
             for _ in range(MAX_MAIN_TLS_CONNECTIONS):
-                assert eventually(main_takes_another)
+                eventually("x", main_takes_another)
             assert not main_takes_another()
             connected.close()
-            assert eventually(main_takes_another)
+            eventually("x", main_takes_another)
 
 
 def check_pipelining(client: Client) -> None:
@@ -183,7 +184,7 @@ def test_metrics_add_up_over_all_processes(server: Server) -> None:
     for client in clients:
         assert client.exchange(missing).status == 404
     assert count() == before + 9
-    assert eventually(lambda: b"\nanchor_http_connections 10.0\n" in server.exchange(METRICS).body)
+    eventually("x", lambda: b"\nanchor_http_connections 10.0\n" in server.exchange(METRICS).body)
     for client in clients:
         client.sock.close()
 
@@ -203,7 +204,7 @@ def test_a_killed_frontend_is_restarted() -> None:
                 pids = children_of(server.process.pid)
                 return len(pids) == 3 and frontends[0] not in pids and pids[0] == main_pid
 
-            assert eventually(is_replaced, 20)
+            eventually("x", is_replaced, 20)
             assert handed_off.exchange(LIVE).body == b"OK"  # the main process holds it
         assert server.exchange(put("a", b"x")).status == 200
         for client in clients:

@@ -28,6 +28,7 @@ from anchor.api.kv import preconditions as api_conditions
 from anchor.api.server.application import options
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
+from tests.api.http.samples import FIELDS, IN_SESSION, LINES, SESSION
 from tests.scale import scaled
 
 if TYPE_CHECKING:
@@ -73,10 +74,6 @@ def test_a_put_with_a_ttl_or_session_is_accepted(query: bytes) -> None:
         payload.replace(query, b"lease=5"),
     ):
         assert parse_head(unusual, LIMIT) is None
-
-
-SESSION = b"0123456789abcdef0123456789abcdef"
-IN_SESSION = b"X-Session: " + SESSION + b"\r\nX-Sequence: 5\r\nX-Acked: 4"
 
 
 def parse_options(*lines: bytes) -> HeaderValues | None:
@@ -383,29 +380,6 @@ def as_gunicorn_reads(
             )
         ),
     )
-
-
-FIELDS = [
-    b"Host: h", b"host:h:80", b"Host: ", b"HOST: [::1]:8",
-    b"Content-Length: 3", b"content-length:0",
-    b"Content-Length: 03", b"Content-Length: 3 ", b"Content-Length: \t3", b"Content-Length: 3,3",
-    b"Content-Length: 1e0", b"Content_Length: 9", b"Transfer-Encoding: chunked", b"TE: x",
-    b"Transfer-Encoding : chunked", b"transfer_encoding: chunked", b"Connection: close",
-    b"Connection: CLOSE", b"connection: keep-alive", b"Connection: keep-alive, close",
-    b"Connection:", b"X-Consistency: stale", b"x-consistency:  lease\t", b"X_Consistency: stale",
-    b"X-Consistency:", b"Expect: 100-continue", b"Content-Type: a", b"Content-Type: b", b"A: \xff",
-    b"Accept: */*", b"ACCEPT: a, application/json", b"X-Session: " + SESSION, b"X-Sequence: 5",
-    b"x-sequence:6 ", b"X-Acked: 4", IN_SESSION, IN_SESSION + b" ", b"Idempotency-Key: \t a b\t",
-    b'if-match: "5"', b"If-Match:", b"IF-NONE-MATCH: *", b"X_Session: 5", b"X-Sequence : 7",
-    b"X-Session\t: 7", b"Authorization: Bearer t", b"authorization:bearer  u ", b"Authorization: x",
-    b"A: b\tc", b"A:", b" folded", b": no name", b"no colon", b"A\x00: b", b"A: b\rc", b"A: b\nc",
-    b"X-Message: a%20b", b"x-message:voil\xc3\xa0 ", b"X-Message: \xff", b"X_Message: c",
-]  # fmt: skip
-LINES = [
-    b"%s %s HTTP/1.1" % (method, target)
-    for method in (b"GET", b"PUT", b"POST", b"HEAD", b"DELETE")
-    for target in (b"/kv/k", b"/kv/", b"/kv/%zz", b"/kv/a?b", b"/kv/a#b", b"/kv/..//x", b"/kv/[::")
-]
 
 
 def random_request(rng: random.Random) -> bytes:

@@ -10,6 +10,7 @@ from falcon.testing import TestClient
 from anchor.api.app import create_app
 from anchor.api.http.origin_policy import OriginPolicy
 from tests.api.fakes import FakeStore
+from tests.api.http.samples import ADDRESS, LOCAL, PLAIN_HTTP, TYPED
 from tests.api.problems import problem
 
 if TYPE_CHECKING:
@@ -17,16 +18,6 @@ if TYPE_CHECKING:
 
 EVIL, TOOLS = "https://evil.example", "https://tools.example"
 
-# The headers that Chromium 15x sends to localhost or over TLS, ...
-TYPED = {
-    "Accept": "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8",
-    "Accept-Language": "en-US,en;q=0.9",
-    "Sec-Fetch-Dest": "document",
-    "Sec-Fetch-Mode": "navigate",
-    "Sec-Fetch-Site": "none",
-    "Sec-Fetch-User": "?1",
-    "Upgrade-Insecure-Requests": "1",
-}
 LINK = TYPED | {"Sec-Fetch-Site": "cross-site", "Referer": f"{EVIL}/"}
 FRAME = LINK | {"Sec-Fetch-Dest": "iframe"}
 FORM = LINK | {"Origin": EVIL, "Content-Type": "application/x-www-form-urlencoded"}
@@ -48,8 +39,6 @@ SCRIPT = {
 NEIGHBOUR = SCRIPT | {"Origin": "http://localhost:3000", "Sec-Fetch-Site": "same-site"}
 OWN = SCRIPT | {"Origin": "http://localhost:8001", "Sec-Fetch-Site": "same-origin"}
 SANDBOX = SCRIPT | {"Origin": "null"}
-# ... and over plain HTTP to another host, as all browsers did before 2020.
-PLAIN_HTTP = {"Accept": "*/*", "Accept-Language": "en"}
 PLAIN_SCRIPT = PLAIN_HTTP | {"Origin": EVIL}
 PLAIN_OWN = PLAIN_HTTP | {"Origin": "http://10.0.0.1:8001"}
 SOCKET = PLAIN_HTTP | {
@@ -60,8 +49,6 @@ SOCKET = PLAIN_HTTP | {
     "Sec-WebSocket-Version": "13",
 }
 NODE_JS = {"accept": "*/*", "accept-language": "*", "sec-fetch-mode": "cors", "user-agent": "node"}
-
-LOCAL, ADDRESS = "localhost:8001", "10.0.0.1:8001"
 
 
 @pytest.fixture

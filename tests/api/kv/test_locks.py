@@ -11,7 +11,7 @@ from falcon.testing import TestClient
 from anchor.api.app import create_app
 from anchor.fsm.locks import MAX_VALUE_BYTES
 from tests.api.fakes import FakeStore
-from tests.api.kv.test_ttl import open_session, put
+from tests.api.kv.support import open_session, put
 
 if TYPE_CHECKING:
     from typing import Any

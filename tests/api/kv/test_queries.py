@@ -17,7 +17,7 @@ from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Stopping
 from tests.api.fakes import FakeStore
-from tests.api.server.test_both_parsers import fast_request
+from tests.api.server.both_parsers import fast_request
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 import pytest
 from falcon.testing import TestClient
@@ -15,7 +14,8 @@ from anchor.api.limits import Limits
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.api.fakes import FakeStore
-from tests.api.server.test_both_parsers import fast_request
+from tests.api.kv.support import open_session, put
+from tests.api.server.both_parsers import fast_request
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
@@ -35,18 +35,6 @@ def store() -> FakeStore:
 def client(store: FakeStore) -> TestClient:
     """Return a client of an application that allows two sessions."""
     return TestClient(create_app(store, Limits(max_sessions=2)))
-
-
-def open_session(client: TestClient, ttl_seconds: int = 60) -> str:
-    """Open a session and return its id."""
-    body = json.dumps({"ttl_seconds": ttl_seconds})
-    return str(client.simulate_post("/sessions", body=body).json["session"])
-
-
-def put(client: TestClient, query: str, key: str = "k", **headers: str) -> Response:
-    """Write a key."""
-    target = f"/kv/{key}?{quote(query, '=&')}"
-    return client.simulate_put(target, body="v", headers=headers, extras={"RAW_URI": target})
 
 
 def expiry_of(client: TestClient) -> Any:

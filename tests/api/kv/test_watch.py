@@ -26,8 +26,9 @@ from anchor.node.watch import unsynced
 from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NoLeader
 from tests.api.fakes import FakeStore
-from tests.api.server.test_both_parsers import fast_request
-from tests.api.serving import eventually, serving
+from tests.api.server.both_parsers import fast_request
+from tests.api.serving import serving
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -305,7 +306,7 @@ def test_watches_are_limited_and_a_disconnect_frees_a_slot() -> None:
             hang_up()
             return status == 200
 
-        assert eventually(is_accepted)
+        eventually("a watch is accepted", is_accepted)
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.api.admin.test_backup import open_backups
-from tests.api.net.test_sockets import get, put, request
-from tests.api.serving import Client, Server, eventually, serving
+from tests.api.admin.support import open_backups
+from tests.api.net.clients import get, put, request
+from tests.api.serving import Client, Server, serving
+from tests.waiting import eventually
 
 EXPORT = b"GET /kv HTTP/1.0\r\nHost: h\r\nAccept: application/x-ndjson\r\n\r\n"
 
@@ -52,7 +53,7 @@ def test_a_stream_ends_with_a_reset_if_the_node_is_killed_or_times_out(how: str)
             os.kill(server.worker_pid, signal.SIGKILL)
         else:
             with server.client() as other:
-                assert eventually(lambda: open_backups(other) == 0)
+                eventually("the backup is closed", lambda: open_backups(other) == 0)
         with pytest.raises(ConnectionResetError):
             read_all(client)
 
@@ -87,7 +88,7 @@ def test_idle_connections_are_closed_early_near_the_connection_limit() -> None:
         idle = [server.client() for _ in range(8)]
         assert {client.exchange(get("none")).status for client in idle} == {404}
         assert server.exchange(get("none")).status == 503
-        assert eventually(lambda: server.exchange(get("none")).status == 404)
+        eventually("a connection is served", lambda: server.exchange(get("none")).status == 404)
         for client in idle:
             client.sock.close()
 
@@ -100,7 +101,9 @@ def test_running_out_of_file_descriptors_logs_one_line() -> None:
         first, *_, last = [crowd.enter_context(server.client()) for _ in range(100)]
         os.kill(server.worker_pid, signal.SIGCONT)
         warning = "WARNING cannot accept connections: Too many open files"
-        assert eventually(lambda: any(line.startswith(warning) for line in server.log))
+        eventually(
+            "the warning is logged", lambda: any(line.startswith(warning) for line in server.log)
+        )
         first.sock.close()
         assert last.exchange(get("none")).status in {404, 503}
         assert sum("Too many open files" in line for line in server.log) == 1

@@ -9,8 +9,9 @@ import json
 
 import pytest
 
-from tests.api.net.test_sockets import get, put, request
-from tests.api.serving import Server, eventually, serving
+from tests.api.net.clients import get, put, request
+from tests.api.serving import Server, serving
+from tests.waiting import eventually
 
 REQUESTS = {
     "fast path": get(),
@@ -42,7 +43,10 @@ def test_a_request_and_its_connection_leave_no_cyclic_garbage(server, client, na
             other.send(REQUESTS[name])
             assert other.sock.recv(1 << 16)
         metrics = request("GET", "/metrics")
-        assert eventually(lambda: b"\nanchor_http_connections 1.0" in client.exchange(metrics).body)
+        eventually(
+            "one connection is left",
+            lambda: b"\nanchor_http_connections 1.0" in client.exchange(metrics).body,
+        )
         return json.loads(client.exchange(request("GET", "/status")).body)
 
     garbage_after_request()  # the first request imports modules and fills caches

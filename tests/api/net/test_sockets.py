@@ -10,25 +10,12 @@ import time
 import pytest
 
 from anchor.settings import MAX_VALUE_BYTES
-from tests.api.serving import Client, Server, eventually, serving
+from tests.api.net.clients import get, put, request
+from tests.api.serving import Client, Server, serving
 from tests.stopwatch import Stopwatch
+from tests.waiting import eventually
 
 MIB = 1 << 20
-
-
-def get(key: str = "k", *lines: str) -> bytes:
-    """Return a plain GET."""
-    return request("GET", f"/kv/{key}", *lines)
-
-
-def put(key: str, value: bytes, *lines: str) -> bytes:
-    """Return a plain PUT."""
-    return request("PUT", f"/kv/{key}", f"Content-Length: {len(value)}", *lines) + value
-
-
-def request(method: str, target: str, *lines: str) -> bytes:
-    """Return the head of a request."""
-    return "\r\n".join([f"{method} {target} HTTP/1.1", "Host: h", *lines, "", ""]).encode("latin-1")
 
 
 # --------------------------------------------------------------------------- framing
@@ -453,7 +440,7 @@ def test_connections_over_the_limit_are_rejected_and_existing_ones_continue() ->
             assert one_more.at_end()
         assert crowd[0].exchange(get("none")).status == 404
         crowd[1].sock.close()
-        assert eventually(lambda: server.exchange(get("none")).status == 404)
+        eventually("a connection is served", lambda: server.exchange(get("none")).status == 404)
         for client in crowd:
             client.sock.close()
 

@@ -15,7 +15,8 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS
-from tests.api.serving import Client, Server, serving, shut_down_writing
+from tests.api.net.clients import client_context, connect
+from tests.api.serving import Server, serving, shut_down_writing
 from tests.debian import require_packages
 from tests.security.pki import create_pki
 
@@ -38,18 +39,6 @@ def tls_server(directory: Path) -> Iterator[Server]:
     """Yield a server that accepts only TLS."""
     with serving({"TEST_SECURE": str(directory / "node1")}) as server:
         yield server
-
-
-def client_context(directory: Path) -> ssl.SSLContext:
-    """Return a client context that trusts the CA and verifies host names."""
-    return ssl.create_default_context(cafile=directory / "ca.crt")
-
-
-def connect(server: Server, context: ssl.SSLContext) -> Client:
-    """Return a client with a TLS connection."""
-    client = server.client()
-    client.sock = context.wrap_socket(client.sock, server_hostname="localhost")
-    return client
 
 
 def test_the_index_page_shows_https_urls(server: Server, directory: Path) -> None:

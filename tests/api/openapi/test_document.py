@@ -8,7 +8,7 @@ import pytest
 
 from anchor.api.openapi.document import build_document
 from tests.api.auth.secured_app import SecuredApp
-from tests.api.auth.test_routes import routes
+from tests.api.auth.support import routes
 from tests.api.openapi.contract import operations, validate
 
 NOT_NATIVE = re.compile(r"/(v2|v3|v3beta|ui)(/.*)?")  # etcd's APIs and the console's files

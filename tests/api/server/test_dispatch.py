@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.api.auth.test_connections import status_as
-from tests.api.net.test_sockets import get, put, request
+from tests.api.auth.support import status_as
+from tests.api.net.clients import get, put, request
 from tests.api.serving import SLEEPS, Client, serving
 
 

@@ -14,16 +14,9 @@ from pathlib import Path
 import pytest
 
 from anchor.api.server.application import temporary_directory
-from tests.api.serving import (
-    SLEEPS,
-    Response,
-    Server,
-    UnforkedServer,
-    eventually,
-    is_running,
-    serving,
-)
+from tests.api.serving import SLEEPS, Response, Server, UnforkedServer, is_running, serving
 from tests.stopwatch import Stopwatch
+from tests.waiting import eventually
 
 GET = b"GET /kv/none HTTP/1.1\r\nHost: h\r\n\r\n"
 SLEEP = b"GET /kv/sleep-%s HTTP/1.1\r\nHost: h\r\n\r\n"

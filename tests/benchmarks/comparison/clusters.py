@@ -22,9 +22,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tests.benchmarks.comparison.results import ETCD, OURS
-from tests.cluster.processes import ROOT, children_of, command, eventually, is_running
+from tests.cluster.processes import ROOT, children_of, command, is_running
 from tests.debian import unpack_packages
 from tests.kubernetes.network import NAMESPACES, Network
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

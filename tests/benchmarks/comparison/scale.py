@@ -11,7 +11,7 @@ from tests.benchmarks.comparison.clusters import Etcd, running
 from tests.benchmarks.comparison.results import Row, Samples
 from tests.benchmarks.comparison.runs import measure
 from tests.benchmarks.comparison.workloads import ROWS, Workload
-from tests.cluster.processes import eventually
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from tests.benchmarks.harness.cases import KEYS, SMALL_BYTES
-from tests.cluster.processes import Cluster, NodeProcess, eventually
+from tests.cluster.processes import Cluster, NodeProcess
 from tests.debian import NotFoundError, unpack_packages
 from tests.ports import free_ports
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

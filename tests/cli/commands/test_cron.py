@@ -18,7 +18,8 @@ from anchor.cli.parse.actions import RunSubcommand
 from anchor.client import Client
 from anchor.client.ticks.record import Record
 from tests.cli.processes import COMMAND, environment, run
-from tests.cluster.processes import eventually, is_running, running_cluster
+from tests.cluster.processes import is_running, running_cluster
+from tests.waiting import eventually
 
 PR_SET_CHILD_SUBREAPER = 36
 

@@ -14,9 +14,10 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.client import Client
 from tests.cli.processes import COMMAND, environment, run
-from tests.cluster.clients.test_python_client import paused
-from tests.cluster.processes import Cluster, eventually, is_running, running_cluster
+from tests.cluster.harness.programs import paused
+from tests.cluster.processes import Cluster, is_running, running_cluster
 from tests.stopwatch import Stopwatch
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

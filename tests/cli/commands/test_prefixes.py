@@ -3,10 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import pty
-import subprocess
-from contextlib import suppress
 
 import pytest
 
@@ -14,7 +10,7 @@ from anchor.cli.commands.import_export.export_target import PrefixDetector
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.client import Client
-from tests.cli.processes import COMMAND, environment, run
+from tests.cli.processes import on_terminal, run
 from tests.client.fakes import FakeNode, json_reply
 from tests.cluster.processes import running_cluster
 
@@ -37,21 +33,6 @@ def client(endpoint):
 @pytest.fixture
 def anchor(endpoint, tmp_path):
     return lambda *words, **options: run(*words, "--endpoints", endpoint, cwd=tmp_path, **options)
-
-
-def on_terminal(endpoint, directory, *words):
-    terminal, child_end = pty.openpty()
-    with os.fdopen(terminal, "rb", buffering=0) as screen, os.fdopen(child_end, "wb") as output:
-        result = subprocess.run(
-            [*COMMAND, *words, "--endpoints", endpoint],
-            stdout=output, stderr=output, cwd=directory, env=environment(), check=False,
-        )  # fmt: skip
-        output.close()
-        shown = b""
-        with suppress(OSError):
-            while chunk := os.read(screen.fileno(), 9000):
-                shown += chunk
-    return result.returncode, shown.decode()
 
 
 @pytest.mark.parametrize("name", ["app/", "/", "app/*", "app*", "app:", ".", "app/..", ""])

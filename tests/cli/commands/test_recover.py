@@ -12,7 +12,7 @@ import pytest
 
 from anchor.storage.backup.recovery import examine
 from tests.cli.processes import COMMAND, environment, run
-from tests.storage.backup.test_recovery import ADDRESSES, follower
+from tests.storage.backup.samples import ADDRESSES, follower
 from tests.storage.builders import opened
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ import pytest
 
 from tests.cli.processes import run
 from tests.client.fakes import Act, FakeNode, Reply, problem
-from tests.storage.backup.test_file_format import RECORDS, written
+from tests.storage.backup.samples import RECORDS, written
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -21,8 +21,9 @@ from anchor.cli.process.reaper import Reaper
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply
-from tests.client.test_watch import NUMBERS, line, put, watch_reply
-from tests.cluster.processes import Cluster, eventually, is_running, running_cluster
+from tests.client.replies import NUMBERS, line, put, watch_reply
+from tests.cluster.processes import Cluster, is_running, running_cluster
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

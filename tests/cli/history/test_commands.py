@@ -11,11 +11,10 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.client import Client, Key
 from anchor.tui.live import LiveDashboard
-from tests.cli.commands.test_prefixes import on_terminal
-from tests.cli.processes import run
+from tests.cli.processes import on_terminal, run
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.security.pki import create_pki
-from tests.tui.test_live import shows
+from tests.tui.pty_terminal import shows
 
 TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}[+-]\d\d:\d\d"
 

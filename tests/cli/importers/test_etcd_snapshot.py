@@ -17,6 +17,7 @@ import pytest
 from anchor.cli.importers import ImportFormatError, ImportSource, read_source
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot import bbolt, reader
+from tests.cli.importers.samples import run_workload
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply, problem
 from tests.debian import require_packages
@@ -25,7 +26,6 @@ from tests.etcd.servers import running_anchor, running_etcd
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from tests.etcd.servers import Stubs
 
 pytestmark = pytest.mark.system
 
@@ -69,25 +69,6 @@ def saved(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
             snapshots.append(file.read_bytes())
             gets.append(etcdctl("get", "", "--prefix", "--write-out", "json"))
     return Saved(snapshots, gets, (directory / "data" / "member" / "snap" / "db").read_bytes())
-
-
-def run_workload(etcd: Stubs, rng: random.Random, keys: int) -> None:
-    """Write, overwrite, delete and compact keys."""
-    lease = etcd.call(pb.LeaseGrantRequest(TTL=1000)).ID  # type: ignore[attr-defined]
-    for _ in range(10):
-        puts = [
-            pb.PutRequest(
-                key=b"%c/%d" % (number % 256, number),
-                value=rng.randbytes(rng.choice([0, 10, 100, 6000])),
-                lease=rng.choice([0, lease]),
-            )
-            for number in {rng.randrange(keys) for _ in range(100)}
-        ]
-        etcd.call(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
-        etcd.call(pb.DeleteRangeRequest(key=rng.choice(puts).key))
-    etcd.call(pb.PutRequest(key=b"large", value=rng.randbytes(1 << 20)))
-    revision = etcd.call(pb.DeleteRangeRequest(key=b"\x05", range_end=b"\x07")).header.revision  # type: ignore[attr-defined]
-    etcd.call(pb.CompactionRequest(revision=revision - rng.randrange(10), physical=True))
 
 
 def content(file: bytes) -> ImportSource:

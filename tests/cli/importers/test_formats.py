@@ -6,7 +6,7 @@ import contextlib
 import io
 import json
 import re
-from base64 import b64decode, b64encode
+from base64 import b64decode
 
 import pytest
 from hypothesis import given
@@ -14,50 +14,9 @@ from hypothesis import strategies as st
 
 from anchor.cli.importers import ImportFormatError, json_reader, read_source
 from anchor.cli.importers import text as text_files
+from tests.cli.importers.samples import ENTRIES, FILES, TEXTS
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply
-
-TEXTS = {"app/a": "1", "app/ä": "zwei\n", "empty": ""}
-
-
-def in_base64(text: str) -> str:
-    """Encode text as Consul and etcd do."""
-    return b64encode(text.encode()).decode()
-
-
-ENTRIES = [{"key": key, "value": value} for key, value in TEXTS.items()]
-CONSUL = [{"key": k, "flags": 0, "value": in_base64(v)} for k, v in TEXTS.items()]
-CONSUL_HTTP = [
-    {"LockIndex": 0, "Key": k, "Flags": 0, "Value": in_base64(v) or None, "ModifyIndex": 7}
-    for k, v in TEXTS.items()
-]
-ETCD = {
-    "header": {"cluster_id": 1, "revision": 9},
-    "kvs": [
-        {"key": in_base64(k), "mod_revision": 5, **({"value": in_base64(v)} if v else {})}
-        for k, v in TEXTS.items()
-    ],
-    "count": len(TEXTS),
-}
-FILES = {
-    "an array": json.dumps(ENTRIES),
-    "an indented array": json.dumps(ENTRIES, indent=2),
-    "indented objects": "\n".join(json.dumps(each, indent=2) for each in ENTRIES),
-    "Consul": json.dumps(CONSUL, indent="\t"),
-    "Consul over HTTP": json.dumps(CONSUL_HTTP),
-    "etcd": json.dumps(ETCD),
-    "indented etcd": json.dumps(ETCD, indent=2),
-    "etcd with sorted fields": json.dumps(ETCD, indent=2, sort_keys=True),
-    "etcd with another first field": json.dumps({"note": "", **ETCD}),
-    "etcd in an array": json.dumps([ETCD]),
-    "the keys of etcd": json.dumps(ETCD["kvs"]),
-    "the keys of etcd as lines": "\n".join(map(json.dumps, ETCD["kvs"])),
-    "Consul as lines": "\n".join(map(json.dumps, CONSUL)),
-    "Consul over HTTP as lines": "\n".join(map(json.dumps, CONSUL_HTTP)),
-    "etcd v2": json.dumps(
-        {"action": "get", "node": {"dir": True, "nodes": [{"dir": True, "nodes": ENTRIES}]}}
-    ),
-}
 
 
 def parse_lines(lines: bytes) -> dict[str, str]:

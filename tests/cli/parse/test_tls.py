@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from anchor.settings import IdentityRules, TlsFiles
-from tests.cli.parse.test_parser import node, plan, usage_errors
+from tests.cli.parse.support import node, plan, usage_errors
 from tests.security.ordinary import SERVER, Issued, port_flags
 
 

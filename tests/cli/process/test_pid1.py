@@ -18,28 +18,20 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment
-from tests.cluster.processes import children_of, eventually
+from tests.cluster.processes import children_of
 from tests.ports import free_ports
-from tests.tiers import UNSUPPORTED
 from tests.tui.pty_terminal import Terminal
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="PID namespaces require Linux")
 
-NAMESPACE = (
-    "unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc",
-)  # fmt: skip
 # The program becomes PID 1 with an inherited child and an orphan.
 CONTAINER = (*NAMESPACE, "sh", "-c", '(sleep 0.2 &); sleep 0.3 & exec "$@"', "sh", *COMMAND)
-
-
-@pytest.fixture
-def _namespaces() -> None:
-    if subprocess.run([*NAMESPACE, "true"], capture_output=True, check=False).returncode:
-        pytest.skip(f"{UNSUPPORTED}PID namespaces")
 
 
 def flags(directory: Path) -> Sequence[str]:
@@ -49,7 +41,6 @@ def flags(directory: Path) -> Sequence[str]:
 
 
 @pytest.mark.system
-@pytest.mark.usefixtures("_namespaces")
 @pytest.mark.parametrize(
     ("arguments", "ready"),
     [(("--id=a",), "became leader"), (("--cluster=2",), "2 nodes are ready")],
@@ -57,6 +48,7 @@ def flags(directory: Path) -> Sequence[str]:
 def test_pid_1_reaps_orphans_and_stops_cleanly_on_sigterm(
     tmp_path: Path, arguments: Sequence[str], ready: str
 ) -> None:
+    require_namespaces()
     log = tmp_path / "log"
     with log.open("wb") as output:
         namespace = subprocess.Popen(
@@ -77,8 +69,8 @@ def test_pid_1_reaps_orphans_and_stops_cleanly_on_sigterm(
 
 
 @pytest.mark.system
-@pytest.mark.usefixtures("_namespaces")
 def test_dashboard_works_as_pid_1(tmp_path: Path) -> None:
+    require_namespaces()
     arguments = ("--id=n1", *flags(tmp_path / "n1"), "--tui")
     with Terminal(*arguments, command=CONTAINER) as terminal:
         terminal.shows("n1 leads")

@@ -11,8 +11,9 @@ import pytest
 
 from anchor.settings import VERSION
 from tests.cli.processes import COMMAND, environment
-from tests.cluster.processes import NodeProcess, eventually
+from tests.cluster.processes import NodeProcess
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

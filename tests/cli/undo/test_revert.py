@@ -9,7 +9,7 @@ from anchor.cli.undo.plan import is_skipped
 from anchor.cli.undo.target import differences
 from anchor.client import Key
 from tests.cli.undo.keys import agreeing_after, at_batch, load, newest, state
-from tests.cluster.processes import eventually
+from tests.waiting import eventually
 
 BEFORE = {b"changed": b"on", b"deleted": b"1", b"same": b"1"}
 

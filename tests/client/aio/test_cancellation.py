@@ -13,7 +13,7 @@ from anchor.client import connections
 from anchor.client.aio import Client
 from anchor.client.core import retry
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
-from tests.client.test_watch import line, put, watch_reply
+from tests.client.replies import line, put, watch_reply
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator

@@ -16,6 +16,7 @@ from anchor.client.connections import NotSent, _exchange_error
 from anchor.client.core.credentials import find_credentials
 from anchor.security import default_directory, pki_directory
 from tests.api.serving import Server, serving
+from tests.client.fakes import error_of
 from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
@@ -47,17 +48,6 @@ def plain_server() -> Iterator[Server]:
 def alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Isolate the test from the user's default credentials directory."""
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "configuration"))
-
-
-def error_of(client: Client) -> str:
-    """Return the error of a failing ``get``, and check that it is one line without a token."""
-    client.patience = 0.1
-    with client, pytest.raises(ClientError) as caught:
-        client.get("k")
-    text = str(caught.value)
-    assert "\n" not in text
-    assert "anchor_" not in text
-    return text
 
 
 def test_large_values_status_and_watch_work_over_tls(server: Server, directory: Path) -> None:

@@ -10,27 +10,12 @@ from anchor.storage.archive.segment_names import parse_segment_name
 from anchor.storage.archive.segments import decode_segment
 from anchor.storage.locations import age, open_location
 from anchor.storage.locations.backups import list_full_backups
-from tests.cluster.backups.test_save_and_restore import endpoints, run_cli
+from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli
 from tests.cluster.harness.relay import Relay
 from tests.cluster.harness.writers import Writers
-from tests.cluster.processes import children_of, eventually, is_running, running_cluster
+from tests.cluster.processes import children_of, is_running, running_cluster
 from tests.storage.locations.keys import new_identity
-
-
-def archive_of(node):
-    return (node.status() or {}).get("archive") or {}
-
-
-def await_archived(node):
-    """Wait until the node's present revision can be restored."""
-    revision = eventually("the node responds", node.status)["revision"]
-
-    def is_archived():
-        archive = archive_of(node)
-        is_usable = archive and not archive["waiting_for"] and not archive["failure"]
-        return is_usable and archive["revision"] >= revision
-
-    eventually(f"{node.node_id} sees revision {revision} in the archive", is_archived)
+from tests.waiting import eventually
 
 
 def keys_after_newest_backup(address, identities=()):

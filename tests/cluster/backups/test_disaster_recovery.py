@@ -11,7 +11,8 @@ import subprocess
 import textwrap
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import ROOT, Cluster, command, eventually, running_cluster
+from tests.cluster.processes import ROOT, Cluster, command, running_cluster
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -12,9 +12,9 @@ from anchor.storage.locations import open_location
 from anchor.storage.locations.backups import list_full_backups
 from anchor.testing import Node, ServerError
 from tests.cli.processes import run
-from tests.cluster.processes import eventually
 from tests.seaweedfs import WRITER, use_environment
 from tests.storage.locations.keys import age_program, new_identity
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client import Client, Compacted
-from tests.cluster.backups.test_save_and_restore import endpoints, run_cli
-from tests.cluster.processes import READY_SECONDS, NodeProcess, running_cluster
+from anchor.client import Client
+from tests.cluster.backups.support import check_watch_fails, endpoints, run_cli, write
+from tests.cluster.processes import NodeProcess, running_cluster
+from tests.waiting import READY_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -44,20 +45,6 @@ def copy_disk(node: NodeProcess, copy: Path) -> Callable[[Path], None]:
         assert (result.returncode, result.stderr) == (0, "")
 
     return recover
-
-
-def write(client: Client, count: int) -> int:
-    """Write a key ``count`` times and return the last revision."""
-    for number in range(count):
-        client.put("k", f"{number}")
-    return client.keys("k").revision
-
-
-def check_watch_fails(client: Client, revision: int) -> None:
-    """Check that a watch from a revision of an earlier timeline fails as compacted."""
-    with pytest.raises(Compacted) as compacted, client.watch("k", since=revision) as watch:
-        next(watch)
-    assert compacted.value.oldest_revision > revision
 
 
 @pytest.mark.parametrize("preserve", [save_backup, copy_disk])

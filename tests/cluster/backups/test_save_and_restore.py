@@ -16,39 +16,15 @@ from anchor.client import Client, Compacted
 from anchor.fsm import decode_value
 from anchor.storage.backup.file_format import BackupError
 from anchor.storage.backup.reader import BackupReader
-from tests.cluster.processes import (
-    READY_SECONDS,
-    ROOT,
-    Cluster,
-    NodeProcess,
-    command,
-    eventually,
-    running_cluster,
-)
+from tests.cluster.backups.support import endpoints, run_cli
+from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.ports import free_ports
+from tests.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 PAIRS = 20
-
-
-def run_cli(*arguments: object) -> subprocess.CompletedProcess[str]:
-    """Run a subcommand to completion."""
-    return subprocess.run(
-        [*command(), *map(str, arguments)],
-        capture_output=True,
-        text=True,
-        stdin=subprocess.DEVNULL,
-        cwd=ROOT,
-        timeout=READY_SECONDS,
-        check=False,
-    )
-
-
-def endpoints(cluster: Cluster) -> str:
-    """Return the cluster's client endpoints."""
-    return ",".join(f"127.0.0.1:{node.http_port}" for node in cluster.nodes)
 
 
 class Writer:

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from anchor.node.backups.directory import list_backups
 from anchor.storage.backup.reader import BackupReader
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

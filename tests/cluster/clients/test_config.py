@@ -18,11 +18,12 @@ from anchor.client import Client, ConfigTimeout, Key, Refused, Unreachable, aio
 from anchor.client.config import follower, prober, threads
 from anchor.client.core import watch_resume
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.backups.test_save_and_restore import run_cli
+from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.relay import Relay
 from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import READY_SECONDS, ROOT, Cluster, eventually, running_cluster
+from tests.cluster.processes import ROOT, Cluster, running_cluster
 from tests.security.pki import create_pki
+from tests.waiting import READY_SECONDS, eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -6,9 +6,10 @@ import http.client
 import json
 from contextlib import ExitStack, closing
 
-from tests.cluster.clients.test_python_client import Program
-from tests.cluster.processes import READY_SECONDS, children_of, eventually, is_running
+from tests.cluster.harness.programs import Program
+from tests.cluster.processes import children_of, is_running
 from tests.ports import free_ports
+from tests.waiting import READY_SECONDS, eventually
 
 
 def request(port, method="GET", path="/", body=None):

@@ -7,7 +7,7 @@ import pytest
 
 from anchor.client import Client, Compacted, Key
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.clients.test_python_client import endpoints, restarted
+from tests.cluster.harness.programs import endpoints, restarted
 
 __all__ = ["client_kind", "pytest_generate_tests"]
 

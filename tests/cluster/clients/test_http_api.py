@@ -11,7 +11,7 @@ import pytest
 
 from anchor.cli import manual
 from anchor.settings import MAX_VALUE_BYTES
-from tests.cluster.processes import eventually
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.cluster.processes import Cluster

@@ -13,8 +13,8 @@ from anchor.client import Client, Key, Locked
 from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.retry import RetryingCaller
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.clients.test_python_client import endpoints, paused
-from tests.cluster.processes import eventually
+from tests.cluster.harness.programs import endpoints, paused
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from anchor.client import Entry

@@ -11,7 +11,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -20,91 +20,19 @@ from anchor.client.connections import Request
 from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.processes import READY_SECONDS, ROOT, eventually
+from tests.cluster.harness.programs import Program, endpoints, paused, restarted
+from tests.cluster.processes import ROOT
+from tests.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from tests.cluster.processes import Cluster, NodeProcess
+    from tests.cluster.processes import Cluster
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]
 
 PAUSE_SECONDS = 0.05  # between the writes of one thread
-
-
-def endpoints(cluster: Cluster) -> str:
-    """Return the cluster's client endpoints."""
-    return ",".join(f"127.0.0.1:{node.http_port}" for node in cluster.nodes)
-
-
-@contextmanager
-def paused(node: NodeProcess) -> Iterator[None]:
-    """Pause a node for the duration of the block."""
-    node.pause()
-    try:
-        yield
-    finally:
-        node.resume()
-
-
-@contextmanager
-def restarted(node: NodeProcess) -> Iterator[None]:
-    """Kill a node, and restart it after the block."""
-    node.kill()
-    try:
-        yield
-    finally:
-        node.start()
-
-
-class Program:
-    """Runs an example program and collects its output lines."""
-
-    def __init__(self, name: str, *arguments: str) -> None:
-        self._process = subprocess.Popen(
-            [sys.executable, ROOT / "examples" / name, *arguments],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            cwd="/",
-            text=True,
-        )
-        self.lines: list[str] = []
-        self._reader = threading.Thread(target=self._read)
-        self._reader.start()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.kill()
-
-    def _read(self) -> None:
-        assert self._process.stdout is not None
-        for line in self._process.stdout:
-            self.lines.append(line.rstrip("\n"))
-
-    def finish(self) -> int:
-        """Wait for the program to exit and return its exit code."""
-        code = self._process.wait(READY_SECONDS)
-        self._reader.join()
-        return code
-
-    def kill(self) -> None:
-        """Kill the program if it is still running."""
-        self._process.kill()
-        self._process.wait()
-        self._reader.join()
-        assert self._process.stdout is not None
-        self._process.stdout.close()
-
-    def wait_for_line(self, prefix: str) -> str:
-        """Wait for a line with this prefix and return the rest of it."""
-        matching = eventually(
-            f"a line {prefix!r}",
-            lambda: next((line for line in self.lines if line.startswith(prefix)), None),
-        )
-        return matching.removeprefix(prefix)
 
 
 # --------------------------------------------------------------------- the client

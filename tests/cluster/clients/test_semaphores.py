@@ -13,9 +13,9 @@ from anchor.client.core import lock_protocol
 from anchor.client.core.lock_queue import LockQueue
 from anchor.tui.model.locks import parse_locks
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.clients.test_python_client import endpoints
-from tests.cluster.processes import eventually
+from tests.cluster.harness.programs import endpoints
 from tests.etcd.locks.clients import GrpcClient
+from tests.waiting import eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

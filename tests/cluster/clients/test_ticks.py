@@ -16,8 +16,8 @@ from anchor.client.core.operations import Operations
 from anchor.client.ticks import protocol
 from anchor.client.ticks.zones import to_ms
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.clients.test_python_client import endpoints
-from tests.cluster.processes import eventually
+from tests.cluster.harness.programs import endpoints
+from tests.waiting import eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -7,11 +7,12 @@ import time
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING
 
-from tests.cluster.failover.test_exactly_once import open_session, sessions
 from tests.cluster.harness.clocks import MAX_SKEW_SECONDS, HostClock
-from tests.cluster.processes import Cluster, NodeProcess, eventually
+from tests.cluster.harness.sessions import open_session, sessions
+from tests.cluster.processes import Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
 from tests.stopwatch import Stopwatch
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -12,9 +12,11 @@ import pytest
 
 from tests.cluster.counters import COUNTERS, RunResult, run
 from tests.cluster.harness.counter_client import ClientStats
+from tests.cluster.harness.sessions import open_session, sessions
 from tests.cluster.membership import is_removed
-from tests.cluster.processes import Cluster, NodeProcess, command, eventually, running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, command, running_cluster
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -32,21 +34,6 @@ class RecordedWrite(NamedTuple):
     headers: dict[str, str]
     status: int
     etag: str | None
-
-
-def open_session(node: NodeProcess, ttl_seconds: float = 3600) -> str:
-    """Open a session and return its ID."""
-    request_body = json.dumps({"ttl_seconds": ttl_seconds}).encode()
-
-    def try_open() -> str | None:
-        code, _, body = node.request("POST", "/sessions", request_body)
-        document = json.loads(body)
-        if code == 503 and document["code"] == "upgrade_in_progress":
-            return None  # the cluster has just been bootstrapped
-        assert code == 201, document
-        return str(document["session"])
-
-    return eventually("sessions can be opened", try_open)
 
 
 def write_first(node: NodeProcess, session: str) -> list[RecordedWrite]:
@@ -162,11 +149,6 @@ def test_idle_session_expires_after_its_ttl_and_rejects_writes(cluster: Cluster)
         assert (code, json.loads(body)["code"]) == (410, "session_expired")
     assert node.request("GET", "/kv/ended")[0] == 404
     cluster.wait_until_caught_up()
-
-
-def sessions(cluster: Cluster) -> list[int]:
-    """Return each node's number of sessions."""
-    return [status["sessions"] for node in cluster.nodes if (status := node.status())]
 
 
 def test_write_retried_after_a_restore_gets_its_original_response(

@@ -7,9 +7,10 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.fsm.apply.lease_grace import GRACE_MS
-from tests.cluster.failover.test_exactly_once import open_session
-from tests.cluster.processes import Cluster, NodeProcess, eventually
+from tests.cluster.harness.sessions import open_session
+from tests.cluster.processes import Cluster, NodeProcess
 from tests.stopwatch import Stopwatch
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.processes import Cluster, eventually
+from tests.cluster.processes import Cluster
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -5,8 +5,9 @@ import time
 from datetime import UTC, datetime
 
 from tests.cluster.harness.clocks import HostClock
-from tests.cluster.processes import Cluster, eventually
+from tests.cluster.processes import Cluster
 from tests.cluster.shims import compile_shim
+from tests.waiting import eventually
 
 YEAR_SECONDS = 365 * 86_400
 

@@ -17,7 +17,7 @@ from anchor.etcd import election_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.settings import join_address
-from tests.etcd.grpc.test_http_bridge import Http2Client
+from tests.etcd.grpc.http2_client import Http2Client
 
 _PATHS = {method.name: path for path, method in (METHODS | AUTH_METHODS).items()}
 

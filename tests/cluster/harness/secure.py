@@ -7,7 +7,8 @@ import ssl
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import Cluster, eventually
+from tests.cluster.processes import Cluster
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,15 +10,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from anchor.system import failpoints
-from tests.cluster.processes import (
-    READY_SECONDS,
-    ROOT,
-    Cluster,
-    NodeProcess,
-    command,
-    eventually,
-    running_cluster,
-)
+from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
+from tests.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

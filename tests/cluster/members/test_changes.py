@@ -2,25 +2,18 @@
 
 from __future__ import annotations
 
-import json
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.cluster.members.support import post
 from tests.cluster.membership import get_json, is_removed, run
-from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-
-def post(node: NodeProcess, path: str, body: object = None) -> tuple[int, dict[str, Any]]:
-    """POST JSON and return the status and the JSON response, if any."""
-    encoded = b"" if body is None else json.dumps(body).encode()
-    code, headers, response = node.request("POST", path, encoded, timeout=40)
-    is_json = "json" in headers.get("Content-Type", "")
-    return code, json.loads(response) if is_json else {}
 
 
 def new_node(directory: Path, number: int, cluster: Cluster, *flags: str) -> NodeProcess:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import gevent
@@ -11,40 +9,12 @@ import gevent
 from anchor.node.peer_handler import PeerHandler
 from anchor.storage.backup.recovery import examine
 from anchor.transport import LocalMember, Transport
-from tests.cluster.members.test_changes import post
-from tests.cluster.processes import NodeProcess, eventually, running_cluster
+from tests.cluster.members.support import fails_to_start, post, rolled_back, write
+from tests.cluster.processes import NodeProcess, running_cluster
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
-
-
-@contextmanager
-def rolled_back(node: NodeProcess, copies: Path) -> Iterator[None]:
-    """Copy a node's directory before the block, and restore the copy after it."""
-    copy = copies / f"copy of {node.node_id}"
-    assert node.stop() == 0
-    shutil.copytree(node.directory, copy)
-    node.start()
-    yield
-    node.lose_disk()
-    copy.rename(node.directory)
-
-
-def write(node: NodeProcess, value: bytes) -> None:
-    """Write a few keys."""
-    for number in range(5):
-        assert node.request("PUT", f"/kv/{number}", value)[0] == 200
-
-
-def fails_to_start(node: NodeProcess) -> str:
-    """Start a node that must exit with 1, and return its last log line."""
-    node.start()
-    eventually("the node exits", lambda: node.has_exited)
-    assert node.process is not None
-    assert node.process.returncode == 1
-    node.process = None
-    return node.log_path.read_text().strip().splitlines()[-1]
 
 
 def test_rolled_back_node_exits_until_started_with_replace(

@@ -6,8 +6,9 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client
-from tests.cluster.processes import NodeProcess, eventually, running_cluster
+from tests.cluster.processes import NodeProcess, running_cluster
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -18,10 +18,11 @@ import pytest
 from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from anchor.system.numeric_id import numeric_id
 from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import NodeProcess, eventually, running_cluster
+from tests.cluster.processes import NodeProcess, running_cluster
 from tests.etcd.servers import program
 from tests.ports import free_ports
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 MODES = [("etcdctl", "tls", 2), ("json", "plain", 0)]
 if os.environ.get("TEST_ALL_MODES"):

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 from prometheus_client.parser import text_string_to_metric_families
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 from tests.etcd.servers import Stubs
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -19,9 +19,10 @@ import pytest
 from anchor.security import pki_directory
 from tests import detours
 from tests.cluster.harness.manual_setup import shell_blocks, shell_environment, with_ports_of
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster, eventually
+from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.etcd.servers import program
 from tests.security.ordinary import BOTH, CLIENT, Issued
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

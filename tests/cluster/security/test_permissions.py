@@ -14,11 +14,12 @@ import pytest
 
 from anchor.client import Client, Refused
 from anchor.security.pki_directory import replace_administrator
-from tests.cluster.backups.test_save_and_restore import run_cli
+from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.manual_setup import cluster_from_manual
 from tests.cluster.harness.secure import compact_log, new_token, request_as
-from tests.cluster.processes import NodeProcess, eventually
+from tests.cluster.processes import NodeProcess
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

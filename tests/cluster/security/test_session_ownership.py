@@ -18,12 +18,13 @@ import pytest
 
 from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.backups.test_save_and_restore import run_cli
+from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.secure import compact_log, new_token, request_as, running_secure_cluster
-from tests.cluster.processes import NodeProcess, eventually
+from tests.cluster.processes import NodeProcess
 from tests.etcd.servers import program
 from tests.ports import free_ports
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,8 +7,9 @@ import random
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import Cluster, bootstrap_single_node, eventually
+from tests.cluster.processes import Cluster, bootstrap_single_node
 from tests.cluster.shims import compile_shim
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding import records
 from anchor.storage import DataDirectory
-from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually, running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -7,53 +7,23 @@ import os
 import random
 import shutil
 import subprocess
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.storage.disk_space import BALLAST_FILE, MINIMUM_BYTES
 from anchor.system.numeric_id import numeric_id
 from tests.cluster.crash import FLAGS, CrashCampaign
-from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually, running_cluster
+from tests.cluster.harness.small_disk import MIB, fill, mounted, small_disk, status_of
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.cluster.shims import compile_shim
-from tests.tiers import UNSUPPORTED
+from tests.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
-
-MIB = 1 << 20
-
-
-@contextmanager
-def mounted(path: Path, *options: str) -> Iterator[None]:
-    """Mount a file system at ``path``. Skip the test if that is not permitted."""
-    path.mkdir()
-    mount = ["mount", *options, str(path)]
-    if shutil.which("mount") is None or subprocess.run(mount, check=False).returncode:
-        pytest.skip(f"{UNSUPPORTED}cannot mount a file system")
-    try:
-        yield
-    finally:
-        subprocess.run(["umount", "--lazy", str(path)], check=True)
-
-
-def small_disk(path: Path, size_mib: int) -> AbstractContextManager[None]:
-    """Mount a tmpfs at ``path``. A size of 0 means no limit."""
-    return mounted(path, "-t", "tmpfs", "-o", f"size={size_mib}m", "tmpfs")
-
-
-def fill(node: NodeProcess) -> Path:
-    """Fill the rest of a node's disk, as another program might, and return the filler file."""
-    path = node.directory / "filling"
-    with path.open("wb", buffering=0) as file:
-        try:
-            while True:
-                file.write(bytes(MIB))
-        except OSError:
-            return path
 
 
 def outcome_of(node: NodeProcess, method: str, path: str, **headers: str) -> tuple[int, str]:
@@ -65,11 +35,6 @@ def outcome_of(node: NodeProcess, method: str, path: str, **headers: str) -> tup
 def is_deleted(node: NodeProcess, key: str) -> bool:
     """Delete a key and return whether that succeeded."""
     return outcome_of(node, "DELETE", key) == (200, "")
-
-
-def status_of(node: NodeProcess) -> dict[str, Any]:
-    """Wait for the node to respond and return its status."""
-    return eventually("the node responds", node.status)
 
 
 def test_leader_with_a_full_disk_transfers_leadership_and_recovers(

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.client import Client
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster, eventually
+from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.cluster.shims import compile_shim
-from tests.etcd.clients.test_go_client import go_scenario
-from tests.etcd.services.test_lease_failover import LEASE, keep_alive
+from tests.etcd.clients.programs import go_scenario
+from tests.etcd.services.support import LEASE, keep_alive
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

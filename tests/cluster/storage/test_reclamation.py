@@ -8,7 +8,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from anchor.node.diskspace.reclaim import MIN_GAIN_BYTES
-from tests.cluster.processes import NodeProcess, eventually, running_cluster
+from tests.cluster.processes import NodeProcess, running_cluster
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

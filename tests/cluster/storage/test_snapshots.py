@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.cluster.harness.writers import Writers, missing_keys
-from tests.cluster.processes import NodeProcess, eventually, running_cluster
+from tests.cluster.processes import NodeProcess, running_cluster
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.cluster.processes import Cluster

@@ -13,8 +13,9 @@ from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import Act, FakeNode, problem
 from tests.cluster.forking import can_fork, fork_with_pipes
 from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 SHORT = {"duration_seconds": 0.1, "clients": 2}
 LONG = {"duration_seconds": 60, "clients": 1, "max_bytes": 1 << 30}

@@ -13,7 +13,8 @@ from anchor.cli.parse.actions import RunNode, UsageErrors
 from anchor.cli.parse.parser import parse_command_line
 from tests.cli.processes import run
 from tests.cluster.forking import ForkedProcess, can_fork
-from tests.cluster.processes import command, eventually
+from tests.cluster.processes import command
+from tests.waiting import eventually
 
 EXPECTED = {"tls", "backups"}  # the warnings of a healthy cluster without either
 VARIABLES = {

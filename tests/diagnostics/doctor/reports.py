@@ -1,6 +1,14 @@
 """Reports of healthy members, for tests without a cluster."""
 
+from anchor.cli.local_cluster import node_arguments
+from anchor.cli.parse.launch import describe_launch
+from anchor.cli.parse.parser import parse_command_line
+from anchor.node.diagnostics.doctor import examination
+from anchor.node.diagnostics.doctor.cluster import Cluster
 from anchor.node.diagnostics.doctor.report import UNKNOWN_LAUNCH
+from anchor.node.diagnostics.inspection import Report
+
+IDS = ("node1", "node2", "node3")
 
 
 def witness_field(**changes):
@@ -37,3 +45,63 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "launch": launch or process,
         "received_at": 1000.0, "responded_at": 1000.0,
     }  # fmt: skip
+
+
+def launch_of(*arguments, **environ):
+    plan = parse_command_line(arguments, environ, "anchor.pyz")
+    return describe_launch(plan, "anchor.pyz", environ) | {"program": ["anchor.pyz"]}
+
+
+def launches(deployment):
+    if deployment == "local_cluster":
+        plan = parse_command_line(
+            ["--cluster=3", "--dir=/data", "--backup-to=/b"], {}, "anchor.pyz"
+        )
+        peers = ["localhost:1", "localhost:2"]
+        return [
+            launch_of(*node_arguments(each, peers), ANCHOR_SUPERVISED="plain")
+            for each in plan.nodes
+        ]
+    flags = (
+        "--host=0.0.0.0",
+        "--peers=a:1,b:1",
+        "--bootstrap-expect=3",
+        "--backup-to=/b",
+        "--secure=/secure",
+    )
+    return [
+        launch_of(f"--id={i}", f"--advertise=host-{i}", f"--dir=/data/{i}", *flags)
+        | {"deployment": deployment}
+        for i in IDS
+    ]
+
+
+def reports_with(changes, started=(None, None, None)):
+    """Apply changes such as ``{"node2.status.term": 3}``. ``*`` is all members."""
+    documents = {i: healthy_report(i, IDS, launch) for i, launch in zip(IDS, started, strict=True)}
+    errors = {}
+    for path, value in changes.items():
+        member_id, *names = path.split(".")
+        if not names:
+            errors[member_id] = value
+            peers = documents["node1"]["status"]["peers"]
+            peers[IDS.index(member_id) - 1]["connected"] = value != "unreachable"
+            continue
+        for target in documents.values() if member_id == "*" else [documents[member_id]]:
+            for name in names[:-1]:
+                target = target[name]  # noqa: PLW2901 - descends
+            target[names[-1]] = value
+    return [
+        Report(i, None, errors[i], "why")
+        if i in errors
+        else Report(i, document, "", "", 999.9, 0.2)
+        for i, document in documents.items()
+    ]
+
+
+def problems(changes, started=(None, None, None)):
+    findings = examination.run_checks(Cluster("node1", reports_with(changes, started)))
+    return [(name, finding) for name, finding in findings if finding.result]
+
+
+PAIR = {"*.voters": ["node1", "node2"], "*.status.witness": witness_field()}

@@ -7,7 +7,7 @@ import pytest
 from anchor.node.diagnostics.doctor.checks import CHECKS
 from tests.cli.processes import run
 from tests.cluster.harness.writers import Writers
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 from tests.diagnostics.doctor.fixing import (
     EXPECTED,
     apply,
@@ -20,6 +20,7 @@ from tests.diagnostics.doctor.fixing import (
 )
 from tests.ports import free_ports
 from tests.scale import scaled
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")

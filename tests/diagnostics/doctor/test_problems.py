@@ -15,15 +15,9 @@ from anchor.security import pki_directory
 from anchor.security.certificates import CERTIFICATE_DAYS
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster
-from tests.cluster.processes import (
-    Cluster,
-    NodeProcess,
-    bootstrap_single_node,
-    eventually,
-    running_cluster,
-)
+from tests.cluster.harness.small_disk import mounted
+from tests.cluster.processes import Cluster, NodeProcess, bootstrap_single_node, running_cluster
 from tests.cluster.shims import compile_shim
-from tests.cluster.storage.test_disks import mounted
 from tests.diagnostics.doctor.fixing import (
     EXPECTED,
     apply,
@@ -35,6 +29,7 @@ from tests.diagnostics.doctor.fixing import (
 )
 from tests.ports import free_ports
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

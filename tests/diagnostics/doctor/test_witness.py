@@ -5,8 +5,7 @@ import pytest
 from anchor.node.diagnostics.doctor import local_disk
 from anchor.node.diagnostics.doctor.findings import Result
 from tests.diagnostics.doctor.fixing import commands_in
-from tests.diagnostics.doctor.reports import witness_field
-from tests.diagnostics.doctor.test_checks import PAIR, launches, problems
+from tests.diagnostics.doctor.reports import PAIR, launches, problems, witness_field
 
 DEGRADED = {"*.status.witness": witness_field(holders=["node1"])}
 FAILING = witness_field(state="unreachable", error="timed out")

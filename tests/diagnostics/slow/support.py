@@ -8,8 +8,8 @@ from datetime import datetime
 from unittest import mock
 
 from tests.cluster import processes
-from tests.cluster.processes import eventually
 from tests.diagnostics.slow import delayed_apply
+from tests.waiting import eventually
 
 THRESHOLD_MS = 50
 DELAY_MS = 150

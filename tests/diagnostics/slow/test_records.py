@@ -16,6 +16,7 @@ from anchor.node.diagnostics.slow.timeline import MAX_CHANGES, Timeline
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system.request_trace import Queueing, Trace, current_trace, delivery
 from anchor.system.yielding import Slots
+from tests.waiting import run_until
 
 
 class Node:
@@ -129,19 +130,13 @@ def slow_request(seconds, key=b"k", range_end=b""):
     return SlowRequest(0.0, "grpc", "Put", key, range_end, "OK", False, "::1", "", stages)
 
 
-def wait_until(condition):
-    with gevent.Timeout(30):
-        while not condition():
-            gevent.sleep(0.01)
-
-
 def test_a_burst_is_logged_as_its_first_and_its_slowest_request(caplog):
     log = SlowLog(0.3, interval_seconds=0.01)
     for seconds in (0.4, 0.5, 2.0, 0.6):
         log.add_slow(slow_request(seconds, b"\xff\n"))
     log.count_slow(10)
     assert caplog.messages == ["slow request: Put took 400 ms, mostly in disk"]
-    wait_until(lambda: len(caplog.messages) > 1)
+    run_until(lambda: len(caplog.messages) > 1)
     assert caplog.messages[1:] == [
         "slow request: Put took 2000 ms, mostly in disk; 12 more were slow since the last report"
     ]
@@ -165,7 +160,7 @@ def test_a_flood_is_counted_but_only_its_start_and_outliers_are_recorded():
     recorder = SlowRecorder(0.3, SimpleNamespace(count_slow=counts.append))
     assert sum(recorder.admits(0.5) for _ in range(1000)) == MAX_PER_SECOND
     assert recorder.admits(3.0)
-    wait_until(lambda: counts)
+    run_until(lambda: counts)
     assert counts == [1000 - MAX_PER_SECOND]
     assert recorder.admits(0.5)
 

@@ -13,7 +13,7 @@ from hpack import Encoder
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.cli.processes import run
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster, eventually
+from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.cluster.shims import compile_shim
 from tests.diagnostics.slow.support import (
     DELAY_MS,
@@ -28,6 +28,7 @@ from tests.diagnostics.slow.support import (
 )
 from tests.etcd.grpc.raw_client import frame
 from tests.soak.etcd.connections import GrpcConnection, JsonConnection
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

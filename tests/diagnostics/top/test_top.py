@@ -14,10 +14,11 @@ from anchor.etcd import etcd_pb2 as pb
 from tests import detours
 from tests.cli.processes import run
 from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 from tests.scale import scaled
 from tests.security.pki import create_pki
 from tests.tui.pty_terminal import Terminal
+from tests.waiting import eventually
 
 NDJSON = "application/x-ndjson"
 BROWSER = {"Sec-Fetch-Site": "same-origin"}  # Such a request does not take the fast path.

@@ -7,14 +7,15 @@ import re
 import shlex
 import signal
 import subprocess
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.client import Client, Locked, Refused
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
+from tests.etcd.clients.programs import read_line, running_etcdctl
 from tests.etcd.servers import program, running_anchor, running_etcd
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -131,23 +132,6 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
         running_anchor(directory / "anchor") as (anchor,),
     ):
         yield etcd.address, anchor.address
-
-
-@contextmanager
-def running_etcdctl(address: str, *command: str) -> Iterator[subprocess.Popen[str]]:
-    """Run a long-lived etcdctl command, and kill it on exit."""
-    line = [program("etcdctl"), "--endpoints", address, *command]
-    with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-def read_line(process: subprocess.Popen[str]) -> str:
-    """Return the next line of its output."""
-    assert process.stdout is not None
-    return process.stdout.readline().strip()
 
 
 @pytest.mark.parametrize("source", ["etcd", "anchor"])

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import subprocess
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.client import Client, Key
-from tests.cluster.clients.test_python_client import endpoints
+from tests.cluster.harness.programs import endpoints
 from tests.cluster.processes import running_cluster
+from tests.etcd.clients.programs import go_scenario
 from tests.etcd.servers import running_etcd
-from tests.golang import build_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -34,20 +32,6 @@ def killed(cluster: Cluster, *nodes: NodeProcess) -> Iterator[None]:
     for node in nodes:
         node.start()
     cluster.wait_until_healthy()
-
-
-@contextmanager
-def go_scenario(*arguments: str) -> Iterator[subprocess.Popen[str]]:
-    """Run a scenario of the Go program. It must exit with 0 once its stdin is closed."""
-    command = [str(build_program(Path(__file__).parents[1] / "go")), *arguments]
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
-        try:
-            yield process
-            process.communicate(timeout=60)
-        finally:
-            process.kill()
-    assert process.returncode == 0, "see the program's standard error"
 
 
 @pytest.fixture(scope="module")

@@ -10,13 +10,13 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from tests.cluster.processes import Cluster, eventually
+from tests.cluster.processes import Cluster
 from tests.debian import require_packages
-from tests.etcd.clients.test_etcdctl import read_line, running_etcdctl
-from tests.etcd.locks.clients import GrpcClient, JsonClient
-from tests.etcd.locks.test_cluster import await_queue, enqueue
+from tests.etcd.clients.programs import read_line, running_etcdctl
+from tests.etcd.locks.clients import GrpcClient, JsonClient, await_queue, enqueue
 from tests.ports import free_ports
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -10,21 +10,17 @@ import argparse
 import random
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias
 
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.errors import Code
+from tests.etcd.compatibility.clients import normalized_call
 from tests.etcd.compatibility.random_requests import Request, RequestGenerator
-from tests.etcd.servers import Stubs, running_anchor, running_etcd
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
+from tests.etcd.servers import running_anchor, running_etcd
 
 pytestmark = pytest.mark.system
 
-Outcome: TypeAlias = "Message | tuple[int, str]"
 
 REQUESTS = 500
 DUPLICATE = Code.INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request"
@@ -49,16 +45,16 @@ def compare(directory: Path, seed: int, requests: int, members: int) -> None:
     ):
         for revision in (-1, 2, 0, 1):  # of a new store
             compaction = pb.CompactionRequest(revision=revision)
-            assert _normalized_call(anchors[0], compaction) == _normalized_call(etcd, compaction)
+            assert normalized_call(anchors[0], compaction) == normalized_call(etcd, compaction)
         generator = RequestGenerator(random.Random(seed))
         for number in range(requests):
             request = generator.draw()
             if members > 1:
                 _make_linearizable(request)  # a follower could be slightly behind
-            ours = _normalized_call(anchors[number % members], request)
+            ours = normalized_call(anchors[number % members], request)
             if ours == DUPLICATE and isinstance(request, pb.TxnRequest):
                 request = _in_untaken_branch(request)
-            theirs = _normalized_call(etcd, request)
+            theirs = normalized_call(etcd, request)
             if ours == DUPLICATE and theirs != DUPLICATE and _has_odd_overlaps(request):
                 continue
             if ours in PUT_ERRORS and theirs in PUT_ERRORS:
@@ -97,31 +93,6 @@ def _has_odd_overlaps(request: Request) -> bool:
     ends = [each.request_delete_range.range_end for each in operations]
     nested = [each.request_txn for each in operations if each.HasField("request_txn")]
     return b"\0" in ends or len(nested) > 1 or any(map(_has_odd_overlaps, nested))
-
-
-def _normalized_call(stubs: Stubs, request: Request) -> Outcome:
-    try:
-        response = stubs.call(request)
-    except EtcdError as error:
-        return error.code, error.text
-    _clear_ids(response)
-    if isinstance(response, pb.LeaseTimeToLiveResponse):
-        response.TTL = min(response.TTL, 0)  # the remaining time depends on timing
-        response.keys.sort()  # etcd returns them unordered
-    if isinstance(response, pb.LeaseLeasesResponse):
-        # expiry times are too close to compare the order
-        response.leases.sort(key=lambda lease: lease.ID)
-    return response
-
-
-def _clear_ids(response: Any) -> None:
-    """Clear the cluster ID, member ID and term in all headers."""
-    for field, value in response.ListFields():
-        if isinstance(value, pb.ResponseHeader):
-            value.cluster_id = value.member_id = value.raft_term = 0
-        elif field.name == "responses":
-            for each in value:
-                _clear_ids(getattr(each, each.WhichOneof("response")))
 
 
 def main() -> None:

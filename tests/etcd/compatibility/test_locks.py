@@ -5,9 +5,8 @@ from contextlib import closing
 import pytest
 
 from anchor.etcd.errors import EtcdError
-from tests.etcd.clients.test_etcdctl import read_line, running_etcdctl
-from tests.etcd.locks.clients import GrpcClient, JsonClient
-from tests.etcd.locks.test_cluster import await_queue, enqueue
+from tests.etcd.clients.programs import read_line, running_etcdctl
+from tests.etcd.locks.clients import GrpcClient, JsonClient, await_queue, enqueue
 from tests.etcd.servers import running_anchor, running_etcd
 
 pytestmark = pytest.mark.system

@@ -10,8 +10,9 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 from tests.etcd.servers import Stubs, program, running_anchor, running_etcd
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -8,8 +8,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 from tests.etcd.servers import Stubs, running_etcd
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

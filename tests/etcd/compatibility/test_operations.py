@@ -15,8 +15,9 @@ from anchor.etcd.election_pb2 import LeaderRequest
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from anchor.etcd.lock_pb2 import LockRequest
-from tests.cluster.processes import ROOT, eventually
+from tests.cluster.processes import ROOT
 from tests.etcd.servers import running_anchor, running_etcd
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import queue
-import threading
 from contextlib import closing
 from typing import TYPE_CHECKING, Protocol
 
-import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.service import EtcdService
 from anchor.etcd.watch.service import WatchService
+from tests.etcd.compatibility.clients import EtcdClient
 from tests.etcd.nodes import running_node
 from tests.etcd.servers import running_etcd
-from tests.etcd.watch.client import WatchRequests, open_watch_stream
+from tests.etcd.watch.client import open_watch_stream
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -26,7 +24,6 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.system
 
-PATH = "/etcdserverpb.Watch/Watch"
 ALL = b"\0"
 
 
@@ -38,36 +35,6 @@ class Client(Protocol):
     def request_progress(self) -> None: ...
     def send_empty_request(self) -> None: ...
     def read(self) -> pb.WatchResponse: ...
-
-
-class EtcdClient(WatchRequests):
-    """A watch stream to etcd, with grpcio."""
-
-    def __init__(self, channel: grpc.Channel) -> None:
-        self._requests: queue.Queue[pb.WatchRequest | None] = queue.Queue()
-        self._responses: queue.Queue[pb.WatchResponse] = queue.Queue()
-        make = channel.stream_stream(
-            PATH, pb.WatchRequest.SerializeToString, pb.WatchResponse.FromString
-        )
-        self._call = make(iter(self._requests.get, None))
-        threading.Thread(target=self._listen, daemon=True).start()
-
-    def _listen(self) -> None:
-        try:
-            for response in self._call:
-                self._responses.put(response)
-        except grpc.RpcError:
-            pass  # the stream was closed
-
-    def request_vote(self, request: pb.WatchRequest) -> None:
-        self._requests.put(request)
-
-    def read(self) -> pb.WatchResponse:
-        return self._responses.get(timeout=60)
-
-    def close(self) -> None:
-        self._requests.put(None)
-        self._call.cancel()
 
 
 class Transcript:

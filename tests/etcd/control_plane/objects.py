@@ -5,8 +5,8 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.cluster.processes import eventually
 from tests.etcd.control_plane.api import ApiError
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.etcd.control_plane.api import Api, Object

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.processes import eventually
 from tests.etcd.control_plane import lists, objects
 from tests.etcd.control_plane.api import ApiError, revision_of
 from tests.etcd.control_plane.components import APISERVER, ControlPlane
@@ -24,6 +23,7 @@ from tests.etcd.control_plane.storage_log import (
     without_overload,
 )
 from tests.etcd.control_plane.workload import Workload, wait_for_progress
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,10 +9,10 @@ from contextlib import closing
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Self
 
-from tests.cluster.processes import eventually
 from tests.etcd.control_plane import lists
 from tests.etcd.control_plane.api import ApiError, name_of, revision_of
 from tests.etcd.control_plane.history import ADDED, DELETED, MODIFIED, Change, History, Segment
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,18 +15,19 @@ from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, encode_response, parse_request
 from anchor.etcd.methods import METHODS
 from tests.api.fakes import FakeStore
-from tests.api.server.test_both_parsers import REWRITES, comparable, is_fast_path
-from tests.api.serving import eventually, serving
+from tests.api.server.both_parsers import REWRITES, comparable, is_fast_path
+from tests.api.serving import serving
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
 from tests.etcd.grpc.fake_server import FakeGrpcServer
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from google.protobuf.message import Message
 
-    from tests.api.server.test_both_parsers import Rewrite
+    from tests.api.server.both_parsers import Rewrite
     from tests.api.serving import Client, Server
 
 HEADER = pb.ResponseHeader(cluster_id=2**64 - 1, member_id=1, revision=2**53 + 1, raft_term=3)
@@ -392,7 +393,7 @@ def test_watch_outlives_its_request_body_and_ends_on_disconnect(server: Server) 
         client.sock.recv(1)
     assert ended not in server.log
     client.sock.close()
-    assert eventually(lambda: server.log.count(ended) == 1)
+    eventually("the watch has ended", lambda: server.log.count(ended) == 1)
 
 
 @pytest.mark.parametrize(
@@ -442,7 +443,9 @@ def test_watcher_that_does_not_read_is_disconnected(server: Server) -> None:
     with server.client() as client:
         client.send(http_post("/v3/watch", create(b"flood")))
         assert server.exchange(http_post("/v3/kv/put", "")).status == 200
-        assert eventually(lambda: server.log.count(f"INFO {WATCH_ENDED}: flood") == 1, 20)
+        eventually(
+            "the watch has ended", lambda: server.log.count(f"INFO {WATCH_ENDED}: flood") == 1, 20
+        )
 
 
 def test_response_without_memory_is_an_unknown_outcome() -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE
+from tests.etcd.grpc.calls import call
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
@@ -20,9 +21,6 @@ from tests.etcd.grpc.raw_client import (
     RawClient,
     frame,
 )
-from tests.etcd.grpc.test_server import call, channel, server
-
-__all__ = ["channel", "server"]
 
 PUT, GZIP = "/etcdserverpb.KV/Put", grpc.Compression.Gzip
 REQUEST = gzip.compress(pb.RangeRequest(key=b"k").SerializeToString())

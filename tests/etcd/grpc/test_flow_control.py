@@ -28,8 +28,9 @@ from tests.etcd.grpc.raw_client import (
     WINDOW,
     frame,
 )
-from tests.etcd.grpc.test_slow_clients import MIB, Client, until
+from tests.etcd.grpc.slow_clients import MIB, Client
 from tests.http2.messages import with_prefix
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -87,8 +88,10 @@ def server() -> Iterator[Server]:
         for _ in server.started:
             server.outcomes.put(None)
         resources = server.grpc.resources
-        until(lambda: resources.express_request_bytes == resources.unreserved_request_bytes == 0)
-        until(
+        run_until(
+            lambda: resources.express_request_bytes == resources.unreserved_request_bytes == 0
+        )
+        run_until(
             lambda: (
                 not resources.write_throttle.running_bytes
                 and not resources.write_throttle.unreceived
@@ -138,7 +141,7 @@ def test_a_paused_connection_loses_its_reservations_and_its_queue(server: Server
     paused, healthy = server.connect(), server.connect()
     for stream_id in range(1, 80, 2):
         begin(paused, stream_id, MIB - 100, sent=100)
-    until(lambda: server.bodies.is_contended)
+    run_until(lambda: server.bodies.is_contended)
     paused.ping()
     rest = begin(healthy, 1, 100_000)
     await_window(healthy, 1)

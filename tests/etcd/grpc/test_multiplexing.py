@@ -12,10 +12,10 @@ from anchor.etcd import etcd_pb2 as pb
 from tests.api.serving import serving
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import running_cluster
-from tests.etcd.clients.test_go_client import go_scenario
+from tests.etcd.clients.programs import go_scenario
+from tests.etcd.grpc.calls import call, connected, get
 from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.etcd.grpc.raw_client import WATCH
-from tests.etcd.grpc.test_server import call, connected, get
 from tests.security.pki import create_pki
 
 if TYPE_CHECKING:

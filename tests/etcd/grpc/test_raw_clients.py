@@ -13,7 +13,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc.pings import PROBE_PAYLOAD
-from tests.api.serving import eventually, serving
+from tests.api.serving import serving
 from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.etcd.grpc.raw_client import (
     CALM,
@@ -35,6 +35,7 @@ from tests.etcd.grpc.raw_client import (
     frame,
     message,
 )
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -190,7 +191,7 @@ def test_client_that_never_reads_is_disconnected_in_bounded_memory(
         assert resident_bytes(server) - before < 200 * MIB
         assert is_serving(server)
         with contextlib.suppress(OSError):  # the server may already have closed it
-            assert eventually(lambda: _is_disconnected(client.sock), 15)
+            eventually("the client is disconnected", lambda: _is_disconnected(client.sock), 15)
 
 
 def test_endless_stream_with_open_windows_does_not_starve_others(server: FakeGrpcServer) -> None:

@@ -10,61 +10,15 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.methods import METHODS
-from tests.api.admin.test_metrics import scrape
+from tests.api.admin.support import scrape
 from tests.api.serving import SLEEPS, serving
+from tests.etcd.grpc.calls import call, connected, get
 from tests.etcd.grpc.fake_server import DONE, KILLED, FakeGrpcServer
 from tests.etcd.grpc.raw_client import RANGE
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-    from google.protobuf.message import Message
-
-_RESPONSE_TYPES: dict[str, type[Message]] = {
-    "/etcdserverpb.KV/Range": pb.RangeResponse,
-    "/etcdserverpb.KV/Put": pb.PutResponse,
-    "/etcdserverpb.KV/Txn": pb.TxnResponse,
-    "/etcdserverpb.Watch/Watch": pb.WatchResponse,
-    "/etcdserverpb.Lease/LeaseKeepAlive": pb.LeaseKeepAliveResponse,
-}
-
-
-@pytest.fixture(scope="module")
-def server() -> Iterator[FakeGrpcServer]:
-    """Yield a server for the tests that do not stop it."""
-    with serving(kind=FakeGrpcServer) as running:
-        assert isinstance(running, FakeGrpcServer)
-        yield running
-
-
-@pytest.fixture
-def channel(server: FakeGrpcServer) -> Iterator[grpc.Channel]:
-    """Yield a channel with its own connection."""
-    with connected(server) as connection:
-        yield connection
-
-
-def connected(server: FakeGrpcServer) -> grpc.Channel:
-    """Open a channel that does not share its connection with others."""
-    options = [("grpc.use_local_subchannel_pool", 1), ("grpc.max_receive_message_length", -1)]
-    return grpc.insecure_channel(f"127.0.0.1:{server.port}", options)
-
-
-def call(channel: grpc.Channel, path: str) -> Any:
-    """Return the stub of a method."""
-    make = channel.stream_stream if METHODS[path].is_streaming else channel.unary_unary
-    to_bytes = METHODS[path].request_type.SerializeToString
-    return make(path, to_bytes, _RESPONSE_TYPES[path].FromString)
-
-
-def get(channel: grpc.Channel, key: str, **options: Any) -> pb.RangeResponse:
-    """Call Range for a key."""
-    response: pb.RangeResponse = call(channel, "/etcdserverpb.KV/Range")(
-        pb.RangeRequest(key=key.encode()), **({"timeout": 20} | options)
-    )
-    return response
 
 
 def get_error(channel: grpc.Channel, key: str) -> tuple[grpc.StatusCode, str | None]:

@@ -3,118 +3,27 @@
 from __future__ import annotations
 
 import struct
-from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Any
-from unittest.mock import Mock
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
 
 import gevent
 import pytest
-from gevent import socket
-from hpack import Decoder, Encoder
 
-from anchor.etcd.errors import Code, server_error
-from anchor.etcd.grpc import GrpcServer, flow_control, write_throttle, writer
-from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.etcd.grpc import flow_control, write_throttle, writer
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,
     HEADERS,
-    PING,
-    PREFACE,
     RESET,
-    SETTINGS,
-    WINDOW,
-    RawClient,
     frame,
     message,
 )
+from tests.etcd.grpc.slow_clients import CHUNK, MIB, Server
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from anchor.etcd import etcd_pb2 as pb
-
-MIB = 1 << 20
-CHUNK = b"x" * (64 << 10)
-
-
-class Service:
-    """Returns ``chunks-N`` as N chunks, and any other key N as a message of N bytes."""
-
-    def __init__(self) -> None:
-        self.pulled = self.closed = self.executed = 0
-
-    def range(self, request: pb.RangeRequest) -> ChunkedMessage | bytes:
-        self.executed += 1
-        kind, _, count = request.key.rpartition(b"-")
-        if not kind:
-            return bytes(int(count))
-        return ChunkedMessage(int(count) * len(CHUNK), self._chunks(kind, int(count)), self._close)
-
-    def delete_range(self, request: pb.RangeRequest) -> ChunkedMessage | bytes:
-        return self.range(request)
-
-    def _chunks(self, kind: bytes, count: int) -> Iterator[bytes]:
-        for _ in range(count):
-            self.pulled += 1
-            yield CHUNK
-            if kind == b"fails":
-                raise server_error(Code.OUT_OF_RANGE, "compacted")
-            if kind == b"short":
-                return
-
-    def _close(self) -> None:
-        self.closed += 1
-
-
-class Client(RawClient):
-    """A raw client on one end of a socket pair."""
-
-    def __init__(self, sock: Any, window: int) -> None:
-        self.sock, self._buffer = sock, b""
-        self.encoder, self.decoder = Encoder(), Decoder()
-        self.send(PREFACE + frame(SETTINGS, 0, 0, struct.pack(">HL", 4, window)))
-        self.open_window(0, 1 << 30)
-
-    def open_window(self, stream_id: int, size: int) -> None:
-        self.send(frame(WINDOW, 0, stream_id, struct.pack(">L", size)))
-
-    def ping(self) -> int:
-        """Return the number of DATA bytes that arrive before the acknowledgement of a PING."""
-        self.send(frame(PING, 0, 0, bytes(8)))
-        received = 0
-        for kind, _, _, content in self.frames():
-            if kind == PING:
-                break
-            received += len(content) if kind == DATA else 0
-        return received
-
-
-class Server:
-    """A gRPC server whose clock only the test advances."""
-
-    def __init__(self) -> None:
-        self.service = Service()
-        service: Any = self.service
-        self.grpc = GrpcServer(service, Mock())
-
-    @contextmanager
-    def client(self, window: int) -> Iterator[Client]:
-        """Connect a client with this initial stream window."""
-        ours, theirs = socket.socketpair()
-        gevent_socket: Any = ours  # its inner socket does not block
-        client_socket = Mock(
-            socket=gevent_socket._sock,
-            send=lambda data, **_: ours.sendall(data),
-            flush_soon=lambda each: each.flush(),
-        )
-        with ours:
-            with theirs:
-                client = Client(theirs, window)
-                serving = gevent.spawn(self.grpc.serve_connection, client_socket, ours.recv(1000))
-                yield client
-            serving.get()
+    from collections.abc import Iterator
 
 
 @pytest.fixture
@@ -124,13 +33,7 @@ def server() -> Iterator[Server]:
     with gevent.Timeout(30):
         yield server
         resources = server.grpc.resources
-        until(lambda: resources.responses.used_bytes == resources.unreserved_request_bytes == 0)
-
-
-def until(condition: Callable[[], bool]) -> None:
-    """Run the event loop until the condition holds."""
-    while not condition():
-        gevent.sleep(0.001)
+        run_until(lambda: resources.responses.used_bytes == resources.unreserved_request_bytes == 0)
 
 
 def test_a_chunk_is_pulled_only_after_the_previous_one_was_sent(server: Server) -> None:
@@ -151,12 +54,12 @@ def test_pings_and_small_calls_overtake_a_large_response(server: Server) -> None
     """The windows of this client never limit the response; only the socket does."""
     with server.client(window=1 << 30) as client:
         client.send(client.range_call(1, b"chunks-10000"))
-        until(lambda: server.service.pulled > 0)
+        run_until(lambda: server.service.pulled > 0)
         client.ping()
         client.send(client.range_call(3, b"10"))
         assert client.read_response(3)[0]["grpc-status"] == "0"
         assert server.service.pulled < 1000
-    until(lambda: server.service.closed == 1)
+    run_until(lambda: server.service.closed == 1)
 
 
 @pytest.mark.parametrize(("key", "status"), [(b"fails-2", "11"), (b"short-2", "14")])
@@ -172,9 +75,9 @@ def test_a_cancelled_chunked_response_is_closed(server: Server) -> None:
     """No further chunk is pulled."""
     with server.client(window=0) as client:
         client.send(client.range_call(1, b"chunks-9"))
-        until(lambda: server.service.pulled == 1)
+        run_until(lambda: server.service.pulled == 1)
         client.send(frame(RESET, 0, 1, struct.pack(">L", 8)))
-        until(lambda: server.service.closed == 1)
+        run_until(lambda: server.service.closed == 1)
         assert server.service.pulled == 1
 
 
@@ -209,7 +112,7 @@ def test_reads_wait_for_memory_and_displace_only_stalled_responses(server: Serve
         for _ in range(12):
             stalled = stack.enter_context(server.client(window=0))
             stalled.send(b"".join(stalled.range_call(2 * i + 1, b"1500000") for i in range(20)))
-        until(lambda: server.service.executed == 240)
+        run_until(lambda: server.service.executed == 240)
         healthy = stack.enter_context(server.client(window=1 << 30))
         healthy.send(healthy.range_call(1, b"1500000") + healthy.range_call(3, b"20000"))
         assert healthy.read_response(3)[0]["grpc-status"] == "0"

@@ -10,6 +10,7 @@ from anchor.etcd import election_pb2, etcd_pb2, lock_pb2
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway import PATHS
 from anchor.etcd.methods import METHODS
+from tests.waiting import eventually
 
 SECONDS = 60
 _GRPC_PATHS = {method.name: path for path, method in METHODS.items()}
@@ -99,3 +100,14 @@ class JsonClient(GrpcClient):
                 each.close()
 
         return Pending(result, cancel)
+
+
+def await_queue(client, name, length):
+    eventually(f"{length} keys are queued", lambda: len(client.keys(name)) == length)
+
+
+def enqueue(client, name, method="lock", **fields):
+    length = len(client.keys(name))
+    pending = client.start(method, name=name, **({"lease": client.lease()} | fields))
+    await_queue(client, name, length + 1)
+    return pending

@@ -8,8 +8,9 @@ import pytest
 from anchor.client import Client, Locked
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.locks.waiters import MAX_WAITING_BYTES
-from tests.cluster.processes import eventually, running_cluster
-from tests.etcd.locks.clients import GrpcClient, JsonClient
+from tests.cluster.processes import running_cluster
+from tests.etcd.locks.clients import GrpcClient, JsonClient, await_queue, enqueue
+from tests.waiting import eventually
 
 MAX_SESSIONS = 40
 
@@ -41,17 +42,6 @@ def other(cluster):
 def name(request, other):
     yield request.node.name.encode()
     other.call("delete_range", key=b"\0", range_end=b"\0")  # leases without keys can be evicted
-
-
-def await_queue(client, name, length):
-    eventually(f"{length} keys are queued", lambda: len(client.keys(name)) == length)
-
-
-def enqueue(client, name, method="lock", **fields):
-    length = len(client.keys(name))
-    pending = client.start(method, name=name, **({"lease": client.lease()} | fields))
-    await_queue(client, name, length + 1)
-    return pending
 
 
 def test_waiters_are_served_in_order_and_a_cancelled_one_leaves(client, other, name):

@@ -14,6 +14,7 @@ from anchor.security.access_policy import Policy
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
 from tests.etcd.nodes import TIMEOUT_SECONDS
+from tests.waiting import run_until
 
 APP = (prefix_range(b"app/"),)
 
@@ -53,9 +54,7 @@ class Users:
         ).count
 
     def await_watchers(self, count):
-        with gevent.Timeout(TIMEOUT_SECONDS):
-            while self._node.watches.count != count:
-                gevent.sleep(0.005)
+        run_until(lambda: self._node.watches.count == count, TIMEOUT_SECONDS)
 
 
 @pytest.fixture
@@ -107,9 +106,7 @@ def test_call_that_is_cancelled_during_its_write_undoes_only_that(users, node, i
     gevent.sleep(0)
     call.kill()
     waiters = users._service.lock.__self__._waiters
-    with gevent.Timeout(TIMEOUT_SECONDS):
-        while waiters._calls:
-            gevent.sleep(0.005)
+    run_until(lambda: not waiters._calls, TIMEOUT_SECONDS)
     assert (node.revision - revision, users.count(name)) == ((1, 1) if is_holder else (2, 0))
 
 
@@ -135,9 +132,7 @@ def test_late_cleanup_of_a_repeated_call_does_not_release_the_first_call(users, 
     users.call("ann", "unlock", lock_pb2.UnlockRequest(key=held.key))
     assert first.get(timeout=TIMEOUT_SECONDS).key
     may_proceed.set()
-    with gevent.Timeout(TIMEOUT_SECONDS):
-        while waiters._calls:
-            gevent.sleep(0.005)
+    run_until(lambda: not waiters._calls, TIMEOUT_SECONDS)
     assert users.count(name) == 1
 
 

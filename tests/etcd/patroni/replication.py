@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from itertools import pairwise
 from typing import TYPE_CHECKING, Self
 
-from tests.cluster.processes import eventually
 from tests.etcd.patroni.rows import TABLE, Writer, find_violations
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

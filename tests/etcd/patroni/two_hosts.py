@@ -11,13 +11,13 @@ import time
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.cluster.processes import eventually
 from tests.etcd.patroni.databases import Database
 from tests.etcd.patroni.replication import TIMEOUT_SECONDS, Replication, wait_until
 from tests.etcd.patroni.rows import Writer, find_two_primaries
 from tests.soak.faults.host import admin_request
 from tests.soak.witness.pair import Pair
 from tests.soak.witness.scenarios import accepts_write
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

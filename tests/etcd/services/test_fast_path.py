@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import gevent
 import pytest
 from gevent.event import AsyncResult
 
@@ -15,6 +14,7 @@ from anchor.node.reads import counting
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.settings import MAX_KEY_BYTES
 from tests.etcd.nodes import TIMEOUT_SECONDS
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from anchor.etcd.service import EtcdService
@@ -54,9 +54,7 @@ class Call:
 @pytest.fixture
 def fast_path(node: Node, service: EtcdService) -> FastPathService:
     """The adapter, on a node with some keys. Setting it up depends on no linearizable read."""
-    with gevent.Timeout(TIMEOUT_SECONDS):
-        while not node.supports_history:
-            gevent.sleep(0.01)
+    run_until(lambda: node.supports_history, TIMEOUT_SECONDS)
     for key, value in KEYS.items():
         service.put(pb.PutRequest(key=key, value=value))
     return FastPathService(node, TIMEOUT_SECONDS, 1 << 20)

@@ -5,22 +5,21 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from tests.cluster.processes import eventually, running_cluster
+from tests.cluster.processes import running_cluster
 from tests.etcd.servers import Stubs
+from tests.etcd.services.support import LEASE, keep_alive
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.cluster.processes import NodeProcess
 
-LEASE = 0x1EA5E
 TTL_SECONDS = 5  # a busy machine may delay renewals
-_PATH = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
 def test_lease_survives_a_failover_while_renewed_and_then_expires(tmp_path: Path) -> None:
@@ -58,21 +57,3 @@ def has_key(stubs: Stubs) -> bool:
     response = stubs.call(pb.RangeRequest(key=b"k"))
     assert isinstance(response, pb.RangeResponse)
     return response.count == 1
-
-
-def keep_alive(node: NodeProcess) -> int | None:
-    """Renew the lease and return its TTL, or None if the node is unavailable."""
-    with grpc.insecure_channel(f"{node.host}:{node.http_port}") as channel:
-        call = channel.stream_stream(
-            _PATH,
-            pb.LeaseKeepAliveRequest.SerializeToString,
-            pb.LeaseKeepAliveResponse.FromString,
-        )
-        try:
-            (response,) = call(iter([pb.LeaseKeepAliveRequest(ID=LEASE)]), timeout=10)
-        except grpc.RpcError as error:
-            if error.code() is not grpc.StatusCode.UNAVAILABLE:
-                raise
-            return None
-    ttl_seconds: int = response.TTL
-    return ttl_seconds

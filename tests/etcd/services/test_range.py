@@ -3,7 +3,6 @@
 import random
 from operator import attrgetter
 
-import gevent
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
@@ -11,18 +10,12 @@ from anchor.etcd.responses import descending
 from anchor.fsm import reads
 from anchor.node.reads import queries, snapshot
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
+from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
+from tests.waiting import run_until
 
 ORDERS = pb.RangeRequest.NONE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND
 FIELDS = {pb.RangeRequest.KEY: "key", pb.RangeRequest.CREATE: "create_revision"}
-
-
-def put(key, value=b""):
-    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
-
-
-def delete(key):
-    return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
 
 
 def random_request(rng, keys, revision):
@@ -124,9 +117,7 @@ def test_the_index_is_rebuilt_in_the_background_after_the_state_is_replaced(node
         service.txn(pb.TxnRequest(success=[put(b"b/%04d" % (first + each)) for each in range(125)]))
     machine.flush()
     machine.load(node._directory.state)
-    with gevent.Timeout(TIMEOUT_SECONDS):
-        while machine.counts.needs_refining:
-            gevent.sleep(0.01)
+    run_until(lambda: not machine.counts.needs_refining, TIMEOUT_SECONDS)
     scans, scan_keys = [], queries.scan_keys
     monkeypatch.setattr(
         queries, "scan_keys", lambda *span: scans.append(scan_keys(*span)) or scans[-1]

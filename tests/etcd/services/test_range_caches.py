@@ -18,7 +18,7 @@ from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.node.reads import context, creation_order, range_cache, snapshot
 from anchor.node.reads.context import SPARE_BYTES, ReadContext
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
-from tests.etcd.services.test_range import delete, put
+from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
 
 CREATE, ASCEND, DESCEND = pb.RangeRequest.CREATE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND

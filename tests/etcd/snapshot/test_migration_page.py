@@ -16,9 +16,10 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from tests.cluster.processes import ROOT, Cluster, command, eventually, running_cluster
+from tests.cluster.processes import ROOT, Cluster, command, running_cluster
 from tests.etcd.servers import Stubs, program, running_etcd
 from tests.ports import free_ports
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

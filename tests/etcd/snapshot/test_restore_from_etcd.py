@@ -17,7 +17,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from tests.cli.importers.test_etcd_snapshot import run_workload
+from tests.cli.importers.samples import run_workload
 from tests.cli.processes import run
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import Cluster

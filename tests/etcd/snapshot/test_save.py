@@ -13,9 +13,10 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.node.snapshots.backups import MAX_BACKUPS
 from tests.cluster.harness.secure import make_secure, new_token, request_as, running_secure_cluster
-from tests.cluster.processes import Cluster, command, eventually
+from tests.cluster.processes import Cluster, command
 from tests.etcd.servers import program, running_etcd
 from tests.security.pki import create_pki
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -29,6 +29,7 @@ from anchor.security.permissions import Permissions, prefix_range, single_key_ra
 from anchor.security.users import Accounts, User
 from anchor.storage.backup.reader import BackupReader
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
+from tests.waiting import run_until
 
 EVERYTHING = pb.RangeRequest(key=b"\0", range_end=b"\0")
 
@@ -136,9 +137,7 @@ def test_stalled_readers_are_limited_and_then_dropped(node, service, monkeypatch
         Event().wait()
 
     readers = [gevent.spawn(service.snapshot, iter(()), stall) for _ in range(MAX_BACKUPS)]
-    with gevent.Timeout(TIMEOUT_SECONDS):
-        while len(stalled) < MAX_BACKUPS:
-            gevent.sleep(0.01)
+    run_until(lambda: len(stalled) >= MAX_BACKUPS, TIMEOUT_SECONDS)
     with pytest.raises(EtcdError, match="too many requests"):
         save(service)
     gevent.killall(readers)  # as the servers do when a client disconnects

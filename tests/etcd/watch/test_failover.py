@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import eventually, running_cluster
-from tests.etcd.compatibility.test_watch import EtcdClient
+from tests.cluster.processes import running_cluster
+from tests.etcd.compatibility.clients import EtcdClient
 from tests.etcd.servers import Stubs, program
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,7 +15,7 @@ from anchor.etcd.context import ServiceContext
 from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.watch.service import WatchService
 from anchor.node.watch import fan_out
-from tests.etcd.grpc import test_slow_clients
+from tests.etcd.grpc import slow_clients
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, frame
 from tests.etcd.watch.client import TIMEOUT_SECONDS, events_of
 from tests.etcd.watch.memory_node import MemoryNode
@@ -67,7 +67,7 @@ class Watches:
 
 @contextmanager
 def watching(node: MemoryNode, window: int, streams: int, per_stream: int):
-    server = test_slow_clients.Server()
+    server = slow_clients.Server()
     service = WatchService(ServiceContext(node, TIMEOUT_SECONDS))
     server.grpc = GrpcServer(Mock(spec=["watch"], watch=service.watch), node)
     with gevent.Timeout(TIMEOUT_SECONDS), server.client(window) as client:

@@ -28,6 +28,7 @@ from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, RawCli
 from tests.etcd.servers import Stubs
 from tests.etcd.watch.client import events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -99,8 +100,7 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
         for size in (10, 100_000):
             node.put_in_txn(*((b"a%d" % each, bytes([each]) * size) for each in range(3)))
             responses += [client.read() for _ in range(3 if fragment and size > 10 else 1)]
-            while len(lines) < len(responses):
-                gevent.sleep(0.001)
+            run_until(lambda expected=responses: len(lines) >= len(expected))
     json_watch.kill()
     assert lines == [encode_stream_response(each) for each in responses]
 
@@ -214,8 +214,7 @@ def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
             assert node.watches.subscribe(late, EVERYTHING, EventFormat(), node.revision)
         node.put(b"k")
         node.watches.dispatch()
-    while node.watches.delivered_revision < node.watches.revision:
-        gevent.sleep(0.001)
+    run_until(lambda: node.watches.delivered_revision >= node.watches.revision)
     assert all(each.revisions == [start + 1, start + 5, start + 10] for each in subscribers)
     assert late.revisions == [start + 10]
 

@@ -11,7 +11,7 @@ from anchor.node.watch import paged
 from anchor.node.watch.fan_out import WatchHub, WatchScope
 from anchor.node.watch.unsynced import ChunkCache
 from anchor.replica.errors import Compacted
-from tests.fsm.mvcc.test_revocations import entry, purge_all
+from tests.fsm.mvcc.revocations import entry, purge_all
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.stores import DictStore
 

@@ -14,7 +14,7 @@ from anchor.fsm import (
     records_without_history,
 )
 from tests.fsm.entries import entry_of
-from tests.fsm.mvcc.test_history import Member
+from tests.fsm.mvcc.support import Member
 from tests.fsm.stores import DictStore
 
 

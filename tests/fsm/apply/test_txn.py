@@ -26,7 +26,7 @@ from anchor.fsm.encoding.transactions import decode_transaction, fill_transactio
 from anchor.fsm.fsm_pb2 import Comparison as ComparisonMessage
 from anchor.fsm.fsm_pb2 import Operation as OperationMessage
 from anchor.fsm.fsm_pb2 import Transaction as TransactionMessage
-from tests.fsm.mvcc.test_history import Member
+from tests.fsm.mvcc.support import Member
 
 EQUAL, GREATER, LESS, NOT_EQUAL = Relation
 

@@ -50,7 +50,7 @@ from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
 from anchor.fsm.encoding.fast_path import read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
 from tests.fsm.entries import entry_of, payload
-from tests.fsm.mvcc.test_history_model import transactions
+from tests.fsm.mvcc.support import transactions
 
 if TYPE_CHECKING:
     from anchor.fsm.encoding.commands import WriteOptions

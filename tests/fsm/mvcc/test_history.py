@@ -14,7 +14,6 @@ from anchor.fsm import (
     AbortReason,
     BumpRevision,
     ChangedKeys,
-    Command,
     Compact,
     DeleteRange,
     HistoryReader,
@@ -42,36 +41,11 @@ from anchor.fsm.encoding.records import unpack_header
 from anchor.fsm.mvcc import read_ahead, reader
 from anchor.fsm.mvcc.records import encode_changes
 from tests.fsm.entries import BY_CLOCK, entry_of
+from tests.fsm.mvcc.support import Member
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-
-class Member:
-    """A member with revisions enabled that applies each entry immediately."""
-
-    def __init__(self, store: DictStore | None = None) -> None:
-        self.store = store or DictStore()
-        self.machine = StateMachine(self.store)
-
-    def execute(
-        self, *commands: Command, has_revisions: bool = True
-    ) -> list[Result | SessionResult]:
-        """Apply the commands as one entry and return their results."""
-        index = self.machine.applied_index + 1
-        (outcome,) = self.machine.apply([entry_of(index, *commands, has_revisions=has_revisions)])
-        assert outcome is not None
-        return outcome.results
-
-    def put(self, *keys: bytes) -> None:
-        """Put each key in an entry of its own."""
-        for key in keys:
-            self.execute(Write(key, b"%d" % self.machine.applied_index))
-
-    def history_record_count(self) -> int:
-        """Return the number of history records in the store."""
-        return sum(key.startswith(b"h") for key in self.store.records)
 
 
 def test_revisions_start_when_a_leader_enables_them() -> None:

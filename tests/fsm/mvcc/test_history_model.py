@@ -12,21 +12,16 @@ from anchor.fsm import (
     ChangedKeys,
     Command,
     Compact,
-    Comparison,
     DeleteRange,
     HistoryReader,
     IdempotencyKey,
     KeysAtRevision,
     ListedKey,
     ListQuery,
-    Operation,
     Put,
-    Range,
-    Relation,
     Result,
     SetAccess,
     StateMachine,
-    Target,
     Transaction,
     Write,
     decode_counts,
@@ -36,61 +31,10 @@ from anchor.fsm import (
 )
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.model import Model
+from tests.fsm.mvcc.support import KEYS, VALUES, transactions
 from tests.fsm.stores import DictStore
 
-KEYS = st.sampled_from([b"a", b"ab", b"b", b"\xff"])
-VALUES = st.sampled_from([b"", b"x", b"yy"])
-RANGES = st.sampled_from([(b"a", b"b"), (b"a", b"\0"), (b"", b"\0"), (b"b", b"a"), (b"b", b"")])
 KIB = 1024
-
-
-NUMBERS = st.integers(0, 9)
-COMPARISONS = st.builds(
-    lambda where, target, relation, number, value: Comparison(
-        where[0], target, relation, value if target is Target.VALUE else number, where[1]
-    ),
-    RANGES,
-    st.sampled_from(Target),
-    st.sampled_from(Relation),
-    NUMBERS,
-    VALUES,
-)
-
-
-@st.composite
-def transactions(draw: st.DrawFn, depth: int = 2) -> Transaction:
-    """Draw a transaction that writes no key twice."""
-
-    def operations(free: list[bytes]) -> tuple[Operation, ...]:
-        drawn: list[Operation] = []
-        for _ in range(draw(st.integers(0, 3))):
-            kind = draw(st.sampled_from(["store", "store", "delete", "range", "nested"]))
-            if kind == "nested" and depth:
-                ours = [free.pop()] if free else []
-                inner = [Put(key, draw(VALUES | st.none())) for key in ours]
-                nested = draw(transactions(depth - 1))
-                drawn.append(Transaction(nested.comparisons, tuple(inner), tuple(inner)))
-            elif kind == "range":
-                drawn.append(Range(draw(KEYS), b"", draw(st.sampled_from([0, 0, 1, 5, 99]))))
-            elif free:
-                key = free.pop()
-                drawn.append(
-                    Put(key, draw(VALUES | st.none()))
-                    if kind == "store"
-                    else DeleteRange(key, draw(st.sampled_from([b"", key + b"\0"])))
-                )
-        return tuple(drawn)
-
-    comparisons = tuple(draw(st.lists(COMPARISONS, max_size=2)))
-    if draw(st.integers(0, 5)) == 0:
-        everything = DeleteRange(*draw(RANGES), limit=draw(st.integers(0, 2)))
-        return Transaction(comparisons, (everything,))
-    all_keys = [b"a", b"ab", b"b", b"\xff"]
-    return Transaction(
-        comparisons,
-        operations(draw(st.permutations(all_keys))),
-        operations(draw(st.permutations(all_keys))),
-    )
 
 
 WRITES = st.builds(Write, KEYS, VALUES | st.none(), st.none(), st.none(), st.none())

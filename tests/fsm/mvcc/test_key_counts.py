@@ -32,7 +32,7 @@ from anchor.fsm.mvcc.weighted_keys import WeightedKeys
 from anchor.node.reads import counting, snapshot
 from tests.fsm.counting import counter_of, finish
 from tests.fsm.driver import Driver
-from tests.fsm.mvcc.test_revocations import apply_all, entry
+from tests.fsm.mvcc.revocations import apply_all, entry
 from tests.fsm.stores import DictStore
 
 KEYS = [b"%c%d" % (letter, number) for letter in b"ab\xff" for number in range(40)]

@@ -18,7 +18,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.reads import MAX_RANGE_BYTES, MAX_RANGE_KEYS, MIN_SCAN_KEYS
-from tests.fsm.mvcc.test_history import Member
+from tests.fsm.mvcc.support import Member
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]
 

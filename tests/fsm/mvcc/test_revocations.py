@@ -6,7 +6,6 @@ from contextlib import suppress
 import pytest
 
 from anchor.fsm import (
-    LIMITS_GRACE_SUFFIX,
     AbortReason,
     ChangedKeys,
     CloseSession,
@@ -22,7 +21,6 @@ from anchor.fsm import (
     PurgeNeededError,
     Put,
     Relation,
-    RevokedChanges,
     StateMachine,
     Status,
     Target,
@@ -37,32 +35,10 @@ from anchor.fsm.apply import batch, expiry
 from anchor.fsm.apply.history import MIN_REVOCATION_KEPT_MS
 from anchor.fsm.apply.purge import MAX_PURGED_BYTES
 from anchor.fsm.encoding.session_records import AttachedKeys
-from anchor.raft.entry import Entry
-from tests.fsm.entries import entry_of
 from tests.fsm.expiry_index import check_expiry_index
+from tests.fsm.mvcc.revocations import KEYS, LEASE, apply_all, changes_after, entry, purge_all
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.stores import DictStore
-
-KEYS = [b"%c%d" % (letter, number) for letter in b"ab" for number in range(6)]
-LEASE = Lifetime(session=session_id(1))
-
-
-def entry(index, *commands, clock_ms=1, suffix=LIMITS_GRACE_SUFFIX):
-    plain = entry_of(index, *commands, clock_ms=clock_ms, has_revisions=True)
-    return Entry(index, plain.term, plain.kind, plain.payload + suffix)
-
-
-def apply_all(machine, entries):
-    outcomes = []
-    while len(outcomes) < len(entries):
-        outcomes += machine.apply(entries[len(outcomes) :])
-    return [outcome.results for outcome in outcomes]
-
-
-def purge_all(machine):
-    while machine.purge():
-        pass
-    machine.flush()
 
 
 def random_command(rng, revision):
@@ -80,20 +56,6 @@ def random_command(rng, revision):
         Compact(max(0, revision - rng.randint(0, 15))): 0.5,
     }
     return rng.choices(list(commands), list(commands.values()))[0]
-
-
-def changes_after(machine, revision):
-    found = []
-    for _, changes in machine.changes_after(revision, lambda _: True):
-        if isinstance(changes, RevokedChanges):
-            start = b""
-            while page := changes.page(b"k", start):
-                found += page
-                start = page[-1][1] + b"\0"
-        else:
-            found += changes
-    # A new value that is read from the history may have been marked as expired since.
-    return [(at, key, after and after[1:], before) for at, key, after, before in found]
 
 
 def observe(machine, store, revision):

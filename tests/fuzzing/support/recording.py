@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 from unittest import mock
 
 from anchor.transport import codec
-from tests.cluster.processes import Cluster, eventually, running_cluster
+from tests.cluster.processes import Cluster, running_cluster
 from tests.fuzzing.support.recording_node import VARIABLE
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -29,7 +29,7 @@ from anchor.storage.backup.reader import BackupReader
 from anchor.storage.backup.restore import InitialMember, restore
 from tests.fuzzing.target import Target, kind_of, require
 from tests.fuzzing.targets.batches import machine
-from tests.storage.backup.test_file_format import HEADER
+from tests.storage.backup.samples import HEADER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -26,7 +26,7 @@ from tests.transport.harness import (
     incarnation_of,
     running_network,
 )
-from tests.transport.incoming.test_invalid_calls import Caller
+from tests.transport.incoming.caller import Caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -35,7 +35,7 @@ from anchor.security.users import (
 )
 from tests.fuzzing.target import Target, kind_of, require
 from tests.security.pki import create_pki, files_in
-from tests.security.test_client_hello import hello_of
+from tests.security.support import hello_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -22,7 +22,7 @@ from tests.fuzzing.support.opener import Opener
 from tests.fuzzing.support.opener_process import digest_of
 from tests.fuzzing.target import Target, require
 from tests.storage import builders
-from tests.storage.test_damage import fill
+from tests.storage.builders import fill
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

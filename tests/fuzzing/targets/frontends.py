@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
-from tests.api.server.test_both_parsers import fast_request, request
+from tests.api.server.both_parsers import fast_request, request
 from tests.api.serving import FRONTEND_ENVIRON, serving
 from tests.fuzzing.target import Target
 from tests.fuzzing.targets.grpc_api import FullStatusServer

@@ -14,7 +14,7 @@ from hpack import Decoder, Encoder, HPACKError
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import METHODS
-from tests.api.server.test_both_parsers import fast_request
+from tests.api.server.both_parsers import fast_request
 from tests.api.serving import Server
 from tests.etcd.compatibility.random_requests import RequestGenerator
 from tests.etcd.grpc.raw_client import (

@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING
 from anchor.security.credentials import Credentials
 from anchor.transport import TransportOptions
 from anchor.transport.mtls import PeerTls
-from tests.api.server.test_both_parsers import fast_request
+from tests.api.server.both_parsers import fast_request
 from tests.api.serving import Server, serving, shut_down_writing
 from tests.etcd.grpc.raw_client import PREFACE, SETTINGS, frame
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
 from tests.security.pki import create_pki, files_in
-from tests.security.test_client_hello import hello_of
+from tests.security.support import hello_of
 from tests.transport.harness import running_network
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from anchor.api.limits import Limits
 from anchor.cli.importers import ImportFormatError, read_source
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot import bbolt
-from tests.cli.importers.test_formats import FILES
+from tests.cli.importers.samples import FILES
 from tests.fuzzing.target import Target, kind_of, require
 
 if TYPE_CHECKING:

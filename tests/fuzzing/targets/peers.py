@@ -39,7 +39,7 @@ from tests.fuzzing.targets.calls import METHODS, TracebackCollector, collecting_
 from tests.fuzzing.targets.grpc_api import labels_of_frames
 from tests.http2.messages import with_prefix
 from tests.transport.harness import CLUSTER, incarnation_of, running_network
-from tests.transport.incoming.test_invalid_calls import Caller
+from tests.transport.incoming.caller import Caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

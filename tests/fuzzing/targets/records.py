@@ -20,7 +20,7 @@ from anchor.storage.snapshots.manifest import _checksum, decode_manifest
 from tests.fsm.stores import DictStore
 from tests.fuzzing.target import Target, kind_of
 from tests.fuzzing.targets.batches import machine
-from tests.storage.backup.test_file_format import HEADER
+from tests.storage.backup.samples import HEADER
 from tests.storage.builders import configuration, snapshot
 
 if TYPE_CHECKING:

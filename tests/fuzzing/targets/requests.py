@@ -12,8 +12,8 @@ import zlib
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
-from tests.api.http.test_fast_parser import FIELDS, LINES
-from tests.api.server.test_both_parsers import SAME_ON_BOTH, fast_request, request
+from tests.api.http.samples import FIELDS, LINES
+from tests.api.server.both_parsers import SAME_ON_BOTH, fast_request, request
 from tests.api.serving import Client, Server, serving
 from tests.fuzzing.support.http_responses import Response, parse_responses
 from tests.fuzzing.target import Target, require

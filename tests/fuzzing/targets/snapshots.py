@@ -22,7 +22,7 @@ from tests.fuzzing.support.opener import Opener
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.files import DAMAGE_BYTES, SEEDS, DamagedDirectories, Original
 from tests.storage import builders
-from tests.storage.test_damage import fill
+from tests.storage.builders import fill
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

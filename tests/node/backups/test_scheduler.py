@@ -14,9 +14,10 @@ from anchor.node.backups import launcher, scheduler, subprocess_io
 from anchor.node.backups.directory import list_backups
 from anchor.node.backups.options import BackupOptions
 from anchor.node.backups.scheduler import BackupScheduler
-from tests.node.snapshots.test_snapshots import Member
+from tests.node.snapshots.harness import Member
 from tests.seaweedfs import WRITER
 from tests.storage.builders import opened
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -62,9 +63,7 @@ class Harness:
         """Run the scheduler until the condition holds."""
         runner = gevent.spawn(self.backups.run)
         try:
-            with gevent.Timeout(60):
-                while not condition():
-                    gevent.sleep(0.01)
+            run_until(condition, 60)
         finally:
             runner.kill()
         runner.get()

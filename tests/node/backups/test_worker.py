@@ -17,7 +17,7 @@ from anchor.node.backups.worker import run_task
 from anchor.storage.backup.reader import BackupReader
 from anchor.storage.locations import open_location
 from tests.storage.builders import opened
-from tests.storage.snapshots.test_store import grow
+from tests.storage.snapshots.support import grow
 
 NAME, MARKER = "new.backup", ".new.backup.then"
 

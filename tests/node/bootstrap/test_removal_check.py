@@ -18,6 +18,7 @@ from anchor.node.bootstrap.removal_check import (
 from anchor.node.events import Events
 from anchor.raft import Configuration, Member
 from anchor.transport import Identification, JoinRequest, Unreachable, codec
+from tests.waiting import run_until
 
 N3 = Member("n3", "n3:1", incarnation=3)
 
@@ -213,8 +214,7 @@ def test_check_follows_reported_members_and_logs_the_removal_once(
     nodes = {f"{i}:1": identification(i, newest) for i in ("n1", "n4", "n5")}
     running = gevent.spawn(check_of(raft, nodes).run)
     with gevent.Timeout(5), caplog.at_level("WARNING"):
-        while "now responds with 410" not in caplog.text:
-            gevent.sleep(0.01)
+        run_until(lambda: "now responds with 410" in caplog.text)
     running.kill()
     assert raft.is_removed
     assert caplog.text.count("now responds with 410") == 1

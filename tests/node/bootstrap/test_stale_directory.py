@@ -24,6 +24,7 @@ from anchor.settings import Settings
 from anchor.storage import DataDirectory, StorageError
 from anchor.transport import Identification, Unreachable
 from tests.storage.builders import entries
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -158,8 +159,7 @@ def test_running_node_stops_when_a_returning_peer_proves_it_stale(
         )  # type: ignore[arg-type]
         running = gevent.spawn(monitor.run)
         with gevent.Timeout(5):
-            while len(others.queried) < 4:
-                gevent.sleep(0.001)
+            run_until(lambda: len(others.queried) >= 4)
             assert not deaths
             others.responses["n3:1"] = response_of("n3", HAD_MORE)
             running.join()

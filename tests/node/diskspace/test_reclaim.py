@@ -27,7 +27,7 @@ from anchor.node.diskspace.compactor import StateCompactor
 from anchor.node.diskspace.reclaim import CHECK_SECONDS, MAX_WAIT_SECONDS, SpaceReclaimer
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.raft import Entry, EntryKind
-from tests.node.snapshots.test_snapshots import Member
+from tests.node.snapshots.harness import Member
 from tests.storage.builders import opened
 
 if TYPE_CHECKING:

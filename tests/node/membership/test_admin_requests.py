@@ -23,7 +23,7 @@ from anchor.transport import (
     TargetMember,
     admin_requests,
 )
-from tests.node.membership.test_membership import (
+from tests.node.membership.harness import (
     NEW,
     join_request,
     membership_of,

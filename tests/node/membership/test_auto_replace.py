@@ -11,7 +11,7 @@ import pytest
 from anchor.node.membership.auto_replace import required_index
 from anchor.raft import Member
 from anchor.transport import Identification, JoinRequest, JoinResponse, Unreachable
-from tests.node.membership.test_membership import membership_of, run_during
+from tests.node.membership.harness import membership_of, run_during
 from tests.replica.replicas import IDS, World, put
 
 if TYPE_CHECKING:

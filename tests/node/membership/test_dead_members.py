@@ -19,7 +19,7 @@ from anchor.node.membership.dead_members import (
 )
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
 from anchor.transport import Identification, Unreachable
-from tests.node.membership.test_membership import membership_of, run_during
+from tests.node.membership.harness import membership_of, run_during
 from tests.replica.replicas import IDS, World
 from tests.storage.log.memory_log import MemoryLog
 

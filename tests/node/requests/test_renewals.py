@@ -17,8 +17,7 @@ from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.request import Write
 from anchor.replica.errors import CommitUnknown
 from anchor.transport import ForwardRequest, TransportError
-from tests.replica.replicas import World
-from tests.replica.test_leader_clock import submit
+from tests.replica.replicas import World, submit
 
 if TYPE_CHECKING:
     from anchor.fsm import Command

@@ -14,7 +14,7 @@ from anchor.replica.errors import NoLeader, Overloaded
 from anchor.storage import StorageError
 from anchor.storage.backup.reader import BackupReader
 from tests.storage.builders import opened
-from tests.storage.snapshots.test_store import grow
+from tests.storage.snapshots.support import grow
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

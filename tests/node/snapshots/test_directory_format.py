@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.node.snapshots.receiving import IncomingSnapshot
 from tests.storage.builders import as_after_a_crash, opened
-from tests.storage.test_formats import bootstrap, each_protocol, stored_format
+from tests.storage.old_formats import bootstrap, each_protocol, stored_format
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.replica.errors import CommitUnknown
-from tests.replica.replicas import DictStore, World, put
-from tests.replica.test_writes import Client
+from tests.replica.replicas import Client, DictStore, World, put
 
 if TYPE_CHECKING:
     from anchor.raft import Ready

@@ -4,82 +4,25 @@ from __future__ import annotations
 
 import logging
 import shutil
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 import gevent
 import pytest
 
 from anchor.fsm import StateMachine
-from anchor.node.events import Events
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.node.snapshots.compaction import Thresholds
-from anchor.node.snapshots.snapshots import SnapshotManager
 from anchor.replica.errors import Stopping
-from anchor.storage import DiskFullError, StorageError
-from tests.storage.builders import configuration, opened
-from tests.storage.snapshots.test_store import copy_snapshot as copied
-from tests.storage.snapshots.test_store import grow
+from anchor.storage import DiskFullError
+from tests.node.snapshots.harness import Member
+from tests.storage.builders import opened
+from tests.storage.snapshots.support import copy_snapshot as copied
+from tests.storage.snapshots.support import grow
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
-
-    from anchor.raft import Raft
-    from anchor.storage import DataDirectory
-
-
-class FakeRaft:
-    """The parts of the Raft core that the snapshot manager uses."""
-
-    id = "node1"
-    configuration = configuration()
-    last_applied = 0
-    is_removed = False
-
-
-class Member:
-    """A data directory with its snapshot manager and a fake core."""
-
-    def __init__(self, directory: DataDirectory) -> None:
-        self.directory = directory
-        self.raft = FakeRaft()
-        self.deaths: list[StorageError] = []
-        self.events = Events()
-        self.snapshots = SnapshotManager(
-            directory,
-            cast("Raft", self.raft),
-            Thresholds(40, 1 << 20),
-            self.events,
-            die=self.deaths.append,
-        )
-
-    def grow(self, last_index: int) -> StateMachine:
-        """Append and apply entries up to this index."""
-        machine = grow(self.directory, last_index)
-        self.raft.last_applied = machine.applied_index
-        return machine
-
-    @property
-    def taken(self) -> list[int]:
-        """The snapshots' indexes, newest first. Read from names, as one may be half deleted."""
-        names = [entry.name for entry in self.directory.snapshots.path.glob("0*-0*")]
-        return sorted((int(name.split("-")[1]) for name in names), reverse=True)
-
-    @property
-    def first_index(self) -> int:
-        """The first index of the log."""
-        return self.directory.log.first_index()
-
-    def run_until(self, condition: Callable[[], bool]) -> None:
-        """Run the snapshot manager until the condition holds."""
-        runner = gevent.spawn(self.snapshots.run)
-        try:
-            with gevent.Timeout(60):
-                while not condition():
-                    gevent.sleep(0.001)
-        finally:
-            runner.kill()
-        runner.get()
 
 
 @pytest.fixture
@@ -276,9 +219,7 @@ def test_member_that_only_receives_snapshots_keeps_two(member: Member, tmp_path:
             member.directory.log.sync()
             member.snapshots.on_installed(number)
             member.snapshots.on_synced(number)
-            with gevent.Timeout(60):
-                while replaced.exists() or len(member.taken) > 2:
-                    gevent.sleep(0.001)
+            run_until(lambda: not (replaced.exists() or len(member.taken) > 2), 60)
     assert member.taken == [120, 90]
 
 
@@ -294,9 +235,7 @@ def test_full_disk_after_an_installation_is_fatal_with_its_error_type(
         patch.setattr(member.directory.log, "reclaim", full)
         member.snapshots.on_installed(1)
         member.snapshots.on_synced(1)
-        with gevent.Timeout(60):
-            while not member.deaths:
-                gevent.sleep(0.001)
+        run_until(lambda: member.deaths, 60)
     (death,) = member.deaths
     assert isinstance(death, DiskFullError)
     member.deaths.clear()
@@ -321,9 +260,7 @@ def test_replaced_state_is_deleted_only_after_the_switch_is_durable(
     assert replaced.exists()
     member.directory.log.sync()
     member.snapshots.on_synced(8)
-    with gevent.Timeout(60):
-        while replaced.exists():
-            gevent.sleep(0.001)
+    run_until(lambda: not replaced.exists(), 60)
     for _ in range(3):
         member.snapshots.scrub()
     assert member.snapshots.status()["snapshot_index"] == 30
@@ -348,9 +285,7 @@ def test_second_switch_keeps_the_state_that_a_crash_would_restore(
     member.snapshots.on_synced(1)
     member.directory.switch(installations[1])
     member.snapshots.on_installed(2)
-    with gevent.Timeout(60):
-        while replaced.exists():
-            gevent.sleep(0.001)
+    run_until(lambda: not replaced.exists(), 60)
     member.snapshots.run_exclusive(lambda: None)  # wait for the cleanup
     assert installations[0].state.path.exists()
     assert installations[0].state.get(b"mapplied")

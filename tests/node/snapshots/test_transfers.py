@@ -43,7 +43,8 @@ from anchor.transport import (
     Unreachable,
 )
 from tests.storage.builders import configuration, opened
-from tests.storage.snapshots.test_store import CrashRecorder, grow, join
+from tests.storage.snapshots.support import CrashRecorder, grow, join
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -169,16 +170,12 @@ class Leader:
 
     def await_reports(self, count: int) -> list[tuple[str, bool]]:
         """Wait until the core has received this many reports."""
-        with gevent.Timeout(60):
-            while len(self.raft.reports) < count:
-                gevent.sleep(0.001)
+        run_until(lambda: len(self.raft.reports) >= count, 60)
         return self.raft.reports
 
     def settle(self) -> None:
         """Wait until no transfer is running."""
-        with gevent.Timeout(60):
-            while self.sender._greenlets:
-                gevent.sleep(0.001)
+        run_until(lambda: not self.sender._greenlets, 60)
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from anchor.fsm import KEY_PREFIX, decode_value
 from anchor.storage import DataDirectory
 from anchor.storage.backup.writer import StateView
 from tests.cli.processes import run
-from tests.cluster.processes import eventually
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

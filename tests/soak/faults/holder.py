@@ -6,7 +6,7 @@ import signal
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import eventually
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     import random

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.harness.clocks import MAX_SKEW_SECONDS
 from tests.cluster.harness.loop_disk import fill
-from tests.cluster.processes import eventually
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

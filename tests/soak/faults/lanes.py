@@ -7,9 +7,9 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import eventually
 from tests.soak.faults.victims import FaultContext
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

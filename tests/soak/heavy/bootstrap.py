@@ -9,9 +9,9 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import POLL_SECONDS
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.stopwatch import Stopwatch
+from tests.waiting import POLL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

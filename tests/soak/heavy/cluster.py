@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import command, eventually
+from tests.cluster.processes import command
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
+from tests.waiting import eventually
 
 NICENESS = -10
 FLAGS = ("--history-bytes", "128MiB")  # bounds the disk use

@@ -9,9 +9,9 @@ from contextlib import ExitStack, suppress
 from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.cluster.processes import eventually
 from tests.soak.heavy.checks import Impact
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     import random

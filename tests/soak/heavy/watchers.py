@@ -6,8 +6,8 @@ import itertools
 import time
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import POLL_SECONDS
 from tests.soak.heavy.checks import check_requests, check_watcher
+from tests.waiting import POLL_SECONDS
 
 if TYPE_CHECKING:
     from tests.soak.heavy.client import Job

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
 from tests.cluster.harness.network import unavailable_reason as no_rules
-from tests.cluster.processes import eventually
 from tests.soak.faults.catalog import Fault, Kind
 from tests.soak.faults.host import killed, paused, without_power
 from tests.soak.faults.victims import all_nodes, any_node, leader
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.rounds import OTHERS
 from tests.soak.witness import faults
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     import random

@@ -5,7 +5,7 @@ import pytest
 from tests.rotation import share_of_this_commit
 from tests.soak.pacing import Pace
 from tests.soak.rounds import Round
-from tests.soak.test_faults import assert_passed
+from tests.soak.support import assert_passed
 from tests.soak.witness.faults import applies
 from tests.soak.witness.pair import Pair
 from tests.soak.witness.scenarios import SCENARIOS

@@ -14,9 +14,9 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import eventually
 from tests.soak.checks.fencing import check_locks, check_progress
 from tests.soak.workloads.fenced_resource import Resource
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     import signal

@@ -10,27 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.storage.backup import file_format
-from anchor.storage.backup.file_format import BackupError, BackupHeader, encode_backup
+from anchor.storage.backup.file_format import BackupError, BackupHeader
 from anchor.storage.backup.reader import BackupReader
-from tests.storage.builders import configuration
-
-HEADER = BackupHeader(
-    cluster_id="c",
-    node_id="node1",
-    last_included_index=7,
-    last_included_term=2,
-    configuration=configuration("node1", "node2"),
-    configuration_index=3,
-    digest="00" * 16,
-    created="2026-01-02T03:04:05Z",
-    version="0.1.0",
-)
-RECORDS = [(b"k%d" % number, b"v" * number) for number in range(9)]
-
-
-def written(records: list[tuple[bytes, bytes]], part_bytes: int = 20) -> bytes:
-    """Encode a complete backup."""
-    return b"".join(encode_backup(HEADER, records, part_bytes))
+from tests.storage.backup.samples import HEADER, RECORDS, written
 
 
 def read(content: bytes) -> tuple[BackupHeader, list[tuple[bytes, bytes]]]:

@@ -24,41 +24,13 @@ from anchor.storage import (
 from anchor.storage.backup import restore
 from anchor.storage.backup.recovery import examine, recover, validate_members
 from tests.fsm.entries import command, entry_of, put
+from tests.storage.backup.samples import ADDRESSES, follower, three_members
 from tests.storage.builders import copy_at_rest, opened
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-ADDRESSES = {f"node{number}": f"127.0.0.1:700{number}" for number in (1, 2, 3)}
 ALONE = {"node1": "127.0.0.1:7001"}
-
-
-def three_members(directory: DataDirectory) -> Configuration:
-    """Return a configuration of three voters that includes this node."""
-    members = {
-        name: Member(name, address, address.replace(":7", ":8"), incarnation=number)
-        for number, (name, address) in enumerate(ADDRESSES.items(), 1)
-    }
-    own = directory.identity
-    members[own.node_id] = Member(
-        own.node_id,
-        ADDRESSES[own.node_id],
-        ADDRESSES[own.node_id].replace(":7", ":8"),
-        own.incarnation,
-    )
-    return Configuration(members, frozenset(members))
-
-
-def follower(path: Path, node_id: str = "node1", last_index: int = 20) -> None:
-    """Create the directory of a follower in term 4 that has applied ten entries."""
-    with opened(path, node_id) as directory:
-        directory.set_cluster_id("old")
-        payload = three_members(directory).encode()
-        written = [Entry(1, 1, EntryKind.CONFIGURATION, payload)]
-        written += [command(i, put(b"k", b"%d" % i)) for i in range(2, last_index + 1)]
-        directory.log.append(written, HardState(4, "node2"))
-        directory.log.sync()
-        StateMachine(directory.state).apply(written[:10])
 
 
 def set_protocol(path: Path, protocol_version: int) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -15,28 +14,17 @@ from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory, ForeignDirectoryError, StorageError
 from anchor.storage.backup import restore as restoring
 from anchor.storage.backup.file_format import BackupError, encode_backup
-from anchor.storage.backup.reader import BackupReader
-from anchor.storage.backup.restore import InitialMember, restore
-from anchor.storage.backup.writer import Backup
+from anchor.storage.backup.restore import restore
 from anchor.storage.hard_links import TableLinker
 from tests.fsm.entries import entry_of
+from tests.storage.backup.samples import INITIAL, backup_of, drained, reader
 from tests.storage.builders import copy_at_rest, opened
-from tests.storage.snapshots.test_store import grow
+from tests.storage.snapshots.support import grow
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-INITIAL = InitialMember("new1", "127.0.0.1:7001", "127.0.0.1:8001", "cluster2")
-
-
-def backup_of(directory: DataDirectory) -> Backup:
-    """Start a backup."""
-    return Backup(directory.state, directory.identity, created="now", version="0")
-
-
-def drained(backup: Backup) -> bytes:
-    """Read a backup to its end."""
-    return b"".join(iter(backup.read, b""))
+    from anchor.storage.backup.reader import BackupReader
 
 
 @pytest.fixture
@@ -49,11 +37,6 @@ def content(tmp_path: Path) -> bytes:
             return drained(backup)
         finally:
             backup.close()
-
-
-def reader(content: bytes) -> BackupReader:
-    """Return a reader for the backup."""
-    return BackupReader(io.BytesIO(content).read, "f.backup")
 
 
 def test_backup_is_unaffected_by_later_writes_and_compactions(tmp_path: Path) -> None:

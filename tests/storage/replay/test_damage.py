@@ -8,14 +8,11 @@ import pytest
 
 from anchor.storage.archive.segment_names import parse_segment_name
 from anchor.storage.archive.segments import decode_segment, encode_segment
-from anchor.storage.backup.restore import InitialMember
 from anchor.storage.locations import age
 from anchor.storage.replay import LATEST, Archive, ArchiveError, Target, restore_archive, state_at
 from anchor.storage.replay.verify import verify
 from tests.storage.locations.keys import new_identity
-from tests.storage.replay.archives import Archived, alter, at, value_at
-
-MEMBER = InitialMember("new", "127.0.0.1:1", "127.0.0.1:2", "c" * 32)
+from tests.storage.replay.archives import MEMBER, Archived, alter, at, value_at
 
 
 def rewrite(file, change):

@@ -9,8 +9,7 @@ from anchor.storage.directory import DataDirectory
 from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.replay import LATEST, Archive, Target, restore_archive
 from tests.fsm.random_log import START_SECONDS, backup_records
-from tests.storage.replay.archives import Archived, alter
-from tests.storage.replay.test_damage import MEMBER
+from tests.storage.replay.archives import MEMBER, Archived, alter
 
 
 @pytest.fixture

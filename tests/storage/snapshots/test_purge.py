@@ -4,11 +4,10 @@ import pytest
 
 from anchor.fsm import CloseSession, Compact, OpenSession, StateMachine, Write
 from anchor.storage.snapshots.staging import SnapshotStaging
-from tests.fsm.mvcc.test_revocations import KEYS, LEASE, changes_after, entry, purge_all
+from tests.fsm.mvcc.revocations import KEYS, LEASE, changes_after, entry, purge_all
 from tests.fsm.purging import purging_all_sessions
 from tests.storage.builders import opened
-from tests.storage.snapshots.test_staging import fill
-from tests.storage.snapshots.test_store import grow, join
+from tests.storage.snapshots.support import fill, grow, join
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])

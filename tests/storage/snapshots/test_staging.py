@@ -20,13 +20,11 @@ from anchor.storage import (
 )
 from anchor.storage.snapshots.manifest import describe_file
 from tests.storage.builders import opened
-from tests.storage.snapshots.test_store import grow, join
+from tests.storage.snapshots.support import chunks, fill, grow, join
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
-
-CHUNK_BYTES = 700
 
 
 @pytest.fixture
@@ -47,20 +45,6 @@ def target(tmp_path: Path) -> Iterator[DataDirectory]:
     with opened(tmp_path / "target") as directory:
         join(directory)
         yield directory
-
-
-def chunks(source: Snapshot, staging: SnapshotStaging) -> Iterator[bytes]:
-    """Yield the missing bytes in chunks."""
-    while not staging.is_complete:
-        file = source.manifest.files[staging.file]
-        content = source.file_path(file).read_bytes()
-        yield content[staging.offset : staging.offset + CHUNK_BYTES]
-
-
-def fill(source: Snapshot, staging: SnapshotStaging) -> None:
-    """Write all missing bytes."""
-    for chunk in chunks(source, staging):
-        staging.write(chunk)
 
 
 def test_staged_files_become_an_installable_snapshot(

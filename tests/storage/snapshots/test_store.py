@@ -14,10 +14,9 @@ import pytest
 
 from anchor.fsm import KeyValue, StateMachine
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
-from anchor.raft import Entry, EntryKind, HardState, SnapshotMetadata
+from anchor.raft import Entry, EntryKind, SnapshotMetadata
 from anchor.storage import (
     CorruptionError,
-    DataDirectory,
     DiskFullError,
     ForeignDirectoryError,
     RocksState,
@@ -26,31 +25,8 @@ from anchor.storage import (
 )
 from anchor.storage.snapshots import manifest
 from anchor.storage.snapshots import store as snapshots_module
-from tests.fsm.entries import command, put
-from tests.storage.builders import configuration, copy_at_rest, opened
-
-
-def grow(directory: DataDirectory, last_index: int) -> StateMachine:
-    """Append and apply entries up to ``last_index``; each writes its index to key ``k``."""
-    machine = StateMachine(directory.state)
-    first = directory.log.last_index() + 1
-    if directory.is_new:
-        directory.bootstrap("c", configuration())
-        machine.apply(directory.log.entries(1, 1, 1))
-        first = 2
-    machine.apply(directory.log.entries(machine.applied_index + 1, first - 1, 1 << 30))
-    written = [command(i, put(b"k", b"%d" % i)) for i in range(first, last_index + 1)]
-    directory.log.append(written)
-    directory.log.sync()
-    machine.apply(written)
-    return machine
-
-
-def copy_snapshot(snapshot: Snapshot, directory: DataDirectory) -> Snapshot:
-    """Copy a snapshot into another directory, as a transfer would."""
-    path = directory.path / "snapshots" / snapshot.path.name
-    shutil.copytree(snapshot.path, path)
-    return Snapshot(path, snapshot.manifest)
+from tests.storage.builders import configuration, opened
+from tests.storage.snapshots.support import CrashRecorder, copy_snapshot, grow, join
 
 
 @pytest.fixture
@@ -61,13 +37,6 @@ def source(tmp_path: Path) -> Snapshot:
         snapshot = directory.create_snapshot()
         grow(directory, 40)
     return snapshot
-
-
-def join(directory: DataDirectory) -> None:
-    """Make the directory a member of the same cluster."""
-    directory.set_cluster_id("c")
-    directory.log.append([], HardState(1, None))
-    directory.log.sync()
 
 
 def test_snapshot_metadata_matches_the_applied_state(source: Snapshot) -> None:
@@ -395,33 +364,6 @@ def test_unreadable_state_with_valid_checksums_is_not_installed(
         with pytest.raises(CorruptionError, match=message):
             directory.install(directory.snapshots.all()[0])
         assert StateMachine(directory.state).applied_index == 0
-
-
-class CrashRecorder:
-    """Copies a directory around each step, to capture what a crash there would leave."""
-
-    def __init__(self, path: Path, copies: Path, patch: pytest.MonkeyPatch) -> None:
-        self.path = path
-        self.copies = copies
-        self.taken = 0
-        self._patch = patch
-
-    def watch(self, owner: object, name: str) -> None:
-        """Copy the directory before and after each call of ``owner.name``."""
-        original = getattr(owner, name)
-
-        def call(*arguments: object, **options: object) -> object:
-            self.take()
-            result = original(*arguments, **options)
-            self.take()
-            return result
-
-        self._patch.setattr(owner, name, call)
-
-    def take(self) -> None:
-        """Copy the directory now."""
-        copy_at_rest(self.path, self.copies / str(self.taken))
-        self.taken += 1
 
 
 def watch_all_steps(recorder: CrashRecorder, *, log: object = None) -> None:

@@ -16,10 +16,10 @@ from anchor.storage import CorruptionError, RocksState, StorageError
 from anchor.storage.rocksdb_files import manifest
 from anchor.storage.state import cache, checkpoint
 from anchor.system import cgroup_limits
-from tests.cluster.processes import eventually
 from tests.fsm.entries import command, entry_of, put
 from tests.scale import scaled
 from tests.storage.builders import copy_at_rest, table_linker
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

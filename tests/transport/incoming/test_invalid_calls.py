@@ -15,18 +15,16 @@ from anchor.raft.configuration import Member
 from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.messages import RequestVote, TimeoutNow
 from anchor.transport import JoinRequest, TransportOptions, codec, raft_pb2
-from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.outgoing.channel import Channel
 from anchor.transport.rpc import CallFailed, Status
 from tests.transport.harness import (
     CLUSTER,
     FakeNode,
-    ResponseIterator,
     append,
     incarnation_of,
     running_network,
 )
+from tests.transport.incoming.caller import Caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -34,43 +32,6 @@ if TYPE_CHECKING:
 A, B = incarnation_of("a"), incarnation_of("b")
 HEADER = codec.header(CLUSTER, "a", A, "b", B)
 TOO_LARGE = 2**64 - 1
-
-
-class Caller:
-    """A client of node b that sends arbitrary bytes."""
-
-    def __init__(self, address: str) -> None:
-        self.channel = Channel(address, 64 << 20)
-
-    def open(self, path: str, *wires: bytes) -> tuple[ResponseIterator, Outbox[bytes]]:
-        """Open a stream, send these messages, and leave it open."""
-        outbox: Outbox[bytes] = Outbox(1000, 1 << 30)
-        for wire in wires:
-            outbox.put(wire)
-        return ResponseIterator(self.channel, path, outbox), outbox
-
-    def close(self) -> None:
-        """Close the connection."""
-        self.channel.close()
-
-    def status_of(self, path: str, *wires: bytes) -> Status:
-        """Send these messages on a stream and return its final status."""
-        stream, outbox = self.open(path, *wires)
-        try:
-            list(stream)
-        except CallFailed as error:
-            return error.status
-        finally:
-            outbox.close()
-        return Status.OK
-
-    def status_of_call(self, path: str, wire: bytes) -> Status:
-        """Make a unary call with these bytes and return its status."""
-        try:
-            self.channel.call(path, wire, 5)
-        except CallFailed as error:
-            return error.status
-        return Status.OK
 
 
 @dataclass

@@ -13,7 +13,7 @@ import pytest
 from anchor.transport.outbox import Outbox
 from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, RpcServer
 from tests.transport.grpcio import MANY, ONE
-from tests.transport.rpc.test_rpc import LIMIT, echo_methods, eventually
+from tests.transport.rpc.support import LIMIT, echo_methods, soon
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -98,14 +98,14 @@ def test_each_call_ends_exactly_once_under_random_faults(
         if number % 20 == 19:
             gevent.sleep(injector.rng.random() / 50)
             injector.rng.choice(faults)()
-    eventually(lambda: all(injector.ends))
+    soon(lambda: all(injector.ends))
     assert {len(ends) for ends in injector.ends} == {1}
     assert [None] in injector.ends  # some calls succeeded
     for connection in injector.connections:
         assert connection._connection is None or not connection._connection.http.streams
         connection.close()
     for server in injector.servers:
-        eventually(
+        soon(
             lambda server=server: (
                 not server._connections and not server._handler_greenlets.greenlets
             )

@@ -37,13 +37,14 @@ from anchor.transport.rpc.server import MAX_CONNECTIONS
 from tests.http2.messages import with_prefix
 from tests.transport.grpcio import FAIL, MANY, ONE
 from tests.transport.harness import ResponseIterator, running_network
+from tests.transport.rpc.support import LIMIT, echo_methods, soon
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from contextlib import AbstractContextManager
 
 GRPCIO = [sys.executable, "-m", "tests.transport.grpcio"]
-LIMIT = 4 << 20
 GREETING = PREFACE + frames.settings({frames.INITIAL_WINDOW_SIZE: 1 << 30})
 
 
@@ -88,31 +89,6 @@ def channel_to(address: str) -> Iterator[Channel]:
         yield channel
     finally:
         channel.close()
-
-
-def echo_methods() -> dict[str, Method]:
-    """Return a unary echo, a streaming echo, and a method that fails."""
-
-    def one(call: ServerCall) -> None:
-        for wire in call.messages():
-            call.respond(b"one " + wire)
-            return
-
-    def many(call: ServerCall) -> None:
-        outbox: Outbox[bytes] = Outbox(20_000, 1 << 30)
-        OutboxSender(call, outbox, bytes, call.finish)
-        for wire in call.messages():
-            outbox.put(b"many " + wire)
-        outbox.close()
-
-    def fail(call: ServerCall) -> None:
-        call.finish(Status.FAILED_PRECONDITION, "not löw enough")
-
-    return {
-        ONE: Method(one, blocks=True),
-        MANY: Method(many, blocks=True),
-        FAIL: Method(fail),
-    }
 
 
 def open_stream(channel: Channel, *wires: bytes) -> tuple[ResponseIterator, Outbox[bytes]]:
@@ -226,7 +202,7 @@ def test_finished_calls_are_freed() -> None:
         try:
             for number in range(1_000):
                 assert channel.call(ONE, b"%d" % number, 5)
-            eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
+            soon(lambda: not server._calls and not server._handler_greenlets.greenlets)
             assert len(live_calls()) <= 1
         finally:
             gc.enable()
@@ -234,7 +210,7 @@ def test_finished_calls_are_freed() -> None:
             responses, outbox = open_stream(channel, b"a")
             outbox.close()
             assert list(responses) == [b"many a"]
-        eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
+        soon(lambda: not server._calls and not server._handler_greenlets.greenlets)
         gc.collect()
         assert len(live_calls()) <= 2
         assert [len(connection.http.streams) for connection in server._connections] == [0]
@@ -243,13 +219,6 @@ def test_finished_calls_are_freed() -> None:
 def live_calls() -> list[object]:
     """Return all client and server call objects."""
     return [o for o in gc.get_objects() if isinstance(o, ServerCall | ClientCall)]
-
-
-def eventually(condition: Callable[[], object]) -> None:
-    """Poll until the condition is true."""
-    with gevent.Timeout(5):
-        while not condition():
-            gevent.sleep(0.005)
 
 
 def silent_call(channel: Channel, path: str) -> tuple[Outbox[bytes], ResponseIterator]:
@@ -269,13 +238,13 @@ def status_of(responses: ResponseIterator) -> Status:
 def test_call_without_a_message_times_out(path: str) -> None:
     with echo_server() as (address, server), channel_to(address) as channel:
         _, responses = silent_call(channel, path)
-        eventually(lambda: server._calls)
+        soon(lambda: server._calls)
         now = time.monotonic()
         server.check(now, first_message_seconds=60)
         assert len(server._calls) == 1
         server.check(now + 61, first_message_seconds=60)
         assert status_of(responses) is Status.DEADLINE_EXCEEDED
-        eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
+        soon(lambda: not server._calls and not server._handler_greenlets.greenlets)
 
 
 def test_call_with_a_partial_message_times_out() -> None:
@@ -284,10 +253,10 @@ def test_call_with_a_partial_message_times_out() -> None:
         connection = Connector(address, LIMIT)
         ended: AsyncResult[CallFailed | None] = AsyncResult()
         call = ClientCall(connection, ONE, lambda _: None, ended.set)
-        eventually(lambda: call.is_writable)
+        soon(lambda: call.is_writable)
         call._unsent.append(memoryview(b"\0\0"))
         call._send_buffered()
-        eventually(lambda: any(each._consumed_bytes for each in server._calls))
+        soon(lambda: any(each._consumed_bytes for each in server._calls))
         server.check(time.monotonic() + 61, first_message_seconds=60)
         failure = ended.get(timeout=60)
         assert failure is not None
@@ -298,18 +267,18 @@ def test_call_with_a_partial_message_times_out() -> None:
 def test_old_silent_calls_are_evicted_for_new_ones() -> None:
     with echo_server(max_calls=8) as (address, server), channel_to(address) as channel:
         ends = [gevent.spawn(status_of, silent_call(channel, MANY)[1]) for _ in range(6)]
-        eventually(lambda: len(server._calls) == 6)
+        soon(lambda: len(server._calls) == 6)
         assert channel.call(ONE, b"x", 5) == b"one x"
-        eventually(lambda: len(server._calls) == 6)
+        soon(lambda: len(server._calls) == 6)
         for call in server._calls:
             call.started_at -= 60
         for _ in range(5):
             assert channel.call(ONE, b"x", 5) == b"one x"
-        eventually(lambda: len(server._calls) == 1)
+        soon(lambda: len(server._calls) == 1)
         gevent.wait(ends, count=5)
         assert [end.value for end in ends].count(Status.RESOURCE_EXHAUSTED) == 5
         assert channel.call(ONE, b"x", 5) == b"one x"
-        eventually(lambda: len(server._calls) == 1)
+        soon(lambda: len(server._calls) == 1)
     gevent.wait(ends)
 
 
@@ -339,7 +308,7 @@ def test_closing_call_is_reset_if_the_client_does_not_read() -> None:
             reading.wait()
 
         ClientCall(connection, MANY, read_late, ended.set)
-        eventually(lambda: calls and calls[0]._unsent)  # the window is full
+        soon(lambda: calls and calls[0]._unsent)  # the window is full
         outbox.close(discard=True)
         calls[0].mark_closing()
         server.check(time.monotonic() + 1, first_message_seconds=60)
@@ -364,9 +333,9 @@ def test_connection_closed_with_a_backlog_stops_its_writer() -> None:
         request = frames.window_update(0, 1 << 30) + frame(HEADERS, END_HEADERS, 1, block)
         with socket.create_connection((host, int(port))) as silent:
             silent.sendall(GREETING + request)
-            eventually(lambda: any(connection.backlog for connection in server._connections))
+            soon(lambda: any(connection.backlog for connection in server._connections))
             (connection,) = server._connections
-        eventually(lambda: not server._connections)
+        soon(lambda: not server._connections)
         assert connection._backlog_writer is not None
         assert connection._backlog_writer.dead
 
@@ -380,7 +349,7 @@ def test_upload_raises_the_error_of_its_request_iterator() -> None:
     with echo_server() as (address, server), channel_to(address) as channel:
         with pytest.raises(OSError, match="the disk is gone"):
             channel.upload(MANY, failing()).result()
-        eventually(lambda: not server._calls)
+        soon(lambda: not server._calls)
 
 
 def test_windows_are_replenished_across_many_calls() -> None:
@@ -399,7 +368,7 @@ def test_oversized_request_and_response_are_rejected() -> None:
             with pytest.raises(CallFailed, match="bytes") as failed:
                 channel.call(ONE, b"x" * size, 5)
             assert failed.value.status is Status.RESOURCE_EXHAUSTED
-        eventually(lambda: not server._handler_greenlets.greenlets)
+        soon(lambda: not server._handler_greenlets.greenlets)
         assert channel.call(ONE, b"x", 5) == b"one x"
 
 
@@ -436,8 +405,7 @@ def test_calls_in_progress_finish_after_goaway() -> None:
         assert next(responses) == b"many a"
         (connection,) = channel._connections
         stop()
-        while connection.accepts_calls:
-            gevent.sleep(0.01)  # the GOAWAY is in flight
+        run_until(lambda: not connection.accepts_calls)  # the GOAWAY is in flight
         outbox.put(b"b")
         assert next(responses) == b"many b"
         outbox.close()
@@ -462,8 +430,7 @@ def test_goaway_fails_only_streams_after_its_last_stream_id() -> None:
         outbox.put(b"c")
         outbox.close()
         assert list(started) == [b"many c"]
-        while connection.is_open:
-            gevent.sleep(0.01)  # the client closes it
+        run_until(lambda: not connection.is_open)  # the client closes it
 
 
 def test_refused_connection_and_unknown_host_have_short_errors() -> None:
@@ -503,13 +470,13 @@ def test_oldest_idle_connection_is_evicted_at_the_limit() -> None:
         assert next(responses) == b"many a"
         host, _, port = address.rpartition(":")
         silent = [socket.create_connection((host, int(port)), timeout=60) for _ in range(100)]
-        eventually(lambda: len(server._connections) == MAX_CONNECTIONS)
+        soon(lambda: len(server._connections) == MAX_CONNECTIONS)
         with channel_to(address) as another:
             assert another.call(ONE, b"x", 5) == b"one x"
         assert silent[0].makefile("rb").read() == b""  # it was closed
         for sock in silent:
             sock.close()
-        eventually(lambda: len(server._connections) == 1)
+        soon(lambda: len(server._connections) == 1)
         assert not responses._responses.qsize()  # the stream is still open
 
 
@@ -518,7 +485,7 @@ def test_connections_with_only_silent_calls_are_evicted_too() -> None:
         idle_clients = [Connector(address, LIMIT) for _ in range(MAX_CONNECTIONS)]
         for idle_client in idle_clients:
             ClientCall(idle_client, ONE, lambda _: None, lambda _: None)
-        eventually(lambda: len(server._calls) == MAX_CONNECTIONS)
+        soon(lambda: len(server._calls) == MAX_CONNECTIONS)
         with channel_to(address) as channel:
             assert channel.call(ONE, b"x", 5) == b"one x"
         for idle_client in idle_clients:
@@ -544,7 +511,7 @@ def test_server_stops_reading_from_a_client_that_does_not_read(
         flooding.connect((host, int(port)))
         ping = b"\0\0\x08\6\0\0\0\0\0" + bytes(8)
         flood = gevent.spawn(flooding.sendall, GREETING + ping * 600_000)
-        eventually(lambda: any(len(each.backlog) > 100_000 for each in server._connections))
+        soon(lambda: any(len(each.backlog) > 100_000 for each in server._connections))
         flood.join(timeout=0.3)  # the flood must stall
         (flooded,) = server._connections
         assert len(flooded.backlog) < 200_000
@@ -570,7 +537,7 @@ def test_cancelled_call_gets_no_more_messages() -> None:
     with running_server({MANY: Method(send_burst)}) as (address, _):
         connection = Connector(address, LIMIT)
         call = ClientCall(connection, MANY, on_message, ends.append)
-        eventually(lambda: ends)
+        soon(lambda: ends)
         assert len(received) == len(ends) == 1
         connection.close()
 
@@ -582,7 +549,7 @@ def test_streams_beyond_the_limit_are_refused_and_a_burst_closes_the_connection(
             block = encode_headers(request_headers(MANY, "host:1", None))
             requests = [frame(HEADERS, END_HEADERS, 2 * i + 1, block) for i in range(1000)]
             sock.sendall(GREETING + b"".join(requests[: LIMITS.max_streams]))
-            eventually(lambda: len(server._calls) == LIMITS.max_streams)
+            soon(lambda: len(server._calls) == LIMITS.max_streams)
             sock.sendall(b"".join(requests[LIMITS.max_streams :][:100]))
             received = sock.makefile("rb").read()
         assert frames.rst_stream(2 * LIMITS.max_streams + 1, frames.REFUSED_STREAM) in received

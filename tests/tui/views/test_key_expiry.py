@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from anchor.tui.model.ttl import KeyExpiry
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
+from tests.tui.views.support import advance
 
 
 def browse(**seconds_left: float) -> FakeDashboard:
@@ -16,14 +15,6 @@ def browse(**seconds_left: float) -> FakeDashboard:
         store.put(name.encode(), "v")
         store.expiries[name.encode()] = KeyExpiry("ttl 40 s", seconds)
     return FakeDashboard(store=store).type("", "f4")
-
-
-def advance(dashboard: FakeDashboard, seconds: int = 1) -> str:
-    """Advance time without any watch event, drawing each second; return the screen."""
-    for _ in range(seconds):
-        dashboard.update(replace(dashboard.model, now=dashboard.model.now + 1.0))
-        dashboard.text()
-    return dashboard.text()
 
 
 def test_expiry_is_counted_down_locally_and_reloaded_at_half_time() -> None:

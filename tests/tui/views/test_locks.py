@@ -7,35 +7,12 @@ from typing import TYPE_CHECKING
 from anchor.tui.model.locks import LockEntry, LockPage, parse_locks
 from anchor.tui.views import locks
 from anchor.tui.widgets.text import UNKNOWN
-from tests.tui.fake_client import FakeClient
-from tests.tui.fake_dashboard import FakeDashboard
-from tests.tui.views.test_key_expiry import advance
+from tests.tui.views.support import NIGHTLY, advance, lock_entry, locks_screen
 
 if TYPE_CHECKING:
     import pytest
 
-
-def lock_entry(lock: str, label: str | None, token: int, *, holds: bool = False) -> LockEntry:
-    """Return an entry of a lock's queue."""
-    key = f"{lock}/{token:016x}".encode()
-    raw = None if label is None else label.encode()
-    return LockEntry(lock.encode(), holds, raw, token, 12.0, key)
-
-
-NIGHTLY = [
-    lock_entry("nightly", "ann", 12, holds=True),
-    lock_entry("nightly", "bob", 15),
-    lock_entry("nightly", None, 16),
-]
-
-
-def locks_screen(*entries: LockEntry) -> FakeDashboard:
-    """Open the locks screen with these entries."""
-    store = FakeClient()
-    store.lock_entries = list(entries)
-    for each in entries:
-        store.put(each.key, each.label or b"a long story")
-    return FakeDashboard(store=store).type("", "f6")
+    from tests.tui.fake_dashboard import FakeDashboard
 
 
 def rows(dashboard: FakeDashboard) -> list[str]:

@@ -11,24 +11,17 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.node.witness.stores import WitnessCredentials, open_store
-from anchor.node.witness.stores.worker import load_backend
 from anchor.security import pki_directory
 from tests import minio, seaweedfs
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import running_cluster
 from tests.witness.stores.http_server import serving
+from tests.witness.stores.support import PATIENT_SECONDS
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.cluster.processes import NodeProcess
-
-PATIENT_SECONDS = 60.0
-
-
-def backend(location, credentials=None, cluster_id="", seconds=PATIENT_SECONDS):
-    """Return a backend that runs in this process."""
-    return load_backend(str(location), credentials or WitnessCredentials(), cluster_id)(seconds)
 
 
 @pytest.fixture

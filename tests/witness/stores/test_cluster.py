@@ -11,7 +11,7 @@ import pytest
 
 from anchor.node.witness.stores import UnsafeStorageError, WitnessCredentials, WitnessError, probe
 from anchor.security import pki_directory
-from tests.witness.stores.conftest import backend
+from tests.witness.stores.support import backend
 
 MISSING = 404, {"X-Raft-Term": "1"}, b""
 

@@ -10,7 +10,7 @@ from anchor.node.witness.stores import probe
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES
 from anchor.storage.locations import open_location
 from tests.scale import scaled
-from tests.witness.stores.conftest import backend
+from tests.witness.stores.support import backend
 
 SYSTEM = ("s3", "secure cluster")
 WRITERS = 3

@@ -14,10 +14,11 @@ import pytest
 
 from anchor.node.witness.stores import WitnessError, probe
 from tests import debian
-from tests.cluster.processes import ROOT, eventually
+from tests.cluster.processes import ROOT
 from tests.scale import scaled
 from tests.tiers import UNSUPPORTED
-from tests.witness.stores.conftest import backend
+from tests.waiting import eventually
+from tests.witness.stores.support import backend
 
 pytestmark = pytest.mark.system
 

@@ -13,12 +13,11 @@ import pytest
 from anchor.node.witness.stores import WitnessError
 from anchor.node.witness.stores.store import MAX_BLOCKED_PROCESSES
 from tests.cluster.processes import is_running
+from tests.waiting import run_until
 
 
 def wait_for_exit(pid):
-    with gevent.Timeout(60):
-        while is_running(pid):
-            gevent.sleep(0.005)
+    run_until(lambda: not is_running(pid), 60)
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 
 from anchor.node.witness.stores import WitnessError
 from tests.seaweedfs import READER, WRITER, use_environment
-from tests.witness.stores.conftest import backend
+from tests.witness.stores.support import backend
 
 
 def assert_every_call_fails(record, reason):

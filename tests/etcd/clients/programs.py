@@ -1,0 +1,45 @@
+"""Runs etcdctl and the scenarios of etcd's Go client."""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from tests.etcd.servers import program
+from tests.golang import build_program
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+@contextmanager
+def running_etcdctl(address: str, *command: str) -> Iterator[subprocess.Popen[str]]:
+    """Run a long-lived etcdctl command, and kill it on exit."""
+    line = [program("etcdctl"), "--endpoints", address, *command]
+    with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def read_line(process: subprocess.Popen[str]) -> str:
+    """Return the next line of its output."""
+    assert process.stdout is not None
+    return process.stdout.readline().strip()
+
+
+@contextmanager
+def go_scenario(*arguments: str) -> Iterator[subprocess.Popen[str]]:
+    """Run a scenario of the Go program. It must exit with 0 once its stdin is closed."""
+    command = [str(build_program(Path(__file__).parents[1] / "go")), *arguments]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
+        try:
+            yield process
+            process.communicate(timeout=60)
+        finally:
+            process.kill()
+    assert process.returncode == 0, "see the program's standard error"

@@ -1,0 +1,31 @@
+"""A fake gRPC server, and a channel to it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.api.serving import serving
+from tests.etcd.grpc.calls import connected
+from tests.etcd.grpc.fake_server import FakeGrpcServer
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    import grpc
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[FakeGrpcServer]:
+    """Yield a server for the tests that do not stop it."""
+    with serving(kind=FakeGrpcServer) as running:
+        assert isinstance(running, FakeGrpcServer)
+        yield running
+
+
+@pytest.fixture
+def channel(server: FakeGrpcServer) -> Iterator[grpc.Channel]:
+    """Yield a channel with its own connection."""
+    with connected(server) as connection:
+        yield connection

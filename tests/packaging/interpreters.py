@@ -1,0 +1,30 @@
+"""Finds the supported versions of Python."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.conda import require_package
+from tests.rotation import share_of_this_commit
+
+SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
+RUNNING = f"3.{sys.version_info.minor}"  # the other tests cover this one
+OTHERS = [each for each in SUPPORTED if each != RUNNING]
+BUILT = share_of_this_commit(OTHERS, len(OTHERS)) if "CI" in os.environ else OTHERS
+
+
+def find_python(version: str) -> Path:
+    """Find this version on the PATH or in pyenv, or fetch it from conda-forge."""
+    name = f"python{version}"
+    found = [shutil.which(name)]
+    if shutil.which("pyenv"):
+        listed = ["pyenv", "whence", "--path", name]
+        found += subprocess.run(listed, capture_output=True, text=True, check=False).stdout.split()
+    for python in filter(None, found):
+        if subprocess.run([python, "-c", ""], capture_output=True, check=False).returncode == 0:
+            return Path(python)
+    return require_package(f"python={version}") / name
