@@ -219,7 +219,7 @@ def test_member_that_only_receives_snapshots_keeps_two(member: Member, tmp_path:
             member.directory.log.sync()
             member.snapshots.on_installed(number)
             member.snapshots.on_synced(number)
-            run_until(lambda: not (replaced.exists() or len(member.taken) > 2), 60)
+            run_until(lambda path=replaced: not (path.exists() or len(member.taken) > 2))
     assert member.taken == [120, 90]
 
 
