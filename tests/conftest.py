@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 pytest_plugins = [
     "tests.tiers",
+    "tests.seeds",
+    "tests.cpu_times",
     "tests.early_failures",
     "tests.memory_files",
     "tests.cluster.forking",

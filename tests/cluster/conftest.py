@@ -11,15 +11,6 @@ from tests.cluster.processes import Cluster, running_cluster
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-# These are short and need no privileges or tools.
-DEFAULT_TIER = {"test_http_api.py", "test_node_failures.py"}
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Put all but a few short modules into the system tier."""
-    if item.path.name not in DEFAULT_TIER:
-        item.add_marker("system")
-
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

@@ -38,7 +38,7 @@ _enabled = threading.Event()
 
 
 def pytest_sessionstart() -> None:
-    if sys.platform == "linux" and os.environ.get(VARIABLE) != "0":
+    if sys.platform == "linux":
         _enabled.set()
 
 
@@ -61,7 +61,8 @@ def _conditions(environment: dict[str, str]) -> list[object]:
 def can_fork(command: list[str], environment: dict[str, str]) -> bool:
     """Return whether the command can be a ``ForkedProcess``."""
     is_special = "LD_PRELOAD" in environment or failpoints.VARIABLE in environment
-    return _enabled.is_set() and command[:3] in _PROGRAMS and not is_special
+    is_wanted = _enabled.is_set() and environment.get(VARIABLE) != "0"
+    return is_wanted and command[:3] in _PROGRAMS and not is_special
 
 
 class ForkedProcess(subprocess.Popen[bytes]):

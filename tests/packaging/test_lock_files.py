@@ -21,20 +21,35 @@ def pins(lock: str) -> set[str]:
     return set(re.findall(r"^(\S+==\S+)", LOCKS[lock], re.MULTILINE))
 
 
+def installed(lock: str, python: dict[str, str]) -> set[str]:
+    """Return the names of the packages that a lock file installs on this Python."""
+    lines = re.findall(r"^(\S+==.*) \\$", LOCKS[lock], re.MULTILINE)
+    requirements = map(Requirement, lines)
+    return {each.name for each in requirements if not each.marker or each.marker.evaluate(python)}
+
+
 def test_every_dependency_is_locked_at_a_declared_version() -> None:
     """After changing pyproject.toml, run .build/lock."""
     locked = dict(pin.split("==") for pin in pins("runtime"))
     for declared in map(Requirement, PROJECT["project"]["dependencies"]):
         assert locked[declared.name] in declared.specifier
     assert set(PROJECT["dependency-groups"]["build"]) <= pins("tools")
-    assert set(PROJECT["dependency-groups"]["dev"]) <= pins("development")
+    assert set(PROJECT["dependency-groups"]["test"]) <= pins("tests")
+    named = {each for each in PROJECT["dependency-groups"]["dev"] if isinstance(each, str)}
+    assert named <= pins("development")
     patroni = {re.sub(r"\[.*\]", "", each) for each in PROJECT["dependency-groups"]["patroni"]}
     assert patroni <= pins("patroni")
     assert set(PROJECT["dependency-groups"]["tla"]) <= pins("tla")
 
 
 def test_the_tests_use_the_bundled_dependency_versions() -> None:
-    assert pins("runtime") <= pins("development")
+    assert pins("runtime") | pins("tests") <= pins("development")
+
+
+def test_locks_that_are_installed_concurrently_share_no_package() -> None:
+    for minor in range(11, 15):
+        python = {"python_version": f"3.{minor}", "python_full_version": f"3.{minor}.0"}
+        assert not installed("runtime", python) & installed("tests", python)
 
 
 @pytest.mark.parametrize("lock", sorted(LOCKS))

@@ -90,7 +90,7 @@ def test_etcd_requests_get_the_released_responses(
     tmp_path: Path, released: Released, sources: Path
 ) -> None:
     """Random requests over gRPC get equal responses and errors, field by field."""
-    seed = random.SystemRandom().randrange(10**6)
+    seed = random.randrange(10**6)
     drawing = RequestGenerator(random.Random(seed))
     with (
         single_node(tmp_path / "old", sources, released.protocol) as old_node,

@@ -33,7 +33,7 @@ PUT_ERRORS = [
 @pytest.mark.parametrize("members", [1, 3])
 def test_random_requests_get_the_same_responses_as_from_etcd(tmp_path: Path, members: int) -> None:
     """A failure prints its seed."""
-    compare(tmp_path, random.SystemRandom().randrange(10**6), REQUESTS, members)
+    compare(tmp_path, random.randrange(10**6), REQUESTS, members)
 
 
 def compare(directory: Path, seed: int, requests: int, members: int) -> None:
