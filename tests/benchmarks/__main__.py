@@ -12,7 +12,7 @@ Without a NAME, all workloads are measured. These names select the other section
   growth     anchor's pages, counts and gets with 20,000, 200,000 and 2 million keys
   footprint  memory and restart time with a million small keys, and an idle member
 
-For HTTP, TLS, distant members and the timeline of a write, see tests.benchmarks.http_api.
+For HTTP, TLS and distant members, see tests.benchmarks.http_api.
 """
 
 from __future__ import annotations

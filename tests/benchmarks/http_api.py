@@ -34,7 +34,6 @@ from tests.benchmarks.harness.report import ETCD, PLAIN, Report
 from tests.benchmarks.harness.stores import Anchor, Etcd, Store
 from tests.benchmarks.harness.wrk import milliseconds
 from tests.benchmarks.publishing import saved
-from tests.benchmarks.tracing import trace
 from tests.released.versions import NoHistoryError, sources_of
 
 if TYPE_CHECKING:
@@ -52,9 +51,6 @@ RUNS_PER_RESTART = 5
 def main() -> int:
     """Run the requested cases, alternating between the stores, and print the medians."""
     arguments = parse()
-    if arguments.trace:
-        trace()
-        return 0
     report = Report(PLAIN if arguments.encrypted else arguments.against or ETCD)
     with tempfile.TemporaryDirectory() as name, links(arguments.distance) as link_to:
         directory = Path(name)
@@ -90,7 +86,6 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--cases", help="goals, published, all, or such as write:64:spread,read:1")
     parser.add_argument("--distance", type=_whole_ms, default=0, metavar="TIME", help="see above")
     parser.add_argument("--without-etcd", action="store_true")
-    parser.add_argument("--trace", action="store_true", help="show the timeline of one write")
     parser.add_argument(
         "--encrypted", action="store_true", help="compare TLS with plaintext connections"
     )

@@ -1,6 +1,6 @@
 """``python -m tests.benchmarks.load_meter``: the CPU time that counting for ``top`` adds.
 
-One real node serves reads of many different keys as fast as it can. Its processes switch counting
+One real node serves reads of many different keys as fast as it can. It switches counting
 on and off several times a second, and the result is the median ratio of the CPU time per request
 between neighbouring phases. Run it on an idle Linux machine: samples are taken at a fixed rate, so
 a node that gets a quarter of a core spends four times the share of its time on them.
@@ -47,7 +47,6 @@ def counts_in(number: int) -> bool:
 def run_node(*, is_counting: bool) -> int:
     """Run a node that counts in half of the phases. In the others, the code for it is cut out."""
     from anchor.__main__ import main  # noqa: PLC0415, I001 - first, because it patches for gevent
-    from anchor.api.frontend import balancing  # noqa: PLC0415
     from anchor.api.server.dispatch import Dispatcher  # noqa: PLC0415
     import gevent  # noqa: PLC0415
 
@@ -71,7 +70,6 @@ def run_node(*, is_counting: bool) -> int:
                 server.load = load if counts else None
 
     Dispatcher.refresh_date = alternate  # type: ignore[method-assign, assignment]
-    balancing.FEW_CLIENTS, balancing.MANY_CLIENTS = 0, -1
     return main()
 
 
@@ -100,12 +98,11 @@ def grpc_batches(size: int):
         frames.clear()
 
 
-# The frontends, the connections, the requests in flight on each, and what each response contains.
+# The connections, the requests in flight on each, and what each response contains.
 PATHS = {
-    "pipelined": (0, 4, BATCH, http_batches, b"HTTP/1.1 200"),
-    "concurrent": (0, 64, 1, http_batches, b"HTTP/1.1 200"),
-    "frontend": (1, 64, 1, http_batches, b"HTTP/1.1 200"),
-    "grpc": (0, 2, BATCH, grpc_batches, b"app/tenant"),
+    "pipelined": (4, BATCH, http_batches, b"HTTP/1.1 200"),
+    "concurrent": (64, 1, http_batches, b"HTTP/1.1 200"),
+    "grpc": (2, BATCH, grpc_batches, b"app/tenant"),
 }
 
 
@@ -116,7 +113,7 @@ def cpu_nanoseconds(node) -> int:
 
 def measure(node, path: str, seconds: float) -> dict[int, float]:
     """Return the nanoseconds of CPU time per request in each phase."""
-    _, connections, size, batches_of, marker = PATHS[path]
+    connections, size, batches_of, marker = PATHS[path]
     shared, costs = http_batches(size), {}
     with ExitStack() as stack:
         address = node.host, node.http_port
@@ -163,7 +160,7 @@ def main() -> None:
         with (
             tempfile.TemporaryDirectory() as directory,
             mock.patch.object(processes, "command", return_value=launcher),
-            processes.running_cluster(Path(directory), 1, f"--workers={PATHS[path][0]}") as cluster,
+            processes.running_cluster(Path(directory), 1) as cluster,
         ):
             (node,) = cluster.nodes
             lines = b"".join(b'{"key": "%b", "value": "%b"}\n' % (key, b"x" * 100) for key in KEYS)
